@@ -45,8 +45,8 @@ const MANAGERS_CONNECTIONS: usize = 2;
 const MAX_SUCCESSORS: usize = 4096;
 /// Successors of one identity, so that no identity uses up all of them.
 const MAX_SUCCESSORS_PER_IDENTITY: usize = 1024;
-/// A successor has tickets for three generations and one for reading, and the previous one of each.
-const TICKETS_PER_SUCCESSOR: usize = 8;
+/// A successor has up to two tickets each for reading, the current generation and the next three.
+const TICKETS_PER_SUCCESSOR: usize = 10;
 
 /// The data listener's settings.
 #[derive(Debug)]

@@ -26,24 +26,19 @@ use crate::tickets::{Ticket, TicketError};
 
 impl Registry {
     /// Adds a successor's ticket. Of its earlier tickets for the same purpose the newest stays
-    /// valid: the manager may die before the successor has got this one.
+    /// valid: the manager may die before the successor has got this one. Those of the current
+    /// generation stay too, because a takeover in progress still needs its ticket.
     pub(crate) fn store_standby_ticket(
         &mut self,
         id: TicketId,
         ticket: Ticket,
         now: Instant,
     ) -> Result<(), ControlError> {
-        let fenced = self
-            .regions
-            .get(&ticket.region)
-            .map_or(0, |region| region.min_generation);
         let is_its = |other: &Ticket| {
             (other.region, &other.identity, &other.successor)
                 == (ticket.region, &ticket.identity, &ticket.successor)
                 && other.writable == ticket.writable
         };
-        self.successors
-            .void(|other| is_its(other) && other.writable && other.generation <= fenced);
         self.successors.void_all_but_newest(|other| {
             is_its(other) && (!ticket.writable || other.generation == ticket.generation)
         });

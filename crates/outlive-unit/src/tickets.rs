@@ -1,11 +1,11 @@
 //! Tickets: each admits one connection, once, within a short time. A successor's tickets last
 //! longer, and its ticket for reading can be used again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;
 
 use outlive_fabric::{RegionId, Rights, Terms, TicketId, TicketSecret};
-use outlive_proto::v1::Successor;
+use outlive_proto::v1::{Successor, TicketHolder};
 
 /// Wrong answers that do not void a ticket. A client that has seen another client's ticket id
 /// cannot void that ticket with a few wrong answers. Nor can it guess the secret's 256 bits with so
@@ -94,6 +94,19 @@ impl Tickets {
     /// A ticket that is still valid.
     pub(crate) fn held(&self, id: TicketId, now: Instant) -> Option<&Ticket> {
         self.waiting.get(&id).filter(|ticket| ticket.expires > now)
+    }
+
+    /// The identities that have valid tickets, once for each region.
+    pub(crate) fn holders(&self, now: Instant) -> Vec<TicketHolder> {
+        let valid = self.waiting.values().filter(|ticket| ticket.expires > now);
+        let holders: BTreeSet<_> = valid.map(|ticket| (ticket.region.0, &ticket.identity)).collect();
+        holders
+            .into_iter()
+            .map(|(region, identity)| TicketHolder {
+                region: region.to_vec(),
+                identity: identity.clone(),
+            })
+            .collect()
     }
 
     /// Uses up the ticket whose secret was proven, even if it has expired.

@@ -1,13 +1,16 @@
 //! Attaches to one unit: fences the previous manager, recovers the catalog, and stops the
-//! connections that the catalog does not allow.
+//! connections and standby tickets that the catalog does not allow.
+//!
+//! The other standby tickets stay valid, so a successor can take over between any two steps.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use outlive_audit::{Act, Entry};
 use outlive_fabric::{RegionId, Rights, Terms};
+use outlive_layout::bugs;
 use outlive_layout::catalog::Record;
-use outlive_proto::v1::{AttachRequest, AttachResponse, Build, ErrorCode, LiveConnection};
+use outlive_proto::v1::{AttachRequest, AttachResponse, Build, ErrorCode, LiveConnection, TicketHolder};
 use outlive_proto::{ControlError, UnitEvents};
 use tokio::time::Instant;
 
@@ -53,6 +56,7 @@ pub(crate) async fn attach(
         manager: options.name.clone(),
         instance: unit.instance.as_bytes().to_vec(),
         again: claim == Claim::Again,
+        keep_standby_tickets: !bugs::is_made("election-voids-tickets"),
         build: Some(Build::current()),
         after: match claim {
             Claim::After(generation) => Some(generation),
@@ -101,8 +105,11 @@ async fn recover(
         commit(&writer, Record::FormatRaised { level }).await?;
     }
     ensure_admins(options, catalog, &writer).await?;
-    record_successors(options, &unit, catalog, &writer).await?;
-    let connections = reconcile(options, &unit, catalog, catalog_region)
+    // Both steps use one list. A successor that connects later is recorded when its event arrives.
+    let found = unit.all_connections().await.map_err(AttachError::Unit)?;
+    record_successors(options, &unit, catalog, &writer, &found).await?;
+    let holders = &response.ticket_holders;
+    let connections = reconcile(options, &unit, catalog, catalog_region, &found, holders)
         .await
         .map_err(AttachError::Unit)?;
     let attachment = Attachment {
@@ -120,6 +127,7 @@ async fn recover(
         catalog_region,
         catalog_len: response.catalog_len,
         since: Instant::now(),
+        ticket_holders: holders.iter().map(|holder| holder.identity.clone()).collect(),
         writer,
     };
     tracing::info!(
@@ -173,13 +181,14 @@ async fn record_successors(
     unit: &UnitLink,
     catalog: &Catalog,
     writer: &CatalogWriter,
+    connections: &[LiveConnection],
 ) -> Result<(), AttachError> {
-    for connection in unit.all_connections().await.map_err(AttachError::Unit)? {
-        let record = region_of(&connection).and_then(|region| catalog.identified(region));
-        let Some(record) = record.filter(|record| is_successors(&connection, record)) else {
+    for connection in connections {
+        let record = region_of(connection).and_then(|region| catalog.identified(region));
+        let Some(record) = record.filter(|record| is_successors(connection, record)) else {
             continue;
         };
-        let page = unit.recall(record.id).await.map_err(AttachError::Unit)?;
+        let page = unit.page(record.id).await.map_err(AttachError::Unit)?;
         if let Some(succession) = Succession::of(&record, &page) {
             commit(writer, succession.change()).await?;
             options.audit.record(&succession.entry());
@@ -201,32 +210,32 @@ fn is_successors(connection: &LiveConnection, record: &RegionRecord) -> bool {
 }
 
 /// Stops connections that the catalog does not allow: connections to unknown regions, write
-/// connections of older generations, and connections of identities that lack the right. Returns the
-/// connections that remain.
+/// connections of older generations, and connections of identities that lack the right. Voids the
+/// standby tickets of such identities. Returns the connections that remain.
 async fn reconcile(
     options: &ManagerOptions,
     unit: &UnitLink,
     catalog: &Catalog,
     catalog_region: RegionId,
+    connections: &[LiveConnection],
+    holders: &[TicketHolder],
 ) -> Result<Vec<LiveConnection>, ControlError> {
     let mut withdrawn = HashSet::new();
     let mut fenced = HashSet::new();
-    let mut confined = HashSet::new();
-    for connection in unit.all_connections().await? {
-        let Some(region) = region_of(&connection) else {
+    let without_right = holders.iter().filter_map(|holder| {
+        let region = RegionId(holder.region.as_slice().try_into().ok()?);
+        let may_stay = catalog.may_stay(&holder.identity, Some(region));
+        (may_stay != MayStay::All).then_some((region, holder.identity.as_str(), may_stay == MayStay::Readers))
+    });
+    let mut confined: BTreeSet<_> = without_right.collect();
+    for connection in connections {
+        let Some(region) = region_of(connection) else {
             continue;
         };
-        match verdict(catalog, catalog_region, region, &connection) {
+        match verdict(catalog, catalog_region, region, connection) {
             Verdict::Allowed => {}
             Verdict::NoRight { keep_readers } => {
-                let identity = &connection.identity;
-                if confined.insert((region, identity.clone())) {
-                    tracing::warn!(%region, identity, "stopping connections whose identity lost the right to them");
-                    let revoked = unit.revoke(Some(region), identity, keep_readers).await;
-                    let entry = stopped(options, Act::Disconnect, catalog, region, &revoked);
-                    options.audit.record(&entry.about(identity.as_str()));
-                    unconfirmed_is_known(region, revoked)?;
-                }
+                confined.insert((region, connection.identity.as_str(), keep_readers));
             }
             Verdict::Unknown | Verdict::Successor => {
                 if withdrawn.insert(region) {
@@ -244,6 +253,13 @@ async fn reconcile(
                 }
             }
         }
+    }
+    for (region, identity, keep_readers) in confined {
+        tracing::warn!(%region, identity, "stopping connections whose identity lost the right to them");
+        let revoked = unit.revoke(Some(region), identity, keep_readers).await;
+        let entry = stopped(options, Act::Disconnect, catalog, region, &revoked);
+        options.audit.record(&entry.about(identity));
+        unconfirmed_is_known(region, revoked)?;
     }
     unit.all_connections().await
 }
@@ -272,6 +288,8 @@ fn unconfirmed_is_known(region: RegionId, stopped: Result<u32, ControlError>) ->
             tracing::error!(%region, %error, "connections that must not be are not stopped yet");
             Ok(())
         }
+        // A successor has just set a higher fence.
+        Err(error) if error.code == ErrorCode::Fenced => Ok(()),
         stopped => stopped.map(drop),
     }
 }

@@ -265,6 +265,10 @@ impl Membership {
         let members = region.members.clone().unwrap_or_default();
         change.push(Record::MembersSet { region: id, members });
         let was_alone = is_alone(&part.unit, region.id);
+        if was_alone {
+            // First, because a ticket for the single copy must not outlast this manager.
+            part.recall_successors().await?;
+        }
         part.commit(change).await?;
         if was_alone {
             return make_clients_reconnect(&self.units, part, region).await;

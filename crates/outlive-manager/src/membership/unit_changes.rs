@@ -496,10 +496,16 @@ impl Membership {
         let told = revoked.chain(ours.values().cloned());
         let news = told.filter(|identity| theirs.get(&identity.name) != Some(identity));
         let records: Vec<_> = news.map(|identity| Record::IdentitySet { identity }).collect();
+        // The name may have been revoked and issued again while the unit was unreachable.
+        let has_former_holder = |identity: &IdentityEntry| {
+            let known = theirs.get(&identity.name);
+            attachment.ticket_holders.contains(&identity.name)
+                && known.is_some_and(|known| are_all_replaced(&known.serials, &identity.serials))
+        };
         // First, because a unit that knows the identities already counts as up to date.
         for record in &records {
             if let Record::IdentitySet { identity } = record
-                && identity.revoked
+                && (identity.revoked || has_former_holder(identity))
             {
                 let revoked = attachment.unit.revoke(None, &identity.name, false).await;
                 attachment.checked(revoked)?;
@@ -510,6 +516,11 @@ impl Membership {
         }
         Ok(())
     }
+}
+
+/// Whether an identity has lost every certificate that it had. An empty list allows any.
+fn are_all_replaced(before: &[Vec<u8>], now: &[Vec<u8>]) -> bool {
+    !before.is_empty() && !now.is_empty() && before.iter().all(|serial| !now.contains(serial))
 }
 
 fn by_name(identity: IdentityEntry) -> (String, IdentityEntry) {

@@ -90,12 +90,8 @@ pub(crate) async fn void_standby_tickets(
     mut region: ReachedRegion,
 ) -> Result<ReachedRegion, ControlError> {
     let void = async |part: Arc<Part>| {
-        // If the region was programmed only now, it has no successors, and its page was read
-        // just then.
-        if !part.ensure_programmed().await? {
-            part.recall_successors().await?;
-        }
-        Ok(())
+        part.ensure_programmed().await?;
+        part.recall_successors().await
     };
     region.on_majority(void).await?;
     units.refreshed(region)
@@ -107,11 +103,7 @@ pub(crate) async fn void_standby_tickets_if_programmed(
     units: &Units,
     mut region: ReachedRegion,
 ) -> Result<ReachedRegion, ControlError> {
-    let void = async |part: Arc<Part>| match part.is_programmed() {
-        true => part.recall_successors().await,
-        // A region that is not programmed has no successors.
-        false => Ok(()),
-    };
+    let void = async |part: Arc<Part>| part.recall_successors().await;
     region.on_majority(void).await?;
     units.refreshed(region)
 }

@@ -53,7 +53,7 @@ impl Part {
     }
 
     /// Whether this attachment has programmed the region's translation.
-    pub(crate) fn is_programmed(&self) -> bool {
+    fn is_programmed(&self) -> bool {
         let manager_generation = self.attachment.manager_generation();
         self.unit.live.is_programmed(self.record.id, manager_generation)
     }
@@ -118,8 +118,11 @@ impl Part {
         let (attachment, region) = (&self.attachment, self.record.id);
         // The operation may be refused after this, and the successors then need new tickets.
         self.unit.regions.notify_recall(region);
-        let page = attachment.checked(attachment.unit.recall(region).await)?;
-        self.record_owner_on(&page).await
+        match attachment.checked(attachment.unit.recall(region).await) {
+            // No manager has programmed the region since the unit started, so it has no tickets.
+            Err(error) if error.code == ErrorCode::NoSuchRegion => Ok(()),
+            page => self.record_owner_on(&page?).await,
+        }
     }
 
     /// Like [`recall_successors`](Self::recall_successors), for a caller that grants nothing. The
@@ -164,7 +167,7 @@ impl Part {
         };
         match send().await {
             Err(error) if error.code == ErrorCode::Fenced => {
-                self.recall_successors().await?;
+                self.note_successor().await?;
                 send().await
             }
             sent => sent,

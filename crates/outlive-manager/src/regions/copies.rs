@@ -158,6 +158,8 @@ impl Regions {
             part.unit.catalog.copy_rule(region.id),
             rule,
         ));
+        // First, because a ticket for the single copy must not outlast this manager.
+        part.recall_successors().await?;
         part.commit(change).await?;
         make_clients_reconnect(&self.units, part, region).await
     }

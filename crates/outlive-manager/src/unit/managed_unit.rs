@@ -81,6 +81,8 @@ pub(crate) struct Attachment {
     pub(crate) catalog_region: RegionId,
     pub(crate) catalog_len: u64,
     pub(crate) since: Instant,
+    /// The identities with standby tickets from before this attachment.
+    pub(crate) ticket_holders: Vec<String>,
     pub(crate) writer: CatalogWriter,
     pub(crate) loss: Loss,
     pub(crate) probes: Probes,

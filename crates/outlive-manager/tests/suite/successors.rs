@@ -1,11 +1,14 @@
 //! A successor takes a region over at its unit. The catalog follows, and each generation has one
 //! owner.
 
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use crate::support::{Calls, Client, Data, Watch, World, memory};
+use crate::support::faults::{Fuse, fused_admin};
+use crate::support::{Calls, Client, Data, Watch, World, memory, options, serve};
 use outlive_fabric::{FabricError, Refusal};
 use outlive_layout::MetadataPage;
+use outlive_manager::Manager;
 use outlive_media::MediaSpec;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{AccessRight, ErrorCode, Opened, RegionKind, Role};
@@ -286,4 +289,116 @@ async fn a_refused_deletion_leaves_no_successor_without_a_ticket() {
     let (mut watch, _voided) = stand_by(&world.client, "b:1").await;
     assert_eq!(world.client.delete("r").await.unwrap_err().code, ErrorCode::Owned);
     Data::connect(&watch.await_successor().await).unwrap();
+}
+
+/// The takeover comes before and after each call of the next manager, and after the last one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_successor_takes_over_at_any_step_of_an_election() {
+    for step in 0.. {
+        let world = World::new(&memory(64)).await;
+        let mut old = owned(&world).await;
+        let tickets = Watch::start_as(&world.client, "r", "b:1")
+            .await
+            .await_tickets()
+            .await;
+        world.manager.stop();
+        let fuse = Fuse::new();
+        let pause = fuse.pause.get_or_init(|| Barrier::new(2));
+        fuse.set(step);
+        let unit = fused_admin(world.unit.admin_client(), Arc::clone(&fuse));
+        let mut electing = tokio::spawn(async move {
+            let manager = Manager::attach(options(unit)).await.unwrap();
+            let client = serve(&manager).await;
+            // This programs the region, and issues new tickets.
+            stand_by(&client, "c:1").await;
+            (manager, client)
+        });
+        let elected = tokio::select! {
+            biased;
+            () = fuse.paused() => None,
+            elected = &mut electing => Some(elected),
+        };
+        fuse.set(i64::MAX);
+        let (new, is_last) = (
+            Data::connect(tickets.successor.as_ref().unwrap()),
+            elected.is_some(),
+        );
+        let (_manager, client) = match elected {
+            Some(elected) => elected.unwrap(),
+            None => {
+                pause.wait();
+                electing.await.unwrap()
+            }
+        };
+        let mut new = new.unwrap_or_else(|error| panic!("step {step}: {error}"));
+        old.await_closed();
+        let late = client.take_over("r", 1, "c:1").await.unwrap_err();
+        assert_eq!(
+            (late.code, late.owner.as_str()),
+            (ErrorCode::LostRace, "b:1"),
+            "step {step}"
+        );
+        assert!(matches!(new.write(0, b"second"), Ok(Ok(()))), "step {step}");
+        if is_last {
+            assert!(step > 15, "{step}");
+            break;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_manager_voids_earlier_tickets_before_it_grants_or_deletes() {
+    for grants in [true, false] {
+        let mut world = World::new(&memory(64)).await;
+        let _old = owned(&world).await;
+        let tickets = Watch::start_as(&world.client, "r", "b:1")
+            .await
+            .await_tickets()
+            .await;
+        world.restart_manager().await;
+        if grants {
+            world.client.take_over("r", 1, "c:1").await.unwrap();
+        } else {
+            assert_eq!(world.client.delete("r").await.unwrap_err().code, ErrorCode::Owned);
+        }
+        for ticket in tickets.successor.iter().chain(&tickets.later_successors) {
+            assert_eq!(refusal(Data::connect(ticket)), Refusal::Ticket);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_manager_completes_the_revocation_of_standby_tickets() {
+    for stays_reader in [true, false] {
+        let (unit, fuse) = (crate::support::unit(&memory(64)), Fuse::new());
+        let fused = options(fused_admin(unit.admin_client(), Arc::clone(&fuse)));
+        let mut world = World::with(unit, fused).await;
+        let mut old = owned(&world).await;
+        for right in [AccessRight::Owner, AccessRight::Reader] {
+            world.client.change("r", "heir", right, true).await.unwrap();
+        }
+        let tickets = Watch::start_as(&world.client_as("heir"), "r", "b:1")
+            .await
+            .await_tickets()
+            .await;
+        fuse.refuse_revocations(true);
+        let unconfirmed = match stays_reader {
+            true => world
+                .client
+                .change("r", "heir", AccessRight::Owner, false)
+                .await
+                .unwrap_err(),
+            false => world.client.revoke("heir").await.unwrap_err(),
+        };
+        assert_eq!(unconfirmed.code, ErrorCode::FenceUnconfirmed);
+        world.restart_manager().await;
+        for ticket in tickets.successor.iter().chain(&tickets.later_successors) {
+            assert_eq!(refusal(Data::connect(ticket)), Refusal::Ticket);
+        }
+        assert_eq!(
+            Data::connect(tickets.standby_reader.as_ref().unwrap()).is_ok(),
+            stays_reader
+        );
+        old.write(0, b"undisturbed").unwrap().unwrap();
+    }
 }

@@ -41,6 +41,8 @@ pub struct Fuse {
     pub fencing: tokio::sync::Mutex<()>,
     pub fence_asked: tokio::sync::Notify,
     happened: tokio::sync::Notify,
+    /// If set, the boundary does not fail, but waits for the test at this barrier.
+    pub pause: std::sync::OnceLock<std::sync::Barrier>,
 }
 
 impl Fuse {
@@ -61,6 +63,7 @@ impl Fuse {
             fencing: tokio::sync::Mutex::default(),
             fence_asked: tokio::sync::Notify::new(),
             happened: tokio::sync::Notify::new(),
+            pause: std::sync::OnceLock::new(),
         })
     }
 
@@ -96,8 +99,20 @@ impl Fuse {
         }
     }
 
+    /// Waits until the boundary with the [`pause`](Self::pause) is reached.
+    pub async fn paused(&self) {
+        self.happened.notified().await;
+    }
+
     fn cross(&self) -> bool {
         let left = self.left.fetch_sub(1, Ordering::SeqCst);
+        if let Some(pause) = self.pause.get() {
+            if left == 0 {
+                self.happened.notify_one();
+                tokio::task::block_in_place(|| pause.wait());
+            }
+            return true;
+        }
         let blows = left == 0 || left < 0 && !self.once.load(Ordering::SeqCst);
         if blows {
             self.blown.store(true, Ordering::SeqCst);

@@ -208,6 +208,13 @@ impl<const ETCD: bool> Site<ETCD> {
         line.misses_withdrawal.store(true, Ordering::SeqCst);
     }
 
+    /// Waits until the manager has sent the withdrawal that the unit is to miss.
+    pub async fn missed_withdrawal(&self, place: usize) {
+        let is_due = &self.units[place].line.misses_withdrawal;
+        self.until("a withdrawal", async || !is_due.load(Ordering::SeqCst))
+            .await;
+    }
+
     /// Whether a unit attaches like one of release 0.1.0 from now on.
     pub fn hide_build(&self, place: usize, hides: bool) {
         self.units[place].line.hides_build.store(hides, Ordering::SeqCst);
@@ -697,6 +704,7 @@ async fn manager(
     tune(&mut network);
     let options = ManagerOptions {
         connect: fused_connector(Arc::clone(fuse)),
+        authority: Some(Arc::new(outlive_identity::Authority::generate().unwrap())),
         ..super::options(client(&units[first].line, fuse))
     };
     Manager::attach_in(options, network).await

@@ -7103,6 +7103,10 @@ pub struct AttachRequest {
     /// fails with SUPERSEDED. So only one of several standby managers takes over.
     #[prost(uint64, optional, tag = "5")]
     pub after: ::core::option::Option<u64>,
+    /// The unit keeps the tickets of successors, and the manager checks the rights of their holders.
+    /// Otherwise, and at a unit of release 0.1.0, the call voids them like all other tickets.
+    #[prost(bool, tag = "6")]
+    pub keep_standby_tickets: bool,
     /// Absent from release 0.1.0.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
@@ -7141,12 +7145,22 @@ pub struct AttachResponse {
     /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
     #[prost(uint64, optional, tag = "13")]
     pub growable_bytes: ::core::option::Option<u64>,
+    /// The holders of the standby tickets that the unit has kept, each once.
+    #[prost(message, repeated, tag = "14")]
+    pub ticket_holders: ::prost::alloc::vec::Vec<TicketHolder>,
     /// Absent from release 0.1.0, like the next field.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
     /// The level with which the medium is marked.
     #[prost(uint32, tag = "21")]
     pub format_level: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TicketHolder {
+    #[prost(bytes = "vec", tag = "1")]
+    pub region: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub identity: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GrowRequest {

@@ -5,6 +5,7 @@ pub(crate) mod network;
 mod stream;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use outlive_audit::{Act, Entry};
 use outlive_identity::ServerTls;
@@ -132,6 +133,7 @@ impl UnitAdmin for AdminService {
             instance,
             again,
             after,
+            keep_standby_tickets,
             build,
         } = request.into_inner();
         let is_proven = vouched.is_some() || self.core.options.secret.accepts(&proof);
@@ -169,7 +171,7 @@ impl UnitAdmin for AdminService {
                 let superseded = ControlError::new(ErrorCode::Superseded, reason);
                 return Err(superseded.at_generation(attached.generation));
             }
-            core.attach(&mut attached, &name, instance, is_awaited)
+            core.attach(&mut attached, &name, instance, keep_standby_tickets, is_awaited)
         });
         let attached = attached.await;
         drop(awaited);
@@ -514,8 +516,8 @@ impl UnitWatch for AdminService {
 }
 
 impl Core {
-    /// Makes the caller the only manager, once the calls in progress have ended. Voids every ticket
-    /// of the previous manager, and stops the previous manager's connection to the catalog. Changes
+    /// Makes the caller the only manager, once the calls in progress have ended. Stops the previous
+    /// manager's connection to the catalog, and voids its tickets except for those to keep. Changes
     /// nothing if the caller gave up while this waited: that caller has called again, and its first
     /// call would supersede the second.
     fn attach(
@@ -523,6 +525,7 @@ impl Core {
         attached: &mut Attached,
         manager: &str,
         instance: Vec<u8>,
+        keep_standby_tickets: bool,
         is_awaited: impl FnOnce() -> bool,
     ) -> Result<AttachResponse, ControlError> {
         if !is_awaited() {
@@ -539,7 +542,11 @@ impl Core {
             .map_err(|error| self.media_error(&error))?;
         attached.generation = generation;
         self.presence.expect(generation, instance);
-        self.registry().void_tickets(|_| true);
+        let ticket_holders = {
+            let mut registry = self.registry();
+            registry.void_tickets(|ticket| !keep_standby_tickets || ticket.successor.is_none());
+            registry.successors.holders(Instant::now())
+        };
         self.fence(self.catalog_id(), generation, Reach::Below)?;
         attached.served = true;
         self.events.send(crate::events::Event::Attached(generation));
@@ -559,6 +566,7 @@ impl Core {
             data_certificate,
             strongest: convert::level(self.volume.medium().persistence()).into(),
             connections: self.live(None),
+            ticket_holders,
             build: Some(Build::current()),
             format_level: self.volume.format_level(),
             growable_bytes: self.volume.growable_bytes(),

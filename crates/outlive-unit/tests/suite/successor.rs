@@ -2,7 +2,7 @@
 //! durable there before it changes anything. No takeover waits for its own connection to end.
 
 use std::io::IoSlice;
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use outlive_fabric::{
@@ -11,10 +11,10 @@ use outlive_fabric::{
 use outlive_layout::{MetadataPage, RegionKind};
 use outlive_media::simulated::SimulatedMedia;
 use outlive_media::{Stored, Volume};
-use outlive_proto::v1::ErrorCode;
+use outlive_proto::v1::{AttachRequest, ErrorCode, TicketHolder};
 
 use crate::controlled::Controlled;
-use crate::rig::{BLOCK, PATIENCE, Rig, options};
+use crate::rig::{BLOCK, PATIENCE, Rig, SECRET, options};
 
 /// A write that does not have to wait is placed in far less time on any machine. The tests do not
 /// assert how long such a write takes.
@@ -197,4 +197,73 @@ fn an_adapter_of_a_successor_whose_name_is_not_durable_is_let_at_nothing() {
         assert_eq!(admitted.exposure.ranges().is_empty(), fails);
         admission.closed(Adapted.id(), CloseReason::Closed);
     }
+}
+
+/// A manager of release 0.1.0 does not ask, and relies on there being no tickets.
+#[test]
+fn standby_tickets_outlast_an_attach_only_if_the_manager_asks_for_it() {
+    for keep_standby_tickets in [true, false] {
+        let rig = Rig::memory();
+        let region = rig.region(1, &[(0, 2)]);
+        rig.describe(region, &page(region, 1, "a:1")).unwrap();
+        let ordinary = rig.admit_for("other", region, false, 1, 60_000).unwrap();
+        let standby = [2, 3].map(|generation| rig.stand_by(region, "b:1", generation));
+        let request = AttachRequest {
+            proof: SECRET.to_vec(),
+            keep_standby_tickets,
+            ..AttachRequest::default()
+        };
+        let attached = rig.call(async |mut admin| admin.attach(request).await).unwrap();
+        let holder = keep_standby_tickets.then(|| TicketHolder {
+            region: region.0.to_vec(),
+            identity: "local".into(),
+        });
+        assert_eq!(attached.ticket_holders, holder.as_slice());
+        assert!(rig.connect(&ordinary).is_err());
+        assert_eq!(rig.connect(&standby[0]).is_ok(), keep_standby_tickets);
+    }
+}
+
+#[test]
+fn a_takeover_in_progress_outlasts_a_new_manager_and_its_tickets() {
+    /// Meets the test when a fence begins to wait for it, and again before it confirms.
+    struct SlowToStop(Barrier);
+    impl Connection for SlowToStop {
+        fn id(&self) -> ConnectionId {
+            ConnectionId(u64::MAX)
+        }
+        fn peer(&self) -> String {
+            "the former owner".into()
+        }
+        fn stop(&self, _: Refusal) {}
+        fn await_stopped(&self, _: Duration) -> bool {
+            self.0.wait();
+            self.0.wait();
+            true
+        }
+    }
+
+    let mut rig = Rig::memory();
+    let region = rig.region(1, &[(0, 2)]);
+    rig.describe(region, &page(region, 1, "a:1")).unwrap();
+    let (admission, old) = (rig.unit.admission(), Arc::new(SlowToStop(Barrier::new(2))));
+    let ticket = rig.admit(region, true, 1, 60_000).unwrap();
+    let _admitted = admission.admit(&ticket, Arc::<SlowToStop>::clone(&old)).unwrap();
+    let (backup, ticket) = (rig.open(region, false, 1), rig.stand_by(region, "b:1", 2));
+    let taking = std::thread::spawn(move || backup.show(&ticket));
+
+    old.0.wait();
+    let request = AttachRequest {
+        proof: SECRET.to_vec(),
+        keep_standby_tickets: true,
+        ..AttachRequest::default()
+    };
+    let attached = rig.call(async |mut admin| admin.attach(request).await).unwrap();
+    rig.generation = attached.manager_generation;
+    for generation in 2..5 {
+        rig.stand_by(region, "b:1", generation);
+    }
+    old.0.wait();
+    let mut new = taking.join().unwrap().unwrap();
+    new.write(new.data, 0, b"second").unwrap();
 }

@@ -122,8 +122,8 @@ impl Dialling {
             let Some(usual) = self.unanswered().map(|member| member.deadline).max() else {
                 return;
             };
-            // Most members refuse a standby ticket when a new manager has just attached. That one
-            // can grant the region immediately, and a dead host must not delay asking it.
+            // Most members refuse a standby ticket when a manager has voided it. That manager can
+            // grant the region immediately, and a dead host must not delay asking it.
             let is_refused = 2 * self.missed.len() > self.all.len();
             if !self.hear(if is_refused { usual } else { longest }) {
                 return;

@@ -1,5 +1,8 @@
 //! Backups that can take a region over without the manager.
 
+use outlive_identity::SigningRequest;
+use outlive_proto::v1::IssueIdentityRequest;
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,4 +104,107 @@ async fn a_unit_that_let_in_the_losing_successor_does_not_speak_for_it_later() {
     })
     .await;
     site.reconnect_owner("r", 2).await.unwrap();
+}
+
+async fn issue(client: &Client, name: &str) {
+    let request = IssueIdentityRequest {
+        name: name.into(),
+        signing_request: SigningRequest::new(&name.parse().unwrap())
+            .unwrap()
+            .der()
+            .to_vec(),
+        ..IssueIdentityRequest::default()
+    };
+    client.clone().issue_identity(request).await.unwrap();
+}
+
+/// Tickets for all three members, which are not renewed.
+async fn complete_tickets(client: &Client, label: &str) -> Opened {
+    let mut watch = Watch::start_as(client, "r", label).await;
+    loop {
+        let tickets = watch.await_successor().await;
+        if tickets.members.len() == 3 {
+            return tickets;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_election_may_come_before_between_or_after_the_members_of_a_takeover() {
+    for before in 0..=2 {
+        let mut site = Site::new().await;
+        site.create("r").await.unwrap();
+        let _owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
+        let tickets = members(&complete_tickets(&site.client, "q").await);
+        site.close(A).await;
+        site.manager.stop();
+        let mut admissions = [B, C]
+            .into_iter()
+            .map(|place| Data::connect(&tickets[place]).unwrap());
+        let mut admitted: Vec<_> = admissions.by_ref().take(before).collect();
+        site.restart_manager(B).await;
+        site.attached().await;
+        admitted.extend(admissions);
+        let late = site.take_over("r", 1, "late").await.unwrap_err();
+        assert_eq!((late.code, late.owner.as_str()), (ErrorCode::LostRace, "q"));
+        for member in &mut admitted {
+            member.read(0, 1).unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_unit_that_returns_loses_the_tickets_whose_rights_ended_meanwhile() {
+    let site = Site::new().await;
+    site.create("r").await.unwrap();
+    let _owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
+    let mut tickets = Vec::new();
+    for name in ["revoked", "removed", "reissued", "allowed"] {
+        site.client
+            .change("r", name, AccessRight::Owner, true)
+            .await
+            .unwrap();
+        tickets.push(members(&complete_tickets(&site.client_as(name), name).await).remove(B));
+    }
+    // The name's next holder gets its rights, but the former one must not keep them.
+    issue(&site.client, "reissued").await;
+    site.agreed().await;
+    site.cut_off(B).await;
+    site.client.revoke("reissued").await.unwrap();
+    issue(&site.client, "reissued").await;
+    site.client.revoke("revoked").await.unwrap();
+    site.client
+        .change("r", "removed", AccessRight::Owner, false)
+        .await
+        .unwrap();
+    site.reconnect(B);
+    site.attached().await;
+    site.agreed().await;
+    let are_valid: Vec<_> = tickets
+        .iter()
+        .map(|ticket| Data::connect(ticket).is_ok())
+        .collect();
+    assert_eq!(are_valid, [false, false, false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ticket_for_a_single_copy_does_not_outlast_an_interrupted_mirroring() {
+    let mut site = Site::new().await;
+    let single = CreateRegionRequest {
+        copies: 1,
+        ..mirrored("r")
+    };
+    create(&site.client, single).await.unwrap();
+    let _owner = Data::connect(&site.client.primary("r", "p").await.unwrap()).unwrap();
+    let ticket = Watch::start_as(&site.client, "r", "q")
+        .await
+        .await_successor()
+        .await;
+    site.miss_next_withdrawal(A);
+    tokio::select! {
+        done = site.mirror("r") => panic!("{done:?}"),
+        () = site.missed_withdrawal(A) => {}
+    }
+    site.restart_manager(A).await;
+    assert!(Data::connect(&ticket).is_err());
 }
