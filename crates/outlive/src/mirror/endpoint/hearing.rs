@@ -45,9 +45,18 @@ impl Probes {
 }
 
 impl Mirrors {
-    /// Probes idle members periodically, and stops the owner's heartbeats while it hears too few to
-    /// go on: they might arrive, and keep a backup from taking over.
+    /// Probes idle members periodically. An owner that hears too few to go on stops its probes and
+    /// its heartbeats: a backup takes whatever arrives as a sign of life, and would not take over.
     pub(super) fn listen(&mut self) {
+        let silent = self.silent(CUT_OFF);
+        let heard = self.connected(|_| true).without(silent);
+        let is_cut_off = !silent.is_empty() && !self.quorum.can_settle(heard);
+        self.status
+            .set_cut_off(is_cut_off && !is_made("deaf-owner-shrinks-view"));
+        // Each silent member still owes an answer, which shows when it is back.
+        if self.status.is_cut_off() && !is_made("cut-off-owner-probes") {
+            return;
+        }
         let since = self.probes.probed.elapsed();
         let is_suspicious = || !self.silent(LATE).is_empty();
         if since >= PROBE_EVERY || since >= LATE && is_suspicious() {
@@ -56,11 +65,6 @@ impl Mirrors {
         if self.probes.views_read.elapsed() >= CHECK_VIEWS_EVERY {
             self.read_views();
         }
-        let silent = self.silent(CUT_OFF);
-        let heard = self.connected(|_| true).without(silent);
-        let is_cut_off = !silent.is_empty() && !self.quorum.can_settle(heard);
-        self.status
-            .set_cut_off(is_cut_off && !is_made("deaf-owner-shrinks-view"));
     }
 
     /// Records that a member was found silent or late, which may be this host's fault.
