@@ -1,13 +1,13 @@
 //! `outlive manager`: the manager of units in other processes, alone or as one of several.
 
-use std::net::SocketAddr;
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 use outlive::Context;
 use outlive_identity::{Folder, Name, Party};
 use outlive_manager::EtcdOptions;
-use outlive_proto::v1::ManagerGroup;
-use outlive_proto::with_causes;
+use outlive_proto::KnownHosts;
+use outlive_proto::v1::{HostList, ManagerGroup};
 
 use super::control::{ControlFiles, supervise};
 use super::fitness::Fitness;
@@ -17,7 +17,8 @@ use super::unit_trust::UnitTrust;
 use super::watchdog::Watchdog;
 use super::{Contacts, ContextFile, ControlConfig, hosts, probes, process, service};
 use crate::ServerError;
-use crate::election::{Candidates, Ended};
+use crate::election::roles::alternate;
+use crate::election::{Candidates, Ended, Roles};
 use crate::node::ActiveManager;
 use crate::node::introduction::introduce;
 
@@ -80,45 +81,100 @@ pub fn run<E: From<ServerError>>(
     report: impl Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     process::prepare();
-    let daemon = Daemon::prepare(site, control)?;
+    let daemon = Daemon::prepare(site, control, report)?;
     probes::set_status("waiting for its units");
-    let mut candidates = Candidates::new(site.units.clone());
-    candidates.is_elected_by_etcd = site.etcd.is_some();
-    loop {
-        if let Some(peer) = daemon.peer() {
-            let announce = |metrics| daemon.announce_standby(metrics, &report);
-            candidates.vacant = peer.stand_by(&Fitness::default(), std::future::pending(), announce)?;
-            if candidates.vacant.is_none() {
-                service::stopping();
-                return Ok(());
-            }
-        }
-        let active = match daemon.take_over(&candidates) {
-            Err(error) if error.is_transient() => {
-                tracing::warn!(reason = with_causes(&error), "cannot take over");
-                continue;
-            }
-            active => active?,
-        };
-        match daemon.serve(active, &candidates.known(), &report)? {
-            Ended::Asked => return Ok(()),
-            Ended::Replaced => tracing::warn!("another manager is active now"),
-        }
-    }
+    alternate(&daemon, &KnownHosts::default(), |_| true)
 }
 
 /// What stays the same in both roles.
-struct Daemon<'a> {
+struct Daemon<'a, R> {
     site: &'a SiteConfig,
     control: &'a ControlConfig,
     files: ControlFiles<'a>,
     trust: UnitTrust,
     /// `None` for a single manager.
     group: Option<ManagerGroup>,
+    report: R,
 }
 
-impl<'a> Daemon<'a> {
-    fn prepare(site: &'a SiteConfig, control: &'a ControlConfig) -> Result<Self, ServerError> {
+impl<E, R> Roles<E> for Daemon<'_, R>
+where
+    E: From<ServerError>,
+    R: Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
+{
+    /// With the admin addresses of its units.
+    type Active = (ActiveManager, Vec<String>);
+
+    fn stand_by(
+        &self,
+        _: &HostList,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Option<HashMap<String, u64>>, E> {
+        let Some(peer) = self.peer() else {
+            return Ok(Some(HashMap::new()));
+        };
+        let announce = |metrics| -> Result<(), E> {
+            // Clients on this host find the active manager, wherever it is.
+            let context = match self.site.managers.as_slice() {
+                [] => None,
+                [first, others @ ..] => self.files.write_context(first, others)?,
+            };
+            (self.report)(Role::Standby, &self.files.contacts(context, metrics))?;
+            service::ready(&match self.site.units.as_slice() {
+                [] => "standing by for the units that etcd lists".to_owned(),
+                units => format!("standing by for the units {}", units.join(", ")),
+            });
+            Ok(())
+        };
+        let vacant = peer.stand_by(&Fitness::default(), interrupted, announce)?;
+        if vacant.is_none() {
+            service::stopping();
+        }
+        Ok(vacant)
+    }
+
+    fn take_over(&self, _: &HostList, vacant: HashMap<String, u64>) -> Result<Self::Active, ServerError> {
+        let mut candidates = Candidates::new(self.site.units.clone());
+        candidates.is_elected_by_etcd = self.site.etcd.is_some();
+        candidates.vacant = (!self.site.is_alone()).then_some(vacant);
+        let mut options = self.files.options()?;
+        options.group.clone_from(&self.group);
+        let active = ActiveManager::start(options, None, async |options| {
+            let log = self.trust.prepare_all(&candidates.addresses);
+            let attach_to = async |address: &str, succeeds| {
+                let etcd = self.site.etcd.clone();
+                self.trust.attach_to(address, succeeds, etcd, options).await
+            };
+            candidates.attach(log, attach_to).await
+        })?;
+        Ok((active, candidates.known()))
+    }
+
+    fn serve(&self, (mut active, units): Self::Active) -> Result<Ended, E> {
+        let units = units.as_slice();
+        let mut signals = Signals::catch_in(&active.runtime)?;
+        let control = &self.control.advertised(active.address());
+        let context = match self.site.managers.as_slice() {
+            [] => self.files.write_context(control, &[])?,
+            [first, others @ ..] => self.files.write_context(first, others)?,
+        };
+        let contacts = self.files.contacts(context, active.options.metrics);
+        (self.report)(Role::Active { control, units }, &contacts)?;
+        service::ready(&format!(
+            "serving control {control} of the unit at {}",
+            units.join(", ")
+        ));
+        let ended = self.await_end(&mut active, units, &mut signals);
+        if !matches!(ended, Ok(Ended::Replaced)) {
+            service::stopping();
+        }
+        active.stop(|| ());
+        Ok(ended?)
+    }
+}
+
+impl<'a, R> Daemon<'a, R> {
+    fn prepare(site: &'a SiteConfig, control: &'a ControlConfig, report: R) -> Result<Self, ServerError> {
         check_context(site, &control.context)?;
         let files = ControlFiles::prepare(&site.trust, control, &site.managers, &[Party::Manager])?;
         certify_single_unit(&files.trust, &site.units)?;
@@ -128,6 +184,7 @@ impl<'a> Daemon<'a> {
             trust: UnitTrust::new(&files.trust, site.unit_name.clone()),
             group: (!site.is_alone()).then(|| introduce(control.address, &site.managers)),
             files,
+            report,
         })
     }
 
@@ -140,65 +197,6 @@ impl<'a> Daemon<'a> {
             trust: &self.trust,
             process: self.group.as_ref()?.active.clone().unwrap_or_default(),
         })
-    }
-
-    fn announce_standby<E: From<ServerError>>(
-        &self,
-        metrics: Option<SocketAddr>,
-        report: &impl Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
-        // Clients on this host find the active manager, wherever it is.
-        let context = match self.site.managers.as_slice() {
-            [] => None,
-            [first, others @ ..] => self.files.write_context(first, others)?,
-        };
-        report(Role::Standby, &self.files.contacts(context, metrics))?;
-        service::ready(&match self.site.units.as_slice() {
-            [] => "standing by for the units that etcd lists".to_owned(),
-            units => format!("standing by for the units {}", units.join(", ")),
-        });
-        Ok(())
-    }
-
-    /// Binds the listener, attaches to the units, and begins to serve.
-    fn take_over(&self, candidates: &Candidates) -> Result<ActiveManager, ServerError> {
-        let mut options = self.files.options()?;
-        options.group.clone_from(&self.group);
-        ActiveManager::start(options, None, async |options| {
-            let log = self.trust.prepare_all(&candidates.addresses);
-            let attach_to = async |address: &str, succeeds| {
-                let etcd = self.site.etcd.clone();
-                self.trust.attach_to(address, succeeds, etcd, options).await
-            };
-            candidates.attach(log, attach_to).await
-        })
-    }
-
-    /// Serves until a signal ends the process, or until another manager has taken over.
-    fn serve<E: From<ServerError>>(
-        &self,
-        mut active: ActiveManager,
-        units: &[String],
-        report: &impl Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
-    ) -> Result<Ended, E> {
-        let mut signals = Signals::catch_in(&active.runtime)?;
-        let control = &self.control.advertised(active.address());
-        let context = match self.site.managers.as_slice() {
-            [] => self.files.write_context(control, &[])?,
-            [first, others @ ..] => self.files.write_context(first, others)?,
-        };
-        let contacts = self.files.contacts(context, active.options.metrics);
-        report(Role::Active { control, units }, &contacts)?;
-        service::ready(&format!(
-            "serving control {control} of the unit at {}",
-            units.join(", ")
-        ));
-        let ended = self.await_end(&mut active, units, &mut signals);
-        if !matches!(ended, Ok(Ended::Replaced)) {
-            service::stopping();
-        }
-        active.stop(|| ());
-        Ok(ended?)
     }
 
     fn await_end(

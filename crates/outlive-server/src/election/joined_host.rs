@@ -9,11 +9,13 @@ use std::time::Duration;
 use outlive_layout::UnitId;
 use outlive_layout::bugs::is_made;
 use outlive_manager::{HostLinks, Manager};
+use outlive_proto::ControlError;
 use outlive_proto::v1::{AddHostRequest, Host, HostList};
-use outlive_proto::{ControlError, with_causes};
 use tokio::time::{sleep, timeout};
 
-use super::{Candidates, Ended, Obstacle, WaitLog};
+use super::candidates::{Candidates, Obstacle};
+use super::roles::{Roles, alternate};
+use super::wait_log::WaitLog;
 use crate::ServerError;
 
 /// Pause between two exchanges of lists with the other hosts, and between attempts to save one.
@@ -28,35 +30,6 @@ pub struct JoinedHost {
     pub unit: UnitId,
     /// Its copy of the list, and its way to the others.
     pub links: HostLinks,
-}
-
-/// What a host's manager does in each role. Each call blocks for as long as the role lasts.
-pub trait Roles<E> {
-    /// A manager that has attached.
-    type Active;
-
-    /// Waits until the units in `list` need a manager, and returns the
-    /// [vacant](Candidates::vacant) ones. Returns `None` at `interrupted`, or if the process ends.
-    ///
-    /// # Errors
-    /// Any error ends the host.
-    fn stand_by(
-        &self,
-        list: &HostList,
-        interrupted: impl Future<Output = ()>,
-    ) -> Result<Option<HashMap<String, u64>>, E>;
-
-    /// Starts a manager with [`JoinedHost::attach`].
-    ///
-    /// # Errors
-    /// As for that call, and errors of the listener.
-    fn take_over(&self, list: &HostList, vacant: HashMap<String, u64>) -> Result<Self::Active, ServerError>;
-
-    /// Serves clients until [`JoinedHost::lead`] returns, or the process ends.
-    ///
-    /// # Errors
-    /// Any error ends the host.
-    fn serve(&self, active: Self::Active) -> Result<Ended, E>;
 }
 
 impl JoinedHost {
@@ -112,31 +85,7 @@ impl JoinedHost {
     /// # Errors
     /// Those of `roles`.
     pub fn manage<E: From<ServerError>>(&self, roles: &impl Roles<E>) -> Result<(), E> {
-        let known = &self.links.known;
-        while let Some(list) = self.list_with_own() {
-            let Some(vacant) = roles.stand_by(&list, known.changed(&list.hosts))? else {
-                // If a signal came too, the next turn notices it.
-                if known.list().hosts != list.hosts {
-                    continue;
-                }
-                break;
-            };
-            match roles.take_over(&list, vacant) {
-                Ok(active) => match roles.serve(active)? {
-                    Ended::Asked => break,
-                    Ended::Replaced => tracing::warn!("another manager is active now"),
-                },
-                Err(error) if error.is_transient() => {
-                    tracing::warn!(reason = with_causes(&error), "cannot take over");
-                }
-                // The other hosts need this one's unit, whatever its manager lacks.
-                Err(error) if list.hosts.len() > 1 => {
-                    tracing::error!(reason = with_causes(&error), "cannot take over");
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
+        alternate(roles, &self.links.known, |list| list.has_host_at(&self.own))
     }
 
     /// Attaches to a `vacant` unit that knows the site. The manager keeps the list up to date until

@@ -10,6 +10,7 @@
 
 mod candidates;
 pub(crate) mod joined_host;
+pub(crate) mod roles;
 mod wait_log;
 
 use std::time::Duration;
@@ -18,7 +19,8 @@ use outlive_manager::Manager;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use self::candidates::{Candidates, Obstacle};
-pub use self::joined_host::{JoinedHost, Roles};
+pub use self::joined_host::JoinedHost;
+pub use self::roles::{Ended, Roles};
 pub use self::wait_log::WaitLog;
 
 /// How often the active manager checks whether it still reaches its units.
@@ -26,15 +28,6 @@ const CHECK: Duration = Duration::from_millis(250);
 /// After this time without most of its units, it looks for another active manager. No standby takes
 /// over sooner.
 const CUT_OFF: Duration = Duration::from_secs(1);
-
-/// Why a manager has stopped serving.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
-    /// This process ends.
-    Asked,
-    /// Another manager has taken over, or this host was removed.
-    Replaced,
-}
 
 /// Returns when another manager has replaced this one. `another_is_active` says whether another
 /// manager accepts clients.
