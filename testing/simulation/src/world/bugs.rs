@@ -224,6 +224,16 @@ pub(super) const OF_HOSTS: &[Bug] = &[
         seed: 49,
     },
     Bug {
+        name: "election-voids-tickets",
+        what: "a backup needs new tickets from the next manager",
+        seed: 112,
+    },
+    Bug {
+        name: "cut-off-owner-probes",
+        what: "an owner without a majority looks alive on the mirror that it reaches",
+        seed: 10,
+    },
+    Bug {
         name: "race-is-split",
         what: "two backups that race each get one of the mirrors",
         seed: 13,

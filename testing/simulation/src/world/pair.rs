@@ -66,6 +66,11 @@ impl Pair {
         }
     }
 
+    /// Applies to the members that start from now on.
+    pub(super) fn suspect_after(&mut self) -> &mut Duration {
+        &mut self.config.suspect_after
+    }
+
     fn with(networks: Arc<Networks>, config: PairConfig) -> Self {
         let host = |_| MemberHost {
             process: None,

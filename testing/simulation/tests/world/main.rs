@@ -97,6 +97,26 @@ fn the_service_returns_in_time_in_further_seeds() {
     assert!(output.status.success(), "{}", text(&output));
 }
 
+#[test]
+fn a_takeover_waits_for_no_election() {
+    for (ms, hidden) in [(2700, false), (3000, false), (3300, false), (4000, true)] {
+        let events = format!(r#"[{{"election":{{"hidden":{hidden}}}}}]"#);
+        let plan = format!(r#"{{"copies":2,"suspect_after_ms":{ms},"events":{events}}}"#);
+        let output = hosts(&["run", "--seed", "1", "--plan", &plan]);
+        assert!(output.status.success(), "{plan}: {}", text(&output));
+    }
+}
+
+/// In one of the two runs, the backup reads that very mirror.
+#[test]
+fn a_primary_that_reaches_only_one_mirror_is_replaced_in_time() {
+    for mirror in 0..2 {
+        let plan = format!(r#"{{"copies":2,"events":[{{"one-mirror":{{"mirror":{mirror}}}}}]}}"#);
+        let output = hosts(&["run", "--seed", "1", "--plan", &plan]);
+        assert!(output.status.success(), "{plan}: {}", text(&output));
+    }
+}
+
 /// No client opens the region again, so only the resync of `outlive-server` can fill the mirror.
 #[test]
 fn the_manager_resyncs_a_mirror_of_an_unused_region() {

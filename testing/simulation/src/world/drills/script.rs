@@ -23,6 +23,7 @@ use crate::world::{HostPlan, Victim, block_on_for, history};
 const SITE: HostPlan = HostPlan {
     copies: 2,
     large: false,
+    suspect_after_ms: None,
     events: Vec::new(),
 };
 

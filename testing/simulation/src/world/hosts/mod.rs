@@ -29,6 +29,11 @@ const FAULTS: usize = 3;
 /// So rarely a run ends with [`HostFault::Unused`], which takes longer than all other faults.
 const UNUSED_ONE_IN: u64 = 16;
 
+/// Seeds that are multiples of this have only a [`HostFault::Election`], with its longer suspicion.
+const ELECTION_EVERY: u64 = 16;
+/// So rarely a run ends with [`HostFault::OneMirror`].
+const ONE_MIRROR_ONE_IN: u64 = 8;
+
 /// Runs of three hosts.
 #[derive(Clone, Copy, Debug)]
 pub struct Hosts;
@@ -41,6 +46,9 @@ pub struct HostPlan {
     /// Whether the pair's snapshots are too large for a takeover to verify them.
     #[serde(default)]
     pub large: bool,
+    /// Replaces the pair's own time. Only [`HostFault::Election`] allows for a longer one.
+    #[serde(default)]
+    pub suspect_after_ms: Option<u64>,
     /// The faults, in order.
     pub events: Vec<HostFault>,
 }
@@ -66,6 +74,11 @@ pub enum HostFault {
     Death { victim: Victim, down_ms: u64 },
     /// The host loses power, and boots only after a region was opened and another one created.
     LongDeath { victim: Victim },
+    /// A host with the primary, a mirror and the active manager loses power. If the next manager is
+    /// `hidden`, it reaches the units, but the pair does not reach it.
+    Election { hidden: bool },
+    /// The primary lives, but reaches no unit except this mirror. It has a single backup.
+    OneMirror { mirror: u8 },
     /// The host sends, but receives nothing.
     Deaf { victim: Victim, for_ms: u64 },
     /// The host receives, but nothing that it sends arrives.
@@ -111,11 +124,22 @@ impl Subject for Hosts {
         let mut plan = HostPlan {
             copies: if chance.below(4) == 0 { 3 } else { 2 },
             large: chance.below(4) == 0,
+            suspect_after_ms: None,
             events: (0..FAULTS).map(|_| HostFault::draw(&mut chance)).collect(),
         };
         if chance.below(UNUSED_ONE_IN) == 0 {
             let mirror = u8::from(chance.below(2) == 0);
             plan.events.push(HostFault::Unused { mirror });
+        }
+        if chance.below(ONE_MIRROR_ONE_IN) == 0 {
+            let mirror = u8::from(chance.below(2) == 0);
+            plan.events.push(HostFault::OneMirror { mirror });
+        }
+        if seed.is_multiple_of(ELECTION_EVERY) {
+            // From before the earliest election until after the latest one.
+            plan.suspect_after_ms = Some(2500 + chance.below(1500));
+            let hidden = chance.below(2) == 0;
+            plan.events = vec![HostFault::Election { hidden }];
         }
         plan
     }

@@ -36,6 +36,8 @@ const MEASURED_FOR: Duration = Duration::from_secs(3);
 /// How long a host is down if the plan does not say. Longer than [`SILENT_HOST`], so that its
 /// return does not hide that the others needed it.
 const DOWN: Duration = Duration::from_millis(600);
+/// After this time the standby managers are ready to replace a new manager.
+const MANAGERS_READY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const CLIENTS: usize = 3;
 /// A region that is opened while a host is dead.
@@ -137,6 +139,8 @@ impl Script {
                     violation("takeover-grows", format!("it read or summed {bytes} bytes"));
                 }
             }
+            HostFault::Election { hidden } => self.election(region, hidden),
+            HostFault::OneMirror { mirror } => self.one_mirror(region, mirror),
             HostFault::Unmanaged => self.unmanaged(),
             HostFault::LongDeath { victim } => self.long_death(self.site.host_of(victim)),
             HostFault::Deaf { victim, for_ms } => {
@@ -180,6 +184,77 @@ impl Script {
             violation("opens-too-late", text);
         }
         self.site.boot(host);
+    }
+
+    fn election(&mut self, region: &RegionView, hidden: bool) {
+        let host = self.gather_roles(region);
+        let hide = |script: &Self, hidden| {
+            for member in (0..UNITS).filter(|other| *other != host) {
+                let managers = (0..UNITS).filter(|other| *other != host);
+                script.separate(member, managers.map(Actor::ManagerOn), hidden);
+            }
+        };
+        hide(self, hidden);
+        self.site.kill(host);
+        self.clients.resting.store(false, Ordering::SeqCst);
+        self.await_takeover();
+        hide(self, false);
+        self.site.boot(host);
+    }
+
+    /// Brings the primary and the active manager to the host of a mirror, and returns that host.
+    fn gather_roles(&mut self, region: &RegionView) -> u8 {
+        self.clients.resting.store(true, Ordering::SeqCst);
+        self.watch(Duration::MAX);
+        let host = self.await_that("a primary beside a mirror", |script| {
+            let host = script.site.primary().ok_or_else(String::new)?;
+            if Site::mirrors(region).contains(&host) {
+                return Ok(host);
+            }
+            if let Some(member) = script.site.pair.member(host) {
+                block_on_for(member.switchover(), WHOLE_AGAIN);
+            }
+            Err(script.site.pair.describe())
+        });
+        for other in (0..UNITS).filter(|other| *other != host) {
+            self.site.managers[usize::from(other)].kill();
+        }
+        self.await_that("the manager beside the primary", |script| {
+            let is_active = script.site.networks.listens(Actor::ManagerOn(host));
+            is_active.then_some(()).ok_or_else(String::new)
+        });
+        self.site.managers.iter_mut().for_each(ManagerHost::start);
+        self.await_whole();
+        self.wait(MANAGERS_READY);
+        host
+    }
+
+    fn one_mirror(&mut self, region: &RegionView, mirror: u8) {
+        let (primary, mirrors) = (self.site.host_of(Victim::Primary), Site::mirrors(region));
+        let reached = mirrors[usize::from(mirror) % mirrors.len()];
+        let others = || (0..UNITS).filter(|unit| *unit != reached).map(Actor::Unit);
+        let spare = (primary + 1) % UNITS;
+        self.site.pair.kill(spare);
+        self.separate(primary, others(), true);
+        self.await_takeover();
+        self.separate(primary, others(), false);
+        self.site.pair.start(spare);
+    }
+
+    /// Holds back everything between a member and these actors, or lets it pass again.
+    fn separate(&self, member: u8, others: impl Iterator<Item = Actor>, blocked: bool) {
+        for other in others {
+            self.site.networks.block(Actor::Member(member), other, blocked);
+            self.site.networks.block(other, Actor::Member(member), blocked);
+        }
+    }
+
+    /// Keeps a fault up for longer than the suspicion and the takeover may take.
+    fn await_takeover(&mut self) {
+        let bound = *self.site.pair.suspect_after() + SILENT_HOST;
+        self.watch(bound);
+        self.wait(bound + DOWN);
+        machine::trace(|| format!("the takeover took {:?}", self.clients.longest_gap(self.watched.0)));
     }
 
     fn unmanaged(&mut self) {

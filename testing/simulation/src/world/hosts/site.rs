@@ -55,6 +55,9 @@ impl Site {
             ),
             networks,
         };
+        if let Some(ms) = plan.suspect_after_ms {
+            *site.pair.suspect_after() = Duration::from_millis(ms);
+        }
         site.units.iter_mut().for_each(UnitHost::start);
         site.managers.iter_mut().for_each(ManagerHost::start);
         site
