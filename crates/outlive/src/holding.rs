@@ -65,6 +65,8 @@ pub struct MemberOrders {
     pub takeover_delay: Duration,
     /// The member should end.
     pub stop: bool,
+    /// How many other members follow as backups. `None` if the manager does not say.
+    pub backups: Option<u32>,
     pause: u64,
 }
 
@@ -216,6 +218,7 @@ impl From<v1::ReportMemberResponse> for MemberOrders {
             stay_back: answer.stay_back,
             takeover_delay: Duration::from_millis(answer.takeover_delay_ms),
             stop: answer.stop,
+            backups: answer.backups,
             pause: answer.pause,
         }
     }

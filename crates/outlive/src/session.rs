@@ -370,7 +370,8 @@ impl Session {
 
 /// Calls to the manager for the rest of this crate.
 impl Session {
-    pub(crate) fn options(&self) -> &SessionOptions {
+    /// The options with which it was connected.
+    pub fn options(&self) -> &SessionOptions {
         &self.options
     }
 

@@ -1837,6 +1837,9 @@ pub struct ReportMemberResponse {
     /// The data addresses of a mirrored region's reachable units.
     #[prost(string, repeated, tag = "12")]
     pub data_ports: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How many other members follow as backups, and are not stuck.
+    #[prost(uint32, optional, tag = "13")]
+    pub backups: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverRequest {
@@ -2092,6 +2095,14 @@ pub enum Condition {
     ProgramFailed = 4,
     /// Its command for takeovers failed.
     HookFailed = 5,
+    /// It is no service, so it needs no backup and may end in any way.
+    Job = 6,
+    /// Its program has closed the region and needs no successor. Only a last report says this.
+    Finished = 7,
+    /// It has refused data for lack of room.
+    Full = 8,
+    /// Its room will grow when the state needs more.
+    CanGrow = 9,
 }
 impl Condition {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2106,6 +2117,10 @@ impl Condition {
             Self::Forked => "CONDITION_FORKED",
             Self::ProgramFailed => "CONDITION_PROGRAM_FAILED",
             Self::HookFailed => "CONDITION_HOOK_FAILED",
+            Self::Job => "CONDITION_JOB",
+            Self::Finished => "CONDITION_FINISHED",
+            Self::Full => "CONDITION_FULL",
+            Self::CanGrow => "CONDITION_CAN_GROW",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2117,6 +2132,10 @@ impl Condition {
             "CONDITION_FORKED" => Some(Self::Forked),
             "CONDITION_PROGRAM_FAILED" => Some(Self::ProgramFailed),
             "CONDITION_HOOK_FAILED" => Some(Self::HookFailed),
+            "CONDITION_JOB" => Some(Self::Job),
+            "CONDITION_FINISHED" => Some(Self::Finished),
+            "CONDITION_FULL" => Some(Self::Full),
+            "CONDITION_CAN_GROW" => Some(Self::CanGrow),
             _ => None,
         }
     }

@@ -120,6 +120,15 @@ impl Membership {
         self.lock().refusal.clone()
     }
 
+    /// Like [`Reporter::leave`](super::Reporter::leave), but does not wait for the last report.
+    pub fn resign(&self, failure: Option<&str>) {
+        self.change(|state| {
+            if state.phase == Phase::Reporting {
+                (state.phase, state.is_due) = (Phase::Leaving(failure.unwrap_or_default().to_owned()), true);
+            }
+        });
+    }
+
     fn overdue(&self, followed: Option<Instant>) -> Duration {
         followed.map_or(Duration::ZERO, |at| {
             at.elapsed().saturating_sub(self.0.follow_every)

@@ -42,22 +42,14 @@ impl Reporter {
     /// Reports that the process ends, on request or because of a `failure`. Waits briefly for that
     /// report.
     pub fn leave(&self, failure: Option<&str>) {
-        self.end(failure);
+        self.0.resign(failure);
         drop(self.0.wait(LAST_REPORT, |state| state.phase == Phase::Ended));
-    }
-
-    fn end(&self, failure: Option<&str>) {
-        self.0.change(|state| {
-            if state.phase == Phase::Reporting {
-                (state.phase, state.is_due) = (Phase::Leaving(failure.unwrap_or_default().to_owned()), true);
-            }
-        });
     }
 }
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.end(None);
+        self.0.resign(None);
     }
 }
 

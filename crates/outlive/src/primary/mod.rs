@@ -47,6 +47,7 @@ pub use reshape::Reshape;
 pub use saving::Saving;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -403,6 +404,12 @@ impl Primary {
         Ok(renamed)
     }
 
+    /// While this is on, the primary reconnects for any time, and its commits wait.
+    /// [`OpenOptions::retry_for`] counts from the moment at which it is turned off.
+    pub fn outlast_outages(&self, is_on: bool) {
+        self.shared.outlasts_outages.store(is_on, Ordering::Relaxed);
+    }
+
     /// The error that ended this primary permanently, if any.
     pub fn ended(&self) -> Option<Error> {
         self.shared.lock().ended.clone()
@@ -414,6 +421,14 @@ impl Primary {
     /// The error that ended this primary. Or that of the last save, if no wait has returned it: the
     /// region is given up all the same.
     pub fn close(mut self) -> Result<()> {
+        self.release()
+    }
+
+    /// Like [`close`](Self::close), for a caller that may [`reopen`](Self::reopen) the region.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn release(&mut self) -> Result<()> {
         self.shared.lock().paused = true;
         self.await_turn(|engine| !engine.is_busy())?;
         self.shared.lock().beat_durably();

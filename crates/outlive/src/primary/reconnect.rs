@@ -30,9 +30,9 @@ struct Expected {
 /// Reconnects within `retry_for` and continues where the connection broke. If that fails, the
 /// primary ends.
 pub(super) fn reconnect(shared: &PrimaryShared) {
-    let began = Instant::now();
+    let mut began = Instant::now();
     while !shared.closing.load(Ordering::Acquire) {
-        let left = shared.retry_for.saturating_sub(began.elapsed());
+        let left = shared.retry_left(&mut began);
         let error = match attempt(shared, left.min(RECONNECT_SLICE)) {
             Ok((link, first_missing)) => {
                 let mut engine = shared.lock();

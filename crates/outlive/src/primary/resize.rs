@@ -113,9 +113,9 @@ fn move_and_seal(
     plan: impl Fn(&Writer, u64) -> Planned,
     begun: &mut bool,
 ) -> Result<()> {
-    let began = Instant::now();
+    let mut began = Instant::now();
     loop {
-        let left = shared.retry_for.saturating_sub(began.elapsed());
+        let left = shared.retry_left(&mut began);
         let mut link = shared
             .session
             .reconnect_primary(&shared.name, shared.id, (shared.generation, &shared.owner), left)?

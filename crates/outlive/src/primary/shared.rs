@@ -41,6 +41,8 @@ pub(super) struct PrimaryShared {
     /// The primary's own thread, once it runs.
     pub(super) driver: OnceLock<Thread>,
     pub(super) closing: AtomicBool,
+    /// See [`Primary::outlast_outages`](super::Primary::outlast_outages).
+    pub(super) outlasts_outages: AtomicBool,
     pub(super) damage: DamagePoll,
 }
 
@@ -99,7 +101,18 @@ impl PrimaryShared {
             driver: OnceLock::new(),
             damage: DamagePoll::default(),
             closing: AtomicBool::new(false),
+            outlasts_outages: AtomicBool::new(false),
         }
+    }
+
+    /// How much longer to retry in an outage that `began` then. The time does not run while the
+    /// primary outlasts outages.
+    pub(super) fn retry_left(&self, began: &mut Instant) -> Duration {
+        if self.outlasts_outages.load(Ordering::Relaxed) {
+            *began = Instant::now();
+            return Duration::MAX;
+        }
+        self.retry_for.saturating_sub(began.elapsed())
     }
 
     pub(super) fn lock(&self) -> Held<'_> {

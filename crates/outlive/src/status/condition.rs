@@ -18,6 +18,14 @@ pub enum Condition {
     ProgramFailed,
     /// Its command for takeovers failed.
     HookFailed,
+    /// It is no service, so it needs no backup and may end in any way.
+    Job,
+    /// Its program has closed the region and needs no successor. Only a last report says this.
+    Finished,
+    /// It has refused data for lack of room.
+    Full,
+    /// Its room will grow when the state needs more.
+    CanGrow,
 }
 
 impl Condition {
@@ -31,6 +39,10 @@ impl Condition {
             Self::Forked => sentences::FORKED,
             Self::ProgramFailed => sentences::PROGRAM_FAILED,
             Self::HookFailed => sentences::HOOK_FAILED,
+            Self::Job => "it is no service",
+            Self::Finished => "it has finished",
+            Self::Full => "it is full",
+            Self::CanGrow => "it can grow",
         }
     }
 
@@ -42,6 +54,10 @@ impl Condition {
             v1::Condition::Forked => Self::Forked,
             v1::Condition::ProgramFailed => Self::ProgramFailed,
             v1::Condition::HookFailed => Self::HookFailed,
+            v1::Condition::Job => Self::Job,
+            v1::Condition::Finished => Self::Finished,
+            v1::Condition::Full => Self::Full,
+            v1::Condition::CanGrow => Self::CanGrow,
         })
     }
 
@@ -52,6 +68,10 @@ impl Condition {
             Self::Forked => v1::Condition::Forked,
             Self::ProgramFailed => v1::Condition::ProgramFailed,
             Self::HookFailed => v1::Condition::HookFailed,
+            Self::Job => v1::Condition::Job,
+            Self::Finished => v1::Condition::Finished,
+            Self::Full => v1::Condition::Full,
+            Self::CanGrow => v1::Condition::CanGrow,
         }
     }
 }
