@@ -5,7 +5,8 @@
 //! works at any address, and zeroes are an empty heap.
 //!
 //! ```text
-//! heap:        span | first root | occupied classes (2) | first free block of each class | blocks
+//! heap:        span | first root | occupied classes (2) | first free block of each class |
+//!              edition | free bytes | blocks
 //! used block:  tag | the program's bytes, aligned to 16
 //! free block:  tag | next | previous | ... | size
 //! tag:         MARK | size | FOLLOWS_FREE | FREE
@@ -15,6 +16,8 @@
 //! of this, so each offset is checked and each walk is bounded.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use zerocopy::FromBytes;
 
 use crate::format::{GRAIN_BYTES, WORD_BYTES};
 use crate::memory::View;
@@ -27,6 +30,11 @@ pub(crate) const FIRST_ROOT: usize = 8;
 /// Two words with a bit for each class that has a free block.
 const OCCUPIED: usize = 16;
 const LISTS: usize = 32;
+/// The word that says which defaults the heap has. Release 0.1.0 leaves it alone.
+pub(crate) const EDITION: usize = 2048 - 3 * WORD_BYTES;
+/// The word that counts the bytes of free blocks. Release 0.1.0 does not keep it, so no allocation
+/// depends on it.
+const FREE_BYTES: usize = 2048 - 2 * WORD_BYTES;
 const FIRST_BLOCK: usize = 2048 - WORD_BYTES;
 
 const NEXT: usize = WORD_BYTES;
@@ -87,6 +95,12 @@ impl Arena<'_> {
     /// Frees what [`allocate`](Self::allocate) has returned.
     pub(crate) fn free(&mut self, offset: usize) -> Result<()> {
         self.release(offset.wrapping_sub(WORD_BYTES))
+    }
+
+    /// Bytes of the used blocks and of the allocator's own data.
+    pub(crate) fn used(&mut self) -> usize {
+        let words = self.0.mapping.words();
+        used(|offset| words[offset / WORD_BYTES].load(Relaxed))
     }
 
     /// Checks the tags of all blocks, and the links and sizes in the free ones.
@@ -198,7 +212,8 @@ impl Arena<'_> {
         self.write(block + PREVIOUS, 0)?;
         self.write(block + size - WORD_BYTES, size)?;
         self.set_bits(block + size, FOLLOWS_FREE, true)?;
-        self.set_first(class(size), block)
+        self.set_first(class(size), block)?;
+        self.count_free(size.cast_signed())
     }
 
     /// Takes a free block out of its list, and returns its size.
@@ -212,7 +227,15 @@ impl Arena<'_> {
             0 => self.set_first(class(tag & SIZE), next)?,
             _ => self.write(previous + NEXT, next)?,
         }
+        self.count_free(-(tag & SIZE).cast_signed())?;
         Ok(tag & SIZE)
+    }
+
+    /// A count that is wrong becomes right again when no block is free.
+    fn count_free(&mut self, more: isize) -> Result<()> {
+        let is_any_free = (self.read(OCCUPIED)? | self.read(OCCUPIED + WORD_BYTES)?) != 0;
+        let bytes = self.read(FREE_BYTES)?.saturating_add_signed(more);
+        self.write(FREE_BYTES, if is_any_free { bytes } else { 0 })
     }
 
     /// The previous and the next block in a free block's list. Both must lead back to it.
@@ -249,7 +272,7 @@ impl Arena<'_> {
     }
 
     /// Where the last block ends.
-    fn end(&mut self) -> Result<usize> {
+    pub(crate) fn end(&mut self) -> Result<usize> {
         let span = self.read(SPAN)?;
         expect(
             span <= self.0.top - FIRST_BLOCK && span.is_multiple_of(ALIGNMENT),
@@ -262,6 +285,17 @@ impl Arena<'_> {
         expect(offset < self.0.top && offset.is_multiple_of(WORD_BYTES), offset)?;
         Ok(&self.0.mapping.words()[offset / WORD_BYTES])
     }
+}
+
+/// Like [`Arena::used`], for the bytes of an image.
+pub(crate) fn used_in(image: &[u8]) -> usize {
+    used(|offset| usize::read_from_prefix(&image[offset..]).map_or(0, |(word, _)| word))
+}
+
+fn used(word: impl Fn(usize) -> usize) -> usize {
+    word(SPAN)
+        .saturating_sub(word(FREE_BYTES))
+        .saturating_add(FIRST_BLOCK)
 }
 
 /// Below 512 bytes each size is a class. From there on, each power of two has two.
@@ -315,6 +349,9 @@ mod tests {
         for round in 0.. {
             if round % 100 == 0 {
                 arena.verify().unwrap();
+                let size = |(at, _): &(usize, Vec<u8>)| arena.tag(at - WORD_BYTES).unwrap() & SIZE;
+                let blocks: usize = live.iter().map(size).sum();
+                assert_eq!(arena.used(), FIRST_BLOCK + blocks);
             }
             if round < 50_000 && (live.is_empty() || random.u8(..5) < 3) {
                 let (bytes, alignment) = (random.usize(..1 << 16) >> random.u8(..16), 1 << random.u8(..10));

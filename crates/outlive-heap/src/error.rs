@@ -33,8 +33,9 @@ pub enum Error {
         sequence: u64,
         problem: String,
     },
-    /// No free block is large enough.
-    #[error("the heap of {size} bytes has no room for {wanted} more: open it with a larger size")]
+    /// No free block is large enough. [`Heap::obstacle`](crate::Heap::obstacle) says why the heap
+    /// has not grown.
+    #[error("the heap of {size} bytes has no room for {wanted} more, and cannot grow that far")]
     Full { size: usize, wanted: usize },
     /// The allocator's own data is not valid.
     #[error(
@@ -45,6 +46,9 @@ pub enum Error {
     /// [Checking](crate::Options::checks) has found changes that the finder missed.
     #[error("nothing was committed, and the next commit includes these changes: {0}")]
     Missed(Findings),
+    /// An operator has run `outlive stop`. The program should exit, and not be restarted.
+    #[error("an operator has stopped heap {region}, which keeps all its commits")]
+    Stopped { region: String },
     /// The operating system refused.
     #[error("cannot {action}: {cause}")]
     System { action: String, cause: Arc<io::Error> },
@@ -61,6 +65,7 @@ impl Error {
             Self::Full { .. } => 5,
             Self::Unusable { .. } | Self::Overwritten { .. } => 11,
             Self::Missed(_) => 13,
+            Self::Stopped { .. } => 19,
         }
     }
 

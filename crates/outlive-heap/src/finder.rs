@@ -100,30 +100,38 @@ pub(crate) struct OpenPages {
 impl OpenPages {
     /// For a view that equals the image.
     pub(crate) fn new(method: Method, view: &Mapping) -> Result<Self> {
-        let pages = PageSet {
-            list: Vec::new(),
-            is_listed: vec![false; view.len() / PAGE_BYTES],
-        };
         let mut open = Self {
             method,
-            pages,
+            pages: PageSet::default(),
             changed: 0,
             wasted: 0,
             scanned: None,
         };
-        open.close_all(view)?;
+        open.extend(view)?;
         Ok(open)
     }
 
     /// For a view that equals the image.
     pub(crate) fn close_all(&mut self, view: &Mapping) -> Result<()> {
-        if let Method::Userfaultfd(tracker) = &self.method {
-            tracker
-                .protect(view)
-                .map_err(Error::system("track writes to the heap"))?;
-        }
+        self.protect(view, 0)?;
         self.forget();
         Ok(())
+    }
+
+    /// Adds the pages by which the view has grown, as closed ones.
+    pub(crate) fn extend(&mut self, view: &Mapping) -> Result<()> {
+        self.protect(view, self.pages.is_listed.len() * PAGE_BYTES)?;
+        self.pages.is_listed.resize(view.len() / PAGE_BYTES, false);
+        Ok(())
+    }
+
+    fn protect(&self, view: &Mapping, from: usize) -> Result<()> {
+        match &self.method {
+            Method::Userfaultfd(tracker) if from < view.len() => tracker
+                .protect(view, from)
+                .map_err(Error::system("track writes to the heap")),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn finder(&self) -> Finder {
@@ -190,6 +198,7 @@ impl OpenPages {
 }
 
 /// A set whose operations take no longer in a larger heap.
+#[derive(Default)]
 struct PageSet {
     list: Vec<usize>,
     is_listed: Vec<bool>,

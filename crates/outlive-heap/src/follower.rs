@@ -9,6 +9,7 @@ use outlive::{Backup, Fresh, Overrun, Relation, Set, SetKind, SnapshotInfo};
 
 use crate::finder::Method;
 use crate::format::{Fault, HEADER_BYTES, Header, Kind};
+use crate::image::Image;
 use crate::memory::Memory;
 use crate::rescue::Rescue;
 use crate::{Error, Options, Result};
@@ -150,9 +151,11 @@ impl Follower {
     }
 
     fn commit(&self) -> u64 {
-        self.memory
-            .as_ref()
-            .map_or(0, |memory| memory.image.header.commit)
+        self.image().map_or(0, |image| image.header.commit)
+    }
+
+    pub(crate) fn image(&self) -> Option<&Image> {
+        self.memory.as_ref().map(|memory| &memory.image)
     }
 
     /// Warns of sets that were read, and that the region's history lacks.

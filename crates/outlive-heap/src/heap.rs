@@ -1,14 +1,17 @@
 //! A heap that this process owns.
 
 use std::ptr::NonNull;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use outlive::{Commit, Confirm};
+use outlive::{Commit, Confirm, SessionOptions};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::arena::Arena;
+use crate::arena::{Arena, EDITION};
+use crate::growth::{Grower, Shortage};
+use crate::member::Seat;
 use crate::memory::{self, View};
-use crate::repair::Watched;
+use crate::owner::Owner;
+use crate::recorder::{Recorder, lock};
 use crate::roots::ROOT_ALIGNMENT;
 use crate::sys::Reservation;
 use crate::{Error, Finder, Findings, Location, Options, Result, check};
@@ -19,7 +22,11 @@ use crate::{Error, Finder, Findings, Location, Options, Result, check};
 /// [`close`](Self::close). A forked child lacks the memory, and must not use or drop the heap.
 pub struct Heap {
     view: View,
-    recorder: Watched,
+    owner: Arc<Mutex<Owner>>,
+    /// It is dropped after the owner, so that the last report follows the region's close.
+    seat: Arc<Seat>,
+    grower: Grower,
+    obstacle: Option<String>,
     checks: bool,
     /// What the last commit's check has found, so that it is not logged again.
     logged_pointers: Vec<(Location, String)>,
@@ -28,6 +35,24 @@ pub struct Heap {
     /// The error that has ended the heap.
     failure: Option<Error>,
     pub(crate) doubt: Option<String>,
+}
+
+/// How full a heap is, and what protects it; see [`Heap::status`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// Bytes of the heap now.
+    pub size: usize,
+    /// Bytes of its allocated blocks, with the allocator's own data.
+    pub used: usize,
+    /// How many standbys follow it. `None` while no manager says.
+    pub standbys: Option<u32>,
+    /// An allocation was refused, and the program has not freed as much since.
+    pub is_full: bool,
+    /// An operator has turned takeovers off.
+    pub is_paused: bool,
+    /// The owner has a connection to its region. Commits wait while it has none.
+    pub is_connected: bool,
 }
 
 /// A named block; see [`Heap::root`].
@@ -47,16 +72,54 @@ pub struct KeepMapped {
 }
 
 impl Heap {
-    pub(crate) fn new(view: View, recorder: Watched, options: &Options) -> Self {
-        Self {
+    pub(crate) fn new(
+        mut view: View,
+        recorder: Recorder,
+        seat: Arc<Seat>,
+        options: &Options,
+    ) -> Result<Self> {
+        let has_new_defaults = Arena(&mut view).read(EDITION)? > 0;
+        let has_retry_time = options.retry_for.is_some()
+            || recorder.rescue.session.options().retry_for != SessionOptions::default().retry_for;
+        let grower = Grower::new(options, has_new_defaults);
+        grower.post(&seat.board, &recorder.primary, view.shape.size);
+        seat.board.post_used(Arena(&mut view).used());
+        Ok(Self {
             view,
-            recorder,
+            owner: Owner::start(recorder, &seat.board, has_new_defaults && !has_retry_time)?,
+            seat,
+            grower,
+            obstacle: None,
             checks: options.checks,
             logged_pointers: Vec::new(),
             new_root: None,
             failure: None,
             doubt: None,
-        }
+        })
+    }
+
+    /// Says how full the heap is and how many standbys it has, without asking a server. An idle
+    /// program can call this regularly to learn that it no longer owns the heap.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`]; [`outlive::Error::Fenced`] after a switchover or a takeover; any other
+    /// error that has ended the heap.
+    pub fn status(&mut self) -> Result<Status> {
+        let is_connected = lock(&self.owner).check()?.primary.copies() > 0;
+        let board = &self.seat.board;
+        Ok(Status {
+            size: self.view.shape.size,
+            used: Arena(&mut self.view).used(),
+            standbys: board.standbys(),
+            is_full: board.is_full(),
+            is_paused: board.membership.is_paused(),
+            is_connected,
+        })
+    }
+
+    /// After [`Error::Full`]: why the heap has not grown, and what to do about it.
+    pub fn obstacle(&self) -> Option<&str> {
+        self.obstacle.as_deref()
     }
 
     /// Why acknowledged commits may be missing: the region had lost some that this process had read
@@ -111,8 +174,8 @@ impl Heap {
             self.check_commit()?;
         }
         self.new_root = None;
-        let committed = self.recorder.lock().commit(&mut self.view);
-        committed.inspect_err(|error| self.end(error))
+        let committed = lock(&self.owner).commit(&mut self.view);
+        committed.inspect_err(|error| self.failure = Some(error.clone()))
     }
 
     /// Undoes all changes since the last commit, including allocations. With [`Finder::Touch`] it
@@ -128,8 +191,8 @@ impl Heap {
                 "a rollback would remove the new root {name:?}: commit after creating roots"
             )));
         }
-        let recorder = self.recorder.lock();
-        let (view, image) = (&mut self.view, recorder.image());
+        let owner = lock(&self.owner);
+        let (view, image) = (&mut self.view, owner.recorder.image());
         if view.open.finder() == Finder::Touch {
             view.open.touch(0..view.top);
         }
@@ -140,7 +203,9 @@ impl Heap {
                 view.mapping.bytes_mut()[page].copy_from_slice(old);
             }
         }
-        (view.shape, view.top) = (image.header.shape, image.header.top);
+        // A heap that has grown keeps its size.
+        (view.shape.layout, view.top) = (image.header.shape.layout, image.header.top);
+        self.seat.board.post_used(Arena(view).used());
         Ok(())
     }
 
@@ -158,7 +223,7 @@ impl Heap {
             ));
         }
         let view = &mut self.view;
-        if view.mapping.bytes()[..view.top] != self.recorder.lock().image().bytes()[..view.top] {
+        if view.mapping.bytes()[..view.top] != lock(&self.owner).recorder.image().bytes()[..view.top] {
             return Err(Error::invalid(
                 "a trim would undo uncommitted changes: commit first",
             ));
@@ -186,7 +251,7 @@ impl Heap {
     /// [`Error::Overwritten`] if the program has damaged the allocator; [`Error::System`].
     pub fn check(&mut self) -> Result<Findings> {
         Arena(&mut self.view).verify()?;
-        let missed = check::missed(&mut self.view, self.recorder.lock().image().bytes())?;
+        let missed = check::missed(&mut self.view, lock(&self.owner).recorder.image().bytes())?;
         let pointers = check::pointers(&mut self.view)?;
         Ok(Findings { missed, pointers })
     }
@@ -203,7 +268,7 @@ impl Heap {
     /// As for [`outlive::Primary::confirm`].
     pub fn confirm(&self) -> Result<Confirm> {
         self.ensure_alive()?;
-        Ok(self.recorder.lock().primary.confirm()?)
+        Ok(lock(&self.owner).obey()?.primary.confirm()?)
     }
 
     /// How commits find changes.
@@ -217,14 +282,15 @@ impl Heap {
     /// The error that has ended the heap; [`Error::System`].
     pub fn has_changes(&mut self) -> Result<bool> {
         self.ensure_alive()?;
-        let recorder = self.recorder.lock();
-        let (view, image) = (&mut self.view, recorder.image());
+        let owner = lock(&self.owner);
+        let (view, image) = (&mut self.view, owner.recorder.image());
         let mut pages = view.open.find(&view.mapping, view.top)?;
         Ok(pages.any(|page| view.mapping.bytes()[page.clone()] != image.bytes()[page]))
     }
 
     /// Waits for all commits, and lets a standby take over. Uncommitted changes are discarded with
-    /// a warning in the log.
+    /// a warning in the log. In an outage this gives up after the session's retry time, so wait for
+    /// the last commit first if it matters.
     ///
     /// # Errors
     /// The error that has ended the heap.
@@ -235,11 +301,11 @@ impl Heap {
             .map_err(Error::system("close the heap"))?;
         if self.has_changes()? {
             tracing::warn!(
-                heap = self.recorder.lock().primary.name(),
+                heap = lock(&self.owner).recorder.primary.name(),
                 "closing discards the changes since the last commit"
             );
         }
-        self.recorder.into_inner().close()
+        lock(&self.owner).close()
     }
 }
 
@@ -252,7 +318,7 @@ impl Heap {
     /// [`outlive::Error::Invalid`] if the root has another size or fingerprint; otherwise as for
     /// [`allocate`](Self::allocate).
     pub fn root(&mut self, name: &str, bytes: usize, fingerprint: u64) -> Result<Root> {
-        let (offset, is_new) = Arena(&mut self.view).root(name, bytes, fingerprint)?;
+        let (offset, is_new) = self.with_room(|arena| arena.root(name, bytes, fingerprint))?;
         if is_new {
             self.new_root = Some(name.to_owned());
         }
@@ -262,15 +328,16 @@ impl Heap {
         })
     }
 
-    /// Allocates a block with any content. It counts as [touched](Self::touch).
+    /// Allocates a block with any content. It counts as [touched](Self::touch). If it does not fit,
+    /// the call waits while the heap [grows](Options::max_size). No block moves.
     ///
     /// Code that uses such pointers must not write during a `commit`, `rollback`, `trim`, `check`,
     /// `has_changes`, `slice`, `value` or `close`.
     ///
     /// # Errors
-    /// [`Error::Full`], [`Error::Overwritten`].
+    /// [`Error::Full`], [`Error::Overwritten`]; the error that has ended the heap, if it must grow.
     pub fn allocate(&mut self, bytes: usize, alignment: usize) -> Result<NonNull<u8>> {
-        let offset = Arena(&mut self.view).allocate(bytes, alignment)?;
+        let offset = self.with_room(|arena| arena.allocate(bytes, alignment))?;
         Ok(self.view.mapping.pointer(offset))
     }
 
@@ -280,7 +347,9 @@ impl Heap {
     /// [`outlive::Error::Invalid`] or [`Error::Overwritten`] if no such block begins there.
     pub fn free(&mut self, block: NonNull<u8>) -> Result<()> {
         let offset = self.offset_of(block.as_ptr(), 0)?;
-        Arena(&mut self.view).free(offset)
+        Arena(&mut self.view).free(offset)?;
+        self.seat.board.post_used(Arena(&mut self.view).used());
+        Ok(())
     }
 
     /// [`LOCAL_BYTES`](crate::LOCAL_BYTES) that are never saved, and are zero for each new owner.
@@ -302,10 +371,33 @@ impl Heap {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// The program may live on without closing the heap, and a standby must not wait for that.
-    fn end(&mut self, error: &Error) {
-        self.failure = Some(error.clone());
-        self.recorder.lock().primary.fail();
+    /// Repeats an allocation while the heap grows for it.
+    fn with_room<T>(&mut self, allocate: impl Fn(&mut Arena<'_>) -> Result<T>) -> Result<T> {
+        loop {
+            let mut arena = Arena(&mut self.view);
+            let (allocated, used) = (allocate(&mut arena), arena.used());
+            let board = &self.seat.board;
+            board.post_used(used);
+            let Err(Error::Full { size, wanted }) = allocated else {
+                return allocated;
+            };
+            let least_size = arena.end()?.saturating_add(wanted).max(size + 1);
+            let shortage = Shortage {
+                wanted,
+                used,
+                least_size,
+            };
+            let mut owner = lock(&self.owner);
+            owner.check()?;
+            if let Err(obstacle) = self.grower.grow(&mut self.view, &mut owner, &shortage) {
+                owner.check()?;
+                board.post_refusal(wanted, &obstacle);
+                self.obstacle = Some(obstacle);
+                return allocated;
+            }
+            self.grower
+                .post(board, &owner.recorder.primary, self.view.shape.size);
+        }
     }
 
     fn check_commit(&mut self) -> Result<()> {
@@ -318,7 +410,7 @@ impl Heap {
             .iter()
             .any(|found| !self.logged_pointers.contains(found))
         {
-            tracing::warn!(heap = self.recorder.lock().primary.name(), "{findings}");
+            tracing::warn!(heap = lock(&self.owner).recorder.primary.name(), "{findings}");
         }
         self.logged_pointers = findings.pointers;
         Ok(())
@@ -344,7 +436,7 @@ fn a_standby_takes_over_from_an_ended_heap_that_is_still_open() {
     *heap.value::<u64>("count").unwrap() = 7;
     heap.commit().unwrap().wait().unwrap();
     let mut standby = open();
-    heap.end(&Error::invalid("the finder has failed"));
+    lock(&heap.owner).fail(&Error::invalid("the finder has failed"));
     let mut successor = standby.own_within(std::time::Duration::from_secs(60)).unwrap();
     assert_eq!(*successor.value::<u64>("count").unwrap(), 7);
     assert!(heap.close().unwrap_err().to_string().contains("the finder"));

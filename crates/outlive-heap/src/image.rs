@@ -32,6 +32,11 @@ impl Image {
         self.mapping.bytes()
     }
 
+    /// Makes room for a heap of this size.
+    pub(crate) fn extend(&mut self, size: usize) -> std::io::Result<()> {
+        self.mapping.extend(size)
+    }
+
     /// A range to overwrite. Its frozen pages are set aside first.
     pub(crate) fn bytes_mut(&mut self, range: Range<usize>) -> &mut [u8] {
         let first = self.frozen.start.max(range.start / PAGE_BYTES);

@@ -38,6 +38,7 @@
 //! - Each snapshot holds exactly one commit, and needs no update.
 //! - Changes are applied only to the commit before them.
 //! - A standby checks the layout number and maps the address before it fences the owner.
+//! - An owner that obeys `switchover` or `stop` first completes every commit that has begun.
 //! - A failed commit ends the heap. Open it again to learn what the region holds.
 
 mod arena;
@@ -49,13 +50,15 @@ mod findings;
 mod follower;
 #[doc(hidden)]
 pub mod format;
+mod growth;
 mod heap;
 mod image;
+mod member;
 mod memory;
 mod options;
+mod owner;
 mod recorder;
 mod region;
-mod repair;
 mod rescue;
 mod roots;
 mod standby;
@@ -64,7 +67,7 @@ mod sys;
 pub use error::Error;
 pub use finder::Finder;
 pub use findings::{Findings, Location};
-pub use heap::{Heap, KeepMapped, Root};
+pub use heap::{Heap, KeepMapped, Root, Status};
 pub use memory::LOCAL_BYTES;
 pub use options::{Address, Options};
 #[doc(hidden)]

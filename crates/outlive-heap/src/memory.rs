@@ -14,11 +14,15 @@ pub const LOCAL_BYTES: usize = GRAIN_BYTES;
 
 /// Where new heaps go: first address, distance between two heaps, and number of places. Linux and
 /// AddressSanitizer leave the first zone free. The second suits ThreadSanitizer and 39-bit arm64.
-const ZONES: [(usize, usize, usize); 2] = [(0x2000_0000_0000, 64 << 30, 512), (0x20_0000_0000, 4 << 30, 32)];
+const ZONES: Zones = [(0x2000_0000_0000, 64 << 30, 512), (0x20_0000_0000, 4 << 30, 32)];
+/// The same for heaps that may be anywhere. Linux would leave no room above them for their growth.
+const ZONES_FOR_ANY: Zones = [(0x4000_0000_0000, 64 << 30, 255), (0x41_0000_0000, 4 << 30, 14)];
 /// A name also shifts its places by one of so many fractions, so that small heaps seldom collide.
 const SHIFTS: usize = 1024;
 /// Linux frees a smaller heap in about the time that a takeover needs anyway.
 const KEEPER_FROM_BYTES: usize = 128 << 20;
+
+type Zones = [(usize, usize, usize); 2];
 
 /// The program's side of a heap.
 pub(crate) struct View {
@@ -29,6 +33,20 @@ pub(crate) struct View {
     pub(crate) shape: Shape,
     /// As the next commit will record it.
     pub(crate) top: usize,
+}
+
+impl View {
+    /// Maps view and image for a heap of this size. The program's pointers stay valid.
+    pub(crate) fn extend(&mut self, image: &mut Image, size: usize, options: &Options) -> Result<()> {
+        let action = "map more of the heap; check `ulimit -a`, and for another heap above its address";
+        let extended = self
+            .mapping
+            .extend_in_place(size)
+            .and_then(|()| image.extend(size));
+        extended.map_err(Error::system(action))?;
+        start_keeper_for(size, options);
+        self.open.extend(&self.mapping)
+    }
 }
 
 /// A mapped heap that no program uses yet.
@@ -45,18 +63,23 @@ impl Memory {
     pub(crate) fn map(name: &str, stored: Header, options: &Options, method: &Method) -> Result<Self> {
         let mut shape = agree(name, stored.shape, options.shape()?)?;
         let (local, (shared, mapping)) = match (options.address, shape.address) {
-            (Address::Any, _) => map_at(0, shape.size).map_err(Error::system("map the heap"))?,
+            (Address::Any, _) => places(ZONES_FOR_ANY, name)
+                .find_map(|address| map_at(address, shape.size).ok())
+                .map_or_else(|| map_at(0, shape.size), Ok)
+                .map_err(Error::system("map the heap"))?,
             (_, 0) => map_at_free_place(name, shape.size)?,
             (_, address) => map_at(address, shape.size).map_err(Error::system(format!(
                 "map heap {name} at its address {address:#x}, where this process may already have it or another heap"
             )))?,
         };
-        if options.address != Address::Any {
+        // Nothing comes to a fixed address by itself, and a daemon's child may want the heap there.
+        if options.address == Address::Any {
+            local.hold_place_in_children();
+            mapping.hold_place_in_children();
+        } else {
             shape.address = mapping.address();
         }
-        if options.starts_keeper && shape.size >= KEEPER_FROM_BYTES {
-            start_keeper();
-        }
+        start_keeper_for(shape.size, options);
         let (open, top) = (OpenPages::new(method.clone(), &mapping)?, stored.top);
         Ok(Self {
             image: Image::new(stored, shared),
@@ -120,7 +143,7 @@ fn map_at(address: usize, size: usize) -> io::Result<(Mapping, (Mapping, Mapping
 }
 
 fn map_at_free_place(name: &str, size: usize) -> Result<(Mapping, (Mapping, Mapping))> {
-    if let Some(mapped) = places(name).find_map(|address| map_at(address, size).ok()) {
+    if let Some(mapped) = places(ZONES, name).find_map(|address| map_at(address, size).ok()) {
         return Ok(mapped);
     }
     // The addresses are to blame only if the heap fits elsewhere.
@@ -130,9 +153,9 @@ fn map_at_free_place(name: &str, size: usize) -> Result<(Mapping, (Mapping, Mapp
 }
 
 /// The order depends on the name, so that heaps of different programs can usually share a process.
-fn places(name: &str) -> impl Iterator<Item = usize> {
+fn places(zones: Zones, name: &str) -> impl Iterator<Item = usize> {
     let hash = crc32c::crc32c(name.as_bytes()) as usize;
-    ZONES.into_iter().flat_map(move |(first, distance, count)| {
+    zones.into_iter().flat_map(move |(first, distance, count)| {
         let first = first + hash / count % SHIFTS * (distance / SHIFTS);
         (hash..hash + count).map(move |place| first + place % count * distance)
     })
@@ -158,8 +181,11 @@ fn names_pins(report: &str) -> bool {
     })
 }
 
-fn start_keeper() {
+fn start_keeper_for(size: usize, options: &Options) {
     static STARTED: Once = Once::new();
+    if !options.starts_keeper || size < KEEPER_FROM_BYTES {
+        return;
+    }
     STARTED.call_once(|| {
         if let Err(error) = outlive_pair::start_keeper() {
             tracing::info!(%error, "no keeper: a standby learns later when this process is killed");
@@ -169,7 +195,7 @@ fn start_keeper() {
 
 #[test]
 fn numbered_heaps_get_addresses_of_their_own() {
-    let first = |number| places(&format!("shard-{number}")).next();
+    let first = |number| places(ZONES, &format!("shard-{number}")).next();
     assert_eq!(
         (0..200)
             .map(first)

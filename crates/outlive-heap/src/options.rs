@@ -11,10 +11,14 @@ use crate::{Error, Finder, Result};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Bytes of the heap, rounded up to 64 KiB. Only the allocated part takes memory. A missing
+    /// Bytes of the heap at first, rounded up to 64 KiB. Only allocated ones take memory. A missing
     /// region is created, 2.5 times as large and up to 4 MiB more. A smaller heap grows when this
     /// process becomes its owner; a standby that cannot grow it warns. 0: the heap must exist.
     pub size: usize,
+    /// The heap grows up to this size when an allocation does not fit. `None`: as far as its units
+    /// have room, but not for a block that exceeds both the heap and twice its used bytes. A heap
+    /// that release 0.1.0 created grows in use only if this is set.
+    pub max_size: Option<usize>,
     /// The version of the program's data structures. A heap with another number is refused.
     pub layout: u64,
     /// Where the heap is mapped.
@@ -25,7 +29,7 @@ pub struct Options {
     /// an error, and a pointer that leads outside is logged. `OUTLIVE_HEAP_CHECK=1` sets this.
     pub checks: bool,
     /// Names a service. `outlive status` reports a problem if a named owner dies without a
-    /// successor.
+    /// successor, has lost its standby, or is full.
     pub owner: String,
     /// Level of the commits. `None`: the strongest that the unit's medium offers.
     pub level: Option<Level>,
@@ -34,7 +38,9 @@ pub struct Options {
     /// A standby replaces an owner that is silent for this long. The default is 3 s, because a
     /// replaced program usually ends. A killed owner is replaced immediately.
     pub suspect_after: Duration,
-    /// An outage of this length ends the owner. `None`: as set for the session.
+    /// An outage of this length ends the owner. `None`: the owner waits for any time, unless the
+    /// session has another time than the default, or release 0.1.0 created the heap. The session's
+    /// time counts then.
     pub retry_for: Option<Duration>,
     /// Whether a heap of 128 MiB or more [starts a keeper](outlive_pair::start_keeper). Turn this
     /// off in a process that will call `exec`.
@@ -58,6 +64,7 @@ impl Options {
     pub fn new(size: usize) -> Self {
         Self {
             size,
+            max_size: None,
             layout: 0,
             address: Address::Any,
             finder: None,
@@ -77,6 +84,9 @@ impl Options {
             return Err(Error::invalid(format!(
                 "a heap has at most {MAX_HEAP_BYTES} bytes"
             )));
+        }
+        if self.max_size.is_some_and(|max_size| max_size < self.size) {
+            return Err(Error::invalid("a heap's max_size cannot be less than its size"));
         }
         let address = match self.address {
             Address::At(address) if address <= GRAIN_BYTES || !address.is_multiple_of(GRAIN_BYTES) => {

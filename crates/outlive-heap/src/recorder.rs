@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use outlive::{Commit, Primary, bugs};
+use outlive::{Commit, Primary, Relation, bugs};
 
 use crate::comparison::Comparison;
 use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
@@ -26,6 +26,7 @@ const ASKS_AT_CLOSE: Duration = Duration::from_secs(1);
 /// See the module. Dropping it ends the primary, and with that a fold.
 pub(crate) struct Recorder {
     pub(crate) primary: Primary,
+    pub(crate) rescue: Rescue,
     image: Arc<Mutex<Image>>,
     fold: Option<JoinHandle<Result<Commit>>>,
     /// The next commit must be a snapshot: one is announced, or the region lacks the image.
@@ -36,21 +37,26 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     pub(crate) fn new(primary: Primary, image: Image, owes_snapshot: bool, rescue: Rescue) -> Self {
-        let image = Arc::new(Mutex::new(image));
+        let recorder = Self {
+            primary,
+            rescue,
+            image: Arc::new(Mutex::new(image)),
+            fold: None,
+            owes_snapshot,
+            is_committing: false,
+        };
+        recorder.prepare_rescue();
+        recorder
+    }
+
+    fn prepare_rescue(&self) {
         // A commit that the program keeps must not keep the image mapped.
-        let weak = Arc::downgrade(&image);
-        primary.on_setback(move |setback| {
+        let (weak, rescue) = (Arc::downgrade(&self.image), self.rescue.clone());
+        self.primary.on_setback(move |setback| {
             if let Some(image) = weak.upgrade() {
                 rescue.save_owner(&lock(&image), &setback);
             }
         });
-        Self {
-            primary,
-            image,
-            fold: None,
-            owes_snapshot,
-            is_committing: false,
-        }
     }
 
     pub(crate) fn image(&self) -> MutexGuard<'_, Image> {
@@ -85,12 +91,23 @@ impl Recorder {
     }
 
     /// Waits for the fold and all commits, and gives up the region.
-    pub(crate) fn close(mut self) -> Result<()> {
+    pub(crate) fn close(&mut self) -> Result<()> {
         self.end_fold();
         if self.primary.asks_for_loss(ASKS_AT_CLOSE) {
             drop(self.save()?);
         }
-        Ok(self.primary.close()?)
+        Ok(self.primary.release()?)
+    }
+
+    /// Takes the region back after a close, unless another process has opened it.
+    pub(crate) fn reopen(&mut self) -> Result<()> {
+        let lineage = self.primary.lineage();
+        self.primary.reopen()?;
+        self.prepare_rescue();
+        if self.primary.found(&lineage) != Relation::Contained {
+            drop(self.save()?);
+        }
+        Ok(())
     }
 
     /// After a loss in the region, the image may be the only intact copy.
@@ -199,7 +216,7 @@ impl Recorder {
     }
 
     /// A failed fold loses nothing: the journal stays, and the next commit begins another fold.
-    fn end_fold(&mut self) {
+    pub(crate) fn end_fold(&mut self) {
         if let Some(fold) = self.fold.take()
             && let Err(error) = fold.join().unwrap_or_else(|panic| resume_unwind(panic))
             && self.primary.ended().is_none()

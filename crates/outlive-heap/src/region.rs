@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{BackupOptions, Error, Primary, RegionSpec, RegionView, Result, Session};
+use outlive::{BackupOptions, Error, Growth, Primary, RegionSpec, RegionView, Result, Session};
 
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
 
@@ -44,15 +44,21 @@ pub(crate) fn check_may_own(session: &Session, region: &RegionView) -> Result<()
     })
 }
 
-/// Grows the region until a snapshot of the full heap fits.
-pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usize) -> Result<()> {
-    let (now, needed) = (primary.room(), (HEADER_BYTES + heap_bytes) as u64);
-    if needed <= now.max_snapshot {
-        return Ok(());
-    }
-    let mut growth = now.for_snapshot(needed, primary.slots());
+/// The room with which a snapshot of the full heap fits. A journal that moves gets half of that.
+pub(crate) fn room_for(primary: &Primary, heap_bytes: usize) -> Growth {
+    let now = primary.room();
+    let mut growth = now.for_snapshot((HEADER_BYTES + heap_bytes) as u64, primary.slots());
     if growth.size > now.size {
         growth.size += (growth.max_snapshot / 2).saturating_sub(now.journal);
+    }
+    growth
+}
+
+/// Grows the region until a snapshot of the full heap fits.
+pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usize) -> Result<()> {
+    let mut growth = room_for(primary, heap_bytes);
+    if growth == primary.room() {
+        return Ok(());
     }
     // An interrupted attempt may have extended the region further.
     growth.size = growth.size.max(region.size);

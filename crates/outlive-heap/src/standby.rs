@@ -1,14 +1,16 @@
 //! Follows a heap until its owner fails, and takes it over.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{BackupOptions, Certificate, Follow, Session, TakeoverOptions};
+use outlive::{BackupOptions, Certificate, Follow, MemberState, Session, TakeoverOptions};
 
+use crate::arena::{Arena, EDITION, used_in};
 use crate::finder::Method;
 use crate::follower::Follower;
+use crate::member::{Board, Order, Seat};
 use crate::recorder::Recorder;
-use crate::repair::Watched;
 use crate::rescue::Rescue;
 use crate::{Error, Finder, Heap, Options, Result, region};
 
@@ -33,7 +35,13 @@ pub struct Standby {
     pause: Duration,
     /// An outage is logged once.
     is_failing: bool,
-    has_owned: bool,
+    /// Since when the region has needed another owner.
+    suspected: Option<Instant>,
+    /// A wait for the end of a pause is logged once.
+    is_held_back: bool,
+    board: Arc<Board>,
+    /// `None` once this process has become the owner.
+    seat: Option<Arc<Seat>>,
 }
 
 impl Heap {
@@ -74,20 +82,27 @@ impl Standby {
         };
         let mut follower = Follower::new(backup, rescue, options, method);
         follower.step()?;
-        Ok(Self {
+        let mut standby = Self {
             follower,
             takeover,
             vacant: (!region.owner_alive).then_some(region.generation),
             pause: SHORTEST_PAUSE,
             is_failing: false,
-            has_owned: false,
-        })
+            suspected: None,
+            is_held_back: false,
+            board: Arc::new(Board::new(LONGEST_PAUSE)),
+            seat: None,
+        };
+        standby.post();
+        let board = Arc::clone(&standby.board);
+        standby.seat = Some(Seat::take(board, &standby.follower.rescue, !options.owner.is_empty())?.into());
+        Ok(standby)
     }
 
     /// Follows the owner until it fails or closes the heap, and takes over. Waits through outages.
     ///
     /// # Errors
-    /// As for [`Heap::open`], except the [transient](Error::is_transient) ones.
+    /// As for [`Heap::open`], except the [transient](Error::is_transient) ones; [`Error::Stopped`].
     pub fn own(mut self) -> Result<Heap> {
         self.own_within(Duration::MAX)
     }
@@ -99,11 +114,15 @@ impl Standby {
     /// After the timeout, [`outlive::Error::Owned`] or another [transient](Error::is_transient)
     /// error. Call again to go on.
     pub fn own_within(&mut self, timeout: Duration) -> Result<Heap> {
-        if self.has_owned {
+        if self.seat.is_none() {
             return Err(outlive::Error::Closed.into());
         }
         let began = Instant::now();
         loop {
+            if self.board.order() == Some(Order::Stop) {
+                let region = self.follower.rescue.name.clone();
+                return Err(Error::Stopped { region });
+            }
             let left = timeout.saturating_sub(began.elapsed());
             let error = match self.turn(left) {
                 Ok(Some(heap)) => return Ok(heap),
@@ -114,7 +133,10 @@ impl Standby {
                     error @ Error::Region(outlive::Error::Older { .. } | outlive::Error::WentBack { .. }),
                 ) => Some(error),
                 Err(error) if error.is_transient() => Some(error),
-                Err(error) => return Err(error),
+                Err(error) => {
+                    self.board.post(MemberState::Starting, 0).standing.why = error.to_string();
+                    return Err(error);
+                }
             };
             let was_failing = std::mem::replace(&mut self.is_failing, error.is_some());
             if let Some(error) = &error {
@@ -140,6 +162,7 @@ impl Standby {
     fn turn(&mut self, left: Duration) -> Result<Option<Heap>> {
         let before = self.follower.backup.sequence();
         let is_at_end = self.follower.step()?;
+        self.post();
         self.pause = match self.follower.backup.sequence() == before {
             true => LONGEST_PAUSE.min(2 * self.pause),
             false => SHORTEST_PAUSE,
@@ -152,6 +175,10 @@ impl Standby {
         // The owner may have changed the layout number, so read everything before the fence.
         let mut failed = self.failed_generation(wait)?;
         while let Some(generation) = failed {
+            if !self.may_take_over() {
+                std::thread::sleep(wait);
+                return Ok(None);
+            }
             if self.follower.step()? && self.follower.covers_newest_snapshot()? {
                 if self
                     .follower
@@ -159,13 +186,39 @@ impl Standby {
                     .is_some_and(|since| since.elapsed() < OWNER_COMES_FIRST)
                 {
                     std::thread::sleep(left.min(LONGEST_PAUSE));
-                    break;
+                    return Ok(None);
                 }
                 return self.take_over(generation).map(Some);
             }
             failed = self.failed_generation(Duration::ZERO)?;
         }
+        self.suspected = None;
         Ok(None)
+    }
+
+    fn may_take_over(&mut self) -> bool {
+        let (membership, heap) = (&self.board.membership, &self.follower.rescue.name);
+        let may = membership.may_take_over(self.suspected.get_or_insert_with(Instant::now).elapsed());
+        let was_held_back = std::mem::replace(&mut self.is_held_back, !may && membership.is_paused());
+        if self.is_held_back && !was_held_back {
+            tracing::warn!("heap {heap} needs an owner, and is paused until `outlive resume {heap}`");
+        }
+        may
+    }
+
+    /// Says that this process has just read the region.
+    fn post(&self) {
+        self.board.membership.has_followed();
+        if let Some(image) = self.follower.image() {
+            self.board.post_size(image.header.shape.size);
+            self.board.post_used(used_in(image.bytes()));
+        }
+        let region = self.follower.backup.region();
+        let state = match self.vacant {
+            Some(_) => MemberState::Starting,
+            None => MemberState::Backup,
+        };
+        self.board.post(state, region.generation).standing.sequence = self.follower.backup.sequence();
     }
 
     /// Waits for at most `wait` until the region needs another owner.
@@ -229,19 +282,29 @@ impl Standby {
             grown => grown?,
         }
         let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
-        let recorder = Recorder::new(
+        let mut recorder = Recorder::new(
             taken.primary,
             image,
             owes_snapshot || must_save,
             follower.rescue.clone(),
         );
-        let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
-        heap.doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
-        heap.doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
-        if must_save {
-            heap.commit()?.wait()?;
+        let doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
+        doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
+        if stored.commit == 0 {
+            Arena(&mut view).write(EDITION, 1)?;
         }
-        self.has_owned = true;
+        if must_save {
+            recorder
+                .commit(&mut view)
+                .inspect_err(|_| recorder.primary.fail())?
+                .wait()?;
+        }
+        if is_successor {
+            self.board.membership.has_taken_over((&taken.certificate).into());
+        }
+        let seat = self.seat.clone().ok_or(outlive::Error::Closed)?;
+        let mut heap = Heap::new(view, recorder, seat, &follower.options)?;
+        (heap.doubt, self.seat) = (doubt, None);
         Ok(heap)
     }
 
@@ -258,6 +321,16 @@ impl Standby {
             generation,
         }
         .into()
+    }
+}
+
+impl Drop for Standby {
+    /// If the owner has closed the heap, this process is not missed either.
+    fn drop(&mut self) {
+        if self.seat.is_some() && self.board.order().is_none() {
+            let region = self.follower.backup.region();
+            self.board.notes().may_finish = !region.owner_alive && region.lost_owner().is_none();
+        }
     }
 }
 

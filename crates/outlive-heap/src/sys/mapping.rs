@@ -14,23 +14,28 @@
 use std::ffi::c_void;
 use std::os::fd::OwnedFd;
 use std::ptr::{self, NonNull};
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::{io, slice};
 
 use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
-use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap, mprotect, munmap};
+use rustix::mm::{
+    Advice, MapFlags, MprotectFlags, MremapFlags, ProtFlags, madvise, mmap, mprotect, mremap, munmap,
+};
 use rustix::process::{Resource, getrlimit};
 
 use super::placeholders::Placeholder;
+use crate::format::MAX_HEAP_BYTES;
 
 /// Mapped addresses, without access to them. Dropping it unmaps them.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     start: *mut c_void,
-    len: usize,
+    len: AtomicUsize,
+    /// An access beyond the file's end would raise SIGBUS.
+    file_len: usize,
     process: u32,
-    _placeholder: Option<Placeholder>,
+    placeholder: OnceLock<Option<Placeholder>>,
 }
 
 // SAFETY: a mapping belongs to the process, not to a thread.
@@ -43,7 +48,7 @@ impl Drop for Reservation {
         // A forked child lacks the mapping, and may have something else there.
         if self.process == std::process::id() {
             // SAFETY: `mmap` returned this range. Each slice borrows a `Mapping`, which holds this.
-            let _ = unsafe { munmap(self.start, self.len) };
+            let _ = unsafe { munmap(self.start, *self.len.get_mut()) };
         }
     }
 }
@@ -67,19 +72,22 @@ impl Mapping {
         Self::new(&zeroes(len)?, len, address, MapFlags::PRIVATE)
     }
 
-    fn new(file: &OwnedFd, len: usize, address: usize, mut flags: MapFlags) -> io::Result<Self> {
+    fn new(
+        (file, file_len): &(OwnedFd, usize),
+        len: usize,
+        address: usize,
+        mut flags: MapFlags,
+    ) -> io::Result<Self> {
         flags.set(MapFlags::FIXED_NOREPLACE, address != 0);
         let (wanted, access) = (ptr::without_provenance_mut(address), ProtFlags::READ);
         // SAFETY: without `MAP_FIXED`, mmap(2) replaces no mapping.
         let start = unsafe { mmap(wanted, len, access, flags | MapFlags::NORESERVE, file, 0) }?;
-        let process = std::process::id();
-        // Nothing comes to a fixed address by itself, and a daemon's child may want the heap there.
-        let is_exposed = address == 0 && flags.contains(MapFlags::PRIVATE);
         let reservation = Reservation {
             start,
-            len,
-            process,
-            _placeholder: is_exposed.then(|| Placeholder::new(start.addr(), len)).flatten(),
+            len: len.into(),
+            file_len: *file_len,
+            process: std::process::id(),
+            placeholder: OnceLock::new(),
         };
         // Emulators and Linux before 4.17 take the address as a hint.
         if address != 0 && start != wanted {
@@ -91,13 +99,47 @@ impl Mapping {
         Ok(Self(Arc::new(reservation)))
     }
 
+    /// Keeps forked children from putting something else at its addresses.
+    pub(crate) fn hold_place_in_children(&self) {
+        self.0
+            .placeholder
+            .get_or_init(|| Placeholder::new(self.address(), self.len()));
+    }
+
+    /// Maps more of the file, which is zero there. The mapping keeps its address, so this fails if
+    /// another one is in the way.
+    pub(crate) fn extend_in_place(&mut self, len: usize) -> io::Result<()> {
+        check_len(len, self.0.file_len)?;
+        // mlock(2) may have split the mapping, and mremap(2) takes only one piece.
+        let page = rustix::param::page_size();
+        let (last, more) = (self.pointer(self.len() - page), len.saturating_sub(self.len()));
+        // SAFETY: without flags, a longer mapping stays in place, and replaces no other one.
+        unsafe { mremap(last.as_ptr().cast(), page, page + more, MremapFlags::empty()) }?;
+        self.0.len.fetch_add(more, Relaxed);
+        if let Some(Some(placeholder)) = self.0.placeholder.get() {
+            placeholder.extend(self.len());
+        }
+        Ok(())
+    }
+
+    /// The same for a mapping that may move, because it has given out no pointer or reservation.
+    pub(crate) fn extend(&mut self, len: usize) -> io::Result<()> {
+        check_len(len, self.0.file_len)?;
+        let (old, new) = (self.len(), len.max(self.len()));
+        let own = Arc::get_mut(&mut self.0).ok_or(io::ErrorKind::ResourceBusy)?;
+        // SAFETY: the exclusive borrow rules out a slice, and the kernel chooses free addresses.
+        own.start = unsafe { mremap(own.start, old, new, MremapFlags::MAYMOVE) }?;
+        own.len = new.into();
+        Ok(())
+    }
+
     /// Before this, a write ends the process.
     pub(crate) fn allow_writes(&self) -> io::Result<()> {
         // SAFETY: the range is mapped, and stays readable.
         Ok(unsafe {
             mprotect(
                 self.0.start,
-                self.0.len,
+                self.len(),
                 MprotectFlags::READ | MprotectFlags::WRITE,
             )
         }?)
@@ -108,7 +150,7 @@ impl Mapping {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len
+        self.0.len.load(Relaxed)
     }
 
     pub(crate) fn pointer(&self, offset: usize) -> NonNull<u8> {
@@ -121,25 +163,25 @@ impl Mapping {
 
     pub(crate) fn bytes(&self) -> &[u8] {
         // SAFETY: the range is mapped and initialised, and nothing writes to it; see the module.
-        unsafe { slice::from_raw_parts(self.0.start.cast(), self.0.len) }
+        unsafe { slice::from_raw_parts(self.0.start.cast(), self.len()) }
     }
 
     pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         // SAFETY: as for `bytes`, and the borrow is exclusive.
-        unsafe { slice::from_raw_parts_mut(self.0.start.cast(), self.0.len) }
+        unsafe { slice::from_raw_parts_mut(self.0.start.cast(), self.len()) }
     }
 
     /// For access to some words while other threads write to others.
     pub(crate) fn words(&mut self) -> &[AtomicUsize] {
         // SAFETY: the range is mapped, initialised and aligned to a page. Atomics may change behind
         // a reference, and the exclusive borrow rules out a slice of bytes.
-        unsafe { slice::from_raw_parts(self.0.start.cast(), self.0.len / size_of::<usize>()) }
+        unsafe { slice::from_raw_parts(self.0.start.cast(), self.len() / size_of::<usize>()) }
     }
 
     /// Frees the private copies. The mapping then shows the file again.
     pub(crate) fn drop_copies(&mut self) -> io::Result<()> {
         // SAFETY: the range stays mapped, and the exclusive borrow allows its bytes to change.
-        let advise = |advice| unsafe { madvise(self.0.start, self.0.len, advice) };
+        let advise = |advice| unsafe { madvise(self.0.start, self.len(), advice) };
         // Only the first takes locked memory, and only the second is older than Linux 5.18.
         Ok(advise(Advice::LinuxDontneedLocked).or_else(|_| advise(Advice::LinuxDontNeed))?)
     }
@@ -147,22 +189,29 @@ impl Mapping {
     /// Lets forked children have it, once no commit changes it any more.
     pub(crate) fn allow_forks(&self) -> io::Result<()> {
         // SAFETY: this advice changes nothing in this process (madvise(2)).
-        Ok(unsafe { madvise(self.0.start, self.0.len, Advice::LinuxDoFork) }?)
+        Ok(unsafe { madvise(self.0.start, self.len(), Advice::LinuxDoFork) }?)
     }
 }
 
-/// No other code gets this file, so it never shrinks below a mapping.
-fn zeroes(len: usize) -> io::Result<OwnedFd> {
-    // The kernel would answer with SIGXFSZ.
-    if getrlimit(Resource::Fsize)
+/// A file of at least `len` bytes, and its length. It is as long as it may be, which costs nothing,
+/// so that a mapping can grow without a descriptor. No other code gets it, so it never shrinks.
+fn zeroes(len: usize) -> io::Result<(OwnedFd, usize)> {
+    // The kernel would answer a longer one with SIGXFSZ.
+    let limit = getrlimit(Resource::Fsize)
         .current
-        .is_some_and(|limit| limit < len as u64)
-    {
-        return Err(io::Error::other(
-            "it exceeds the limit on file sizes: raise `ulimit -f`",
-        ));
-    }
+        .and_then(|limit| usize::try_from(limit).ok());
+    let file_len = limit.unwrap_or(usize::MAX).min(MAX_HEAP_BYTES);
+    check_len(len, file_len)?;
     let file = memfd_create("outlive-heap", MemfdFlags::CLOEXEC)?;
-    ftruncate(&file, len as u64)?;
-    Ok(file)
+    ftruncate(&file, file_len as u64)?;
+    Ok((file, file_len))
+}
+
+fn check_len(len: usize, file_len: usize) -> io::Result<()> {
+    match len <= file_len {
+        true => Ok(()),
+        false => Err(io::Error::other(
+            "it exceeds the limit on file sizes: raise `ulimit -f`",
+        )),
+    }
 }

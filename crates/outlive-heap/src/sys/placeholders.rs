@@ -34,6 +34,10 @@ impl Placeholder {
         range[1].store(len, SeqCst);
         Some(Self(range))
     }
+
+    pub(super) fn extend(&self, len: usize) {
+        self.0[1].store(len, SeqCst);
+    }
 }
 
 impl Drop for Placeholder {

@@ -54,11 +54,11 @@ impl Tracker {
         Ok(Self { faults, pagemap })
     }
 
-    /// Lets all pages count as not written.
-    pub(crate) fn protect(&self, mapping: &Mapping) -> io::Result<()> {
+    /// Lets all pages from the offset `from` on count as not written.
+    pub(crate) fn protect(&self, mapping: &Mapping, from: usize) -> io::Result<()> {
         let range = uffdio_range {
-            start: mapping.address() as u64,
-            len: mapping.len() as u64,
+            start: (mapping.address() + from) as u64,
+            len: (mapping.len() - from) as u64,
         };
         let mut register = uffdio_register {
             range,

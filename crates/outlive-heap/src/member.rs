@@ -1,0 +1,227 @@
+//! Makes a heap's process a member of its service, from the open to the close.
+//!
+//! A commit or a load can take long. So the process posts its figures on a [`Board`], and the
+//! reporter's thread never waits for the heap.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
+use outlive::{Condition, MemberKind, MemberOrders, MemberState, Obstacle};
+
+use crate::recorder::lock;
+use crate::rescue::Rescue;
+use crate::{Error, Result};
+
+/// The manager's count of standbys is trusted for as long as the manager trusts a report.
+const COUNT_HOLDS: Duration = Duration::from_secs(3);
+/// How often a service whose heap is three quarters full asks whether its region could grow.
+const ASKS_FOR_ROOM: Duration = Duration::from_secs(10);
+
+/// What an operator has asked of this process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    HandOver { generation: u64 },
+    Stop,
+}
+
+/// One process's membership. Dropping it waits briefly for the last report.
+pub(crate) struct Seat {
+    pub(crate) board: Arc<Board>,
+    reporter: Reporter,
+}
+
+/// See the module.
+pub(crate) struct Board {
+    pub(crate) membership: Membership,
+    /// Each allocation changes it, so it needs no lock.
+    used: AtomicUsize,
+    /// The heap counts as full until its used bytes fall to this number.
+    full_above: AtomicUsize,
+    notes: Mutex<Notes>,
+}
+
+pub(crate) struct Notes {
+    pub(crate) standing: Standing,
+    /// If the program closed the heap now, no owner would be missing.
+    pub(crate) may_finish: bool,
+    /// The size that the region needs for the heap's next growth, if the heap may grow.
+    pub(crate) next_region_bytes: Option<u64>,
+    /// Why the last allocation was refused.
+    obstacle: String,
+    order: Option<Order>,
+    standbys: Option<(u32, Instant)>,
+}
+
+impl Seat {
+    /// Begins to report what the `board` says, under the label with which the region is opened.
+    pub(crate) fn take(board: Arc<Board>, rescue: &Rescue, is_service: bool) -> Result<Self> {
+        let profile = Profile::new(&rescue.name, &rescue.open.owner, MemberKind::Heap);
+        let reported = Reported {
+            board: Arc::clone(&board),
+            rescue: rescue.clone(),
+            is_service,
+            generation: 0,
+            largest: None,
+        };
+        board.membership.report_now();
+        let reporter = Reporter::start(&rescue.session, profile, &board.membership, reported);
+        let reporter = reporter.map_err(Error::system("start a thread"))?;
+        // This waits for the first orders, so that an attempt without a timeout can succeed.
+        let _ = board.membership.may_open();
+        Ok(Self { board, reporter })
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut notes = self.board.notes();
+        let failure = match std::thread::panicking() {
+            true => "its program has panicked".to_owned(),
+            false => notes.standing.why.clone(),
+        };
+        if failure.is_empty() && notes.may_finish {
+            notes.standing.conditions.push(Condition::Finished);
+        }
+        drop(notes);
+        self.reporter.leave(Some(&failure));
+    }
+}
+
+impl Board {
+    pub(crate) fn new(follow_every: Duration) -> Self {
+        Self {
+            membership: Membership::new(follow_every),
+            used: 0.into(),
+            full_above: usize::MAX.into(),
+            notes: Mutex::new(Notes {
+                standing: Standing::new(MemberState::Starting, 0),
+                may_finish: false,
+                next_region_bytes: None,
+                obstacle: String::new(),
+                order: None,
+                standbys: None,
+            }),
+        }
+    }
+
+    pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
+        lock(&self.notes)
+    }
+
+    /// Says what the process does now. A change is reported immediately.
+    pub(crate) fn post(&self, state: MemberState, generation: u64) -> MutexGuard<'_, Notes> {
+        let mut notes = self.notes();
+        if (notes.standing.state, notes.standing.generation) != (state, generation) {
+            (notes.standing.state, notes.standing.generation) = (state, generation);
+            self.membership.report_now();
+        }
+        notes.standing.why.clear();
+        notes
+    }
+
+    pub(crate) fn post_used(&self, used: usize) {
+        self.used.store(used, Relaxed);
+        if used <= self.full_above.load(Relaxed) {
+            self.full_above.store(usize::MAX, Relaxed);
+        }
+    }
+
+    pub(crate) fn post_size(&self, size: usize) {
+        self.notes().standing.max_state_bytes = size as u64;
+        self.full_above.store(usize::MAX, Relaxed);
+    }
+
+    /// The heap is full until it grows, or the program frees what it `wanted` or half of its data.
+    /// A request that is far larger than those data does not make the heap a full one.
+    pub(crate) fn post_refusal(&self, wanted: usize, obstacle: &str) {
+        let used = self.used.load(Relaxed);
+        if wanted / 2 <= used {
+            obstacle.clone_into(&mut self.notes().obstacle);
+            self.full_above.store(used - wanted.max(1).min(used / 2), Relaxed);
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.full_above.load(Relaxed) < usize::MAX
+    }
+
+    pub(crate) fn order(&self) -> Option<Order> {
+        self.notes().order
+    }
+
+    pub(crate) fn standbys(&self) -> Option<u32> {
+        let (count, at) = self.notes().standbys?;
+        (at.elapsed() < COUNT_HOLDS).then_some(count)
+    }
+
+    /// Ends the membership before the program closes the heap: on an order, or after a `failure`.
+    pub(crate) fn leave(&self, failure: Option<&Error>) {
+        self.notes().may_finish = false;
+        self.membership.resign(failure.map(Error::to_string).as_deref());
+    }
+}
+
+/// The process, as the reporter's thread sees it.
+struct Reported {
+    board: Arc<Board>,
+    rescue: Rescue,
+    is_service: bool,
+    /// The generation in the last report, which an order to hand over means.
+    generation: u64,
+    /// The size to which the region can grow, and when the manager said so.
+    largest: Option<(u64, Instant)>,
+}
+
+impl Member for Reported {
+    fn standing(&mut self, _is_last: bool) -> Option<Standing> {
+        let notes = self.board.notes();
+        let mut standing = notes.standing.clone();
+        self.generation = standing.generation;
+        standing.state_bytes = self.board.used.load(Relaxed) as u64;
+        let largest = self.largest.map_or(u64::MAX, |(size, _)| size);
+        if self.board.is_full() {
+            standing.conditions.push(Condition::Full);
+            standing.warning = format!("its heap cannot grow: {}", notes.obstacle);
+        } else if notes.next_region_bytes.is_some_and(|bytes| bytes <= largest) {
+            standing.conditions.push(Condition::CanGrow);
+        }
+        standing
+            .conditions
+            .extend((!self.is_service).then_some(Condition::Job));
+        Some(standing)
+    }
+
+    fn obey(&mut self, orders: &MemberOrders) {
+        let mut notes = self.board.notes();
+        notes.standbys = orders.backups.map(|count| (count, Instant::now()));
+        if orders.stop {
+            notes.order = Some(Order::Stop);
+        } else if orders.switchover && notes.order != Some(Order::Stop) {
+            notes.order = Some(Order::HandOver {
+                generation: self.generation,
+            });
+        }
+        let is_owner = notes.standing.state == MemberState::Primary;
+        let is_crowded = self.board.used.load(Relaxed) as u64 > notes.standing.max_state_bytes / 4 * 3;
+        let may_grow_soon = is_crowded && notes.next_region_bytes.is_some();
+        drop(notes);
+        if orders.stop && !is_owner {
+            // The program may not be in a call, and a standby has nothing to finish.
+            self.board.leave(None);
+        } else if self.is_service && may_grow_soon {
+            self.ask_for_room();
+        }
+    }
+}
+
+impl Reported {
+    fn ask_for_room(&mut self) {
+        if self.largest.is_none_or(|(_, at)| at.elapsed() >= ASKS_FOR_ROOM) {
+            let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX).ok();
+            let ceiling = ceiling.filter(|it| !matches!(it.obstacle, Obstacle::Mirror));
+            self.largest = Some((ceiling.map_or(0, |it| it.size), Instant::now()));
+        }
+    }
+}
