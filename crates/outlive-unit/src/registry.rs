@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Instant;
 
 use outlive_fabric::{Connection, ConnectionId, Refusal, RegionId, TicketId, TicketSecret};
-use outlive_proto::v1::LiveConnection;
+use outlive_proto::v1::{LiveConnection, TicketHolder};
 
 use crate::flush_times::FlushTimes;
 use crate::gauges::Gauges;
@@ -25,6 +25,8 @@ pub(crate) struct Registry {
     /// Tickets of successors. They wait for a long time, so they have their own limit and leave the
     /// others their places.
     pub(crate) successors: Tickets,
+    /// Whether the last manager reckons with standby tickets that outlast their manager.
+    keeps_successors: bool,
     pub(crate) occupied: Occupied,
     /// Extents that calls in progress are zeroing and writing.
     pub(crate) preparing: Vec<Extent>,
@@ -169,6 +171,7 @@ impl Registry {
             connections: HashMap::new(),
             tickets,
             successors,
+            keeps_successors: false,
             occupied: Occupied::default(),
             preparing: Vec::new(),
             closing: false,
@@ -203,6 +206,14 @@ impl Registry {
     pub(crate) fn void_tickets(&mut self, of: impl Fn(&Ticket) -> bool) {
         self.tickets.void(&of);
         self.successors.void(&of);
+    }
+
+    /// Voids the previous manager's tickets. Standby tickets stay if both managers `keep` them.
+    /// Returns their holders.
+    pub(crate) fn change_manager(&mut self, keep: bool) -> Vec<TicketHolder> {
+        let both_keep = std::mem::replace(&mut self.keeps_successors, keep) && keep;
+        self.void_tickets(|ticket| !both_keep || ticket.successor.is_none());
+        self.successors.holders(Instant::now())
     }
 
     /// The live connections of a region.

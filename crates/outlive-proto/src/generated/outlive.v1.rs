@@ -7122,8 +7122,8 @@ pub struct AttachRequest {
     /// fails with SUPERSEDED. So only one of several standby managers takes over.
     #[prost(uint64, optional, tag = "5")]
     pub after: ::core::option::Option<u64>,
-    /// The unit keeps the tickets of successors, and the manager checks the rights of their holders.
-    /// Otherwise, and at a unit of release 0.1.0, the call voids them like all other tickets.
+    /// The unit keeps the tickets of successors if the previous manager has set this too, and the
+    /// caller checks the rights of their holders. A unit of release 0.1.0 voids them all the same.
     #[prost(bool, tag = "6")]
     pub keep_standby_tickets: bool,
     /// Absent from release 0.1.0.

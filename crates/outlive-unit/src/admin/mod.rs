@@ -5,7 +5,6 @@ pub(crate) mod network;
 mod stream;
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use outlive_audit::{Act, Entry};
 use outlive_identity::ServerTls;
@@ -542,11 +541,7 @@ impl Core {
             .map_err(|error| self.media_error(&error))?;
         attached.generation = generation;
         self.presence.expect(generation, instance);
-        let ticket_holders = {
-            let mut registry = self.registry();
-            registry.void_tickets(|ticket| !keep_standby_tickets || ticket.successor.is_none());
-            registry.successors.holders(Instant::now())
-        };
+        let ticket_holders = self.registry().change_manager(keep_standby_tickets);
         self.fence(self.catalog_id(), generation, Reach::Below)?;
         attached.served = true;
         self.events.send(crate::events::Event::Attached(generation));

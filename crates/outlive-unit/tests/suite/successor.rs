@@ -199,28 +199,35 @@ fn an_adapter_of_a_successor_whose_name_is_not_durable_is_let_at_nothing() {
     }
 }
 
-/// A manager of release 0.1.0 does not ask, and relies on there being no tickets.
+/// Attaches another manager. Returns the holders of the tickets that are left.
+fn elect(rig: &mut Rig, keep_standby_tickets: bool) -> Vec<TicketHolder> {
+    let request = AttachRequest {
+        keep_standby_tickets,
+        proof: SECRET.to_vec(),
+        ..AttachRequest::default()
+    };
+    let attached = rig.call(async |mut admin| admin.attach(request).await).unwrap();
+    rig.generation = attached.manager_generation;
+    attached.ticket_holders
+}
+
+/// A manager of release 0.1.0 does not ask, and relies on every attach voiding all tickets.
 #[test]
-fn standby_tickets_outlast_an_attach_only_if_the_manager_asks_for_it() {
-    for keep_standby_tickets in [true, false] {
-        let rig = Rig::memory();
+fn standby_tickets_outlast_an_attach_only_if_both_managers_ask_for_it() {
+    for (previous, next) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut rig = Rig::memory();
+        elect(&mut rig, previous);
         let region = rig.region(1, &[(0, 2)]);
         rig.describe(region, &page(region, 1, "a:1")).unwrap();
         let ordinary = rig.admit_for("other", region, false, 1, 60_000).unwrap();
         let standby = [2, 3].map(|generation| rig.stand_by(region, "b:1", generation));
-        let request = AttachRequest {
-            proof: SECRET.to_vec(),
-            keep_standby_tickets,
-            ..AttachRequest::default()
-        };
-        let attached = rig.call(async |mut admin| admin.attach(request).await).unwrap();
-        let holder = keep_standby_tickets.then(|| TicketHolder {
+        let holder = (previous && next).then(|| TicketHolder {
             region: region.0.to_vec(),
             identity: "local".into(),
         });
-        assert_eq!(attached.ticket_holders, holder.as_slice());
+        assert_eq!(elect(&mut rig, next), holder.as_slice());
         assert!(rig.connect(&ordinary).is_err());
-        assert_eq!(rig.connect(&standby[0]).is_ok(), keep_standby_tickets);
+        assert_eq!(rig.connect(&standby[0]).is_ok(), previous && next);
     }
 }
 
@@ -246,6 +253,7 @@ fn a_takeover_in_progress_outlasts_a_new_manager_and_its_tickets() {
     let mut rig = Rig::memory();
     let region = rig.region(1, &[(0, 2)]);
     rig.describe(region, &page(region, 1, "a:1")).unwrap();
+    elect(&mut rig, true);
     let (admission, old) = (rig.unit.admission(), Arc::new(SlowToStop(Barrier::new(2))));
     let ticket = rig.admit(region, true, 1, 60_000).unwrap();
     let _admitted = admission.admit(&ticket, Arc::<SlowToStop>::clone(&old)).unwrap();
@@ -253,13 +261,7 @@ fn a_takeover_in_progress_outlasts_a_new_manager_and_its_tickets() {
     let taking = std::thread::spawn(move || backup.show(&ticket));
 
     old.0.wait();
-    let request = AttachRequest {
-        proof: SECRET.to_vec(),
-        keep_standby_tickets: true,
-        ..AttachRequest::default()
-    };
-    let attached = rig.call(async |mut admin| admin.attach(request).await).unwrap();
-    rig.generation = attached.manager_generation;
+    elect(&mut rig, true);
     for generation in 2..5 {
         rig.stand_by(region, "b:1", generation);
     }
