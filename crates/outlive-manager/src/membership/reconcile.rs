@@ -22,7 +22,7 @@ use crate::regions::resize::Growth;
 use crate::site::new_part::{NewPart, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part};
 use crate::unit::managed_unit::ManagedUnit;
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 /// Runs until the manager is stopped.
 pub(crate) async fn run(membership: Arc<Membership>) {
@@ -177,7 +177,7 @@ impl Membership {
         }
         // Wait until no call changes the region. Then let calls go on: the unit may take long to
         // answer, and no call changes a part that is not up to date.
-        drop(self.units.regions.lock_region(id, Purpose::Change).await);
+        drop(self.units.regions.lock_region(id, LockFor::Change).await);
         let region = self.units.identified(id);
         let Some(attachment) = unit.present() else {
             return Ok(());
@@ -200,7 +200,7 @@ impl Membership {
             (Some(Work::Update), Some(part), Some(region)) => self.update(&part, &region).await,
             (Some(Work::Grow), Some(part), Some(region)) => {
                 let growth = Growth::prepare(&part, region.size).await?;
-                let _lock = self.units.regions.lock_region(id, Purpose::Change).await;
+                let _lock = self.units.regions.lock_region(id, LockFor::Change).await;
                 growth.commit_if_unchanged().await
             }
             (Some(Work::Remove), Some(part), None) => {

@@ -30,7 +30,7 @@ use crate::site::parts::KnownRegion;
 use crate::site::placement::host_of;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 /// A unit's status that arrives this soon after a report may be older than the report.
 const REPORT_TRAVELS: Duration = Duration::from_secs(2);
@@ -316,7 +316,7 @@ impl Damages {
         }
         if damaged {
             // The page may be what is damaged, and no owner can write it.
-            let lock = self.units.regions.lock_region(region, Purpose::Background).await;
+            let lock = self.units.regions.lock_region(region, LockFor::Background).await;
             let page = unit.catalog.identified(region).map(|record| record.page());
             let write = page.map(|page| attachment.unit.describe(region, page, true));
             on_majority_until(0, write.into_iter().collect(), lock.wanted()).await?;

@@ -23,7 +23,7 @@ use crate::site::placement::{Placed, Placement};
 use crate::site::store::Listing;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 /// Decides which members a mirrored region should have, and changes them one at a time.
 #[derive(Debug)]
@@ -253,7 +253,7 @@ impl Replacement {
                 new = Some(NewPart::prepare(unit, region.entry(), *role, Vec::new()).await?);
             }
         }
-        let _lock = self.units.regions.lock_region(region.id, Purpose::Change).await;
+        let _lock = self.units.regions.lock_region(region.id, LockFor::Change).await;
         let now = self.units.identified(region.id);
         let Some(now) = now.filter(|now| now.members == region.members && now.name == region.name) else {
             if let Some(new) = new {

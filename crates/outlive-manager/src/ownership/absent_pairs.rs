@@ -15,7 +15,7 @@ use crate::mirrors::unused::{UnusedRegions, label_in_place_of};
 use crate::ownership::locking::void_standby_tickets;
 use crate::pairs::Absence;
 use crate::site::parts::{KnownRegion, Part};
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 /// Makes the catalogs say whether the pair of this name is missed. `was_stopped`: an operator has
 /// just stopped it, so it may be forgotten already.
@@ -38,7 +38,7 @@ pub(crate) async fn record_absence(
         return Ok(());
     };
     let reached = known.reached().await?;
-    let _lock = units.regions.lock_region(reached.id, Purpose::Change).await;
+    let _lock = units.regions.lock_region(reached.id, LockFor::Change).await;
     let mut region = void_standby_tickets(units, units.refreshed(reached)?).await?;
     let Some((generation, record)) = due(&region) else {
         return Ok(());

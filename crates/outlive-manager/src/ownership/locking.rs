@@ -12,7 +12,7 @@ use crate::limits;
 use crate::ownership::forgotten_owner::restore_forgotten_owner;
 use crate::site::parts::{Part, ReachedRegion};
 use crate::site::units::Units;
-use crate::unit::region_table::{Purpose, RegionLock};
+use crate::unit::region_table::{LockFor, RegionLock};
 
 /// Locks the region that the call names, then looks it up again: the previous holder of the
 /// lock may have deleted it, given its name to another region, or taken the caller's right
@@ -27,11 +27,11 @@ pub(crate) async fn lock_and_refresh(
     caller: &Caller,
     want: &Want<'_>,
 ) -> Result<(RegionLock, ReachedRegion), ControlError> {
-    let purpose = match want {
-        Want::Read(_) => Purpose::Read,
-        _ => Purpose::Change,
+    let reason = match want {
+        Want::Read(_) => LockFor::Read,
+        _ => LockFor::Change,
     };
-    lock_for(units, purpose, caller, want).await
+    lock_for(units, reason, caller, want).await
 }
 
 /// As [`lock_and_refresh`], for a purpose that the call does not show.
@@ -40,7 +40,7 @@ pub(crate) async fn lock_and_refresh(
 /// As there.
 pub(crate) async fn lock_for(
     units: &Units,
-    purpose: Purpose,
+    reason: LockFor,
     caller: &Caller,
     want: &Want<'_>,
 ) -> Result<(RegionLock, ReachedRegion), ControlError> {
@@ -49,7 +49,7 @@ pub(crate) async fn lock_for(
         loop {
             let reached = units.authorised(caller, want)?.reached().await?;
             let id = reached.id;
-            let lock = units.regions.lock_region(id, purpose).await;
+            let lock = units.regions.lock_region(id, reason).await;
             if units.identified(id).is_none() {
                 units.regions.forget(id);
             }

@@ -15,7 +15,7 @@ use crate::ownership::tickets::hand_out;
 use crate::site::majority::on_majority_until;
 use crate::site::owner::{check_generation, check_meant};
 use crate::site::parts::Part;
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 impl Grants {
     /// Takes a report from a region's owner, and gives it access to the members that it does not
@@ -29,7 +29,7 @@ impl Grants {
         request: &TendRequest,
     ) -> Result<TendResponse, ControlError> {
         let want = request.want();
-        let (lock, region) = lock_for(&self.units, Purpose::Background, caller, &want).await?;
+        let (lock, region) = lock_for(&self.units, LockFor::Background, caller, &want).await?;
         check_meant(&region, &request.region_id)?;
         check_generation(&region, request.generation)?;
         if self.reports.note(&region, request) {

@@ -28,7 +28,7 @@ use crate::site::parts::Part;
 use crate::site::units::Units;
 use crate::status::Inspector;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 /// The tickets that a successor holds.
 pub(crate) struct StandbyTickets {
@@ -40,7 +40,7 @@ pub(crate) struct StandbyTickets {
 }
 
 /// Makes the tickets with which a caller can follow a region and become its owner without the
-/// manager, and stores them at the region's units. For [`Purpose::Background`], also waits for slow
+/// manager, and stores them at the region's units. For [`LockFor::Background`], also waits for slow
 /// units, as long as that delays no other call.
 ///
 /// # Errors
@@ -51,7 +51,7 @@ pub(crate) async fn issue_standby_tickets(
     caller: &Caller,
     name: &str,
     successor: Successor,
-    purpose: Purpose,
+    reason: LockFor,
 ) -> Result<StandbyTickets, ControlError> {
     let owner = owner_label(&successor.owner, caller)?;
     let successor = Successor {
@@ -59,11 +59,11 @@ pub(crate) async fn issue_standby_tickets(
         ..successor
     };
     let want = Want::Own(name);
-    let (lock, mut region) = lock_for(units, purpose, caller, &want).await?;
+    let (lock, mut region) = lock_for(units, reason, caller, &want).await?;
     region.check_min_copies()?;
     let in_reach = region.parts.len();
     let enough = async || {
-        if purpose == Purpose::Background {
+        if reason == LockFor::Background {
             lock.wanted().await;
         }
     };
@@ -113,7 +113,7 @@ pub(crate) async fn on_successor_connected(
     owner: LiveConnection,
 ) {
     tokio::time::sleep(limits::HEADSTART).await;
-    let lock = units.regions.lock_region(region, Purpose::Change).await;
+    let lock = units.regions.lock_region(region, LockFor::Change).await;
     let known = units.identified(region);
     let is_mirrored = known.as_ref().is_some_and(|known| known.members.is_some());
     let Some(part) = known.and_then(|known| Part::of(&unit, &attachment, &known)) else {

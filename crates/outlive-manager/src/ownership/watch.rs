@@ -23,7 +23,7 @@ use crate::ownership::takeovers::TakeoverLog;
 use crate::site::units::Units;
 use crate::status::Inspector;
 use crate::unit::managed_unit::ManagedUnit;
-use crate::unit::region_table::Purpose;
+use crate::unit::region_table::LockFor;
 
 /// Events that wait for gRPC's flow control. Further ones wait in the broadcast channel, which is
 /// bounded.
@@ -180,7 +180,7 @@ impl Watcher {
         mut kinds: Receiver<Kind>,
         mut ended: oneshot::Receiver<()>,
     ) {
-        let (mut purpose, mut pause) = (Purpose::Change, limits::SUCCESSOR_RETRY);
+        let (mut reason, mut pause) = (LockFor::Change, limits::SUCCESSOR_RETRY);
         let mut recalls = self.watches.units.regions.recalls(self.region);
         loop {
             // First, so that a change during the calls to the units counts as one.
@@ -188,7 +188,7 @@ impl Watcher {
             let stands_for = self.circumstances();
             let (caller, name) = (&self.caller, self.name.as_str());
             let Watches { units, inspector, .. } = &*self.watches;
-            let issued = issue_standby_tickets(units, inspector, caller, name, successor.clone(), purpose);
+            let issued = issue_standby_tickets(units, inspector, caller, name, successor.clone(), reason);
             let (is_complete, is_refused) = match issued.await {
                 Ok(tickets) => (self.send_tickets(tickets).await, false),
                 Err(error) => {
@@ -202,13 +202,13 @@ impl Watcher {
                 } else {
                     pause
                 };
-            (purpose, pause) = match is_complete {
-                true => (Purpose::Change, limits::SUCCESSOR_RETRY),
-                false => (Purpose::Background, (pause * 2).min(limits::SUCCESSOR_RENEWAL)),
+            (reason, pause) = match is_complete {
+                true => (LockFor::Change, limits::SUCCESSOR_RETRY),
+                false => (LockFor::Background, (pause * 2).min(limits::SUCCESSOR_RENEWAL)),
             };
             loop {
                 if self.circumstances() != stands_for {
-                    (due, purpose, pause) = (Instant::now(), Purpose::Change, limits::SUCCESSOR_RETRY);
+                    (due, reason, pause) = (Instant::now(), LockFor::Change, limits::SUCCESSOR_RETRY);
                 }
                 tokio::select! {
                     biased;

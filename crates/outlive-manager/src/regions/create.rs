@@ -24,7 +24,7 @@ use crate::site::new_part::{NewPart, PAGE_BYTES, created, members, rule_change, 
 use crate::site::placement::{can_mirror, promises_mirrors};
 use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
-use crate::unit::region_table::{Purpose, RegionLock};
+use crate::unit::region_table::{LockFor, RegionLock};
 
 impl Regions {
     /// Creates a region, or returns the one that an earlier identical call has begun to create.
@@ -220,7 +220,7 @@ impl Regions {
             return Err(error);
         }
         let id = RegionId(region.region.0);
-        let lock = self.units.regions.lock_region(id, Purpose::Change).await;
+        let lock = self.units.regions.lock_region(id, LockFor::Change).await;
         let facts = |of: &RegionEntry| (of.name.clone(), of.access.clone(), of.size);
         if let Some(now) = self.units.identified(id)
             && (facts(now.entry()) != facts(region) || now.members.is_some())

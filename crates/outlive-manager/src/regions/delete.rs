@@ -12,7 +12,7 @@ use crate::access::call::Call;
 use crate::access::call_audit;
 use crate::ownership::locking::{lock_and_refresh, void_standby_tickets_if_programmed};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::unit::region_table::{Purpose, RegionLock};
+use crate::unit::region_table::{LockFor, RegionLock};
 
 impl Regions {
     /// Deletes a region: stops every connection, removes it from the catalog, and frees its space.
@@ -69,7 +69,7 @@ impl Regions {
         let Some(seen) = remains(self.units.authorised(caller, &request.want())?) else {
             return Ok(None);
         };
-        let lock = self.units.regions.lock_region(seen.id, Purpose::Change).await;
+        let lock = self.units.regions.lock_region(seen.id, LockFor::Change).await;
         match remains(self.units.authorised(caller, &request.want())?) {
             Some(region) if region.id == seen.id => Ok(Some((lock, region.reached().await?))),
             _ => Ok(None),

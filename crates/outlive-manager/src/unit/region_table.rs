@@ -34,7 +34,7 @@ struct Entry {
 
 /// What a region is locked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum LockFor {
     /// To give read access.
     Read,
     /// For work that no client waits for, and that is repeated. It may wait for a slow unit, but
@@ -84,7 +84,7 @@ impl Drop for Waiting<'_> {
 
 impl RegionTable {
     /// Takes the lock of a region.
-    pub(crate) async fn lock_region(&self, region: RegionId, purpose: Purpose) -> RegionLock {
+    pub(crate) async fn lock_region(&self, region: RegionId, reason: LockFor) -> RegionLock {
         let (lock, readers, waiting) = {
             let mut regions = self.lock();
             let entry = regions.entry(region).or_default();
@@ -94,10 +94,10 @@ impl RegionTable {
                 entry.waiting.clone(),
             )
         };
-        let counted = (purpose != Purpose::Background).then(|| Waiting::begin(&waiting));
-        let turn = match purpose {
-            Purpose::Read => Some(readers.lock_owned().await),
-            Purpose::Change | Purpose::Background => None,
+        let counted = (reason != LockFor::Background).then(|| Waiting::begin(&waiting));
+        let turn = match reason {
+            LockFor::Read => Some(readers.lock_owned().await),
+            LockFor::Change | LockFor::Background => None,
         };
         let lock = lock.lock_owned().await;
         drop(counted);
@@ -188,9 +188,9 @@ mod tests {
     #[tokio::test]
     async fn a_region_that_is_being_created_keeps_its_lock() {
         let (table, region) = (RegionTable::default(), RegionId([1; 16]));
-        let creating = table.lock_region(region, Purpose::Change).await;
+        let creating = table.lock_region(region, LockFor::Change).await;
         table.forget_unless(|_| false);
-        let second = tokio::time::timeout(Duration::ZERO, table.lock_region(region, Purpose::Change));
+        let second = tokio::time::timeout(Duration::ZERO, table.lock_region(region, LockFor::Change));
         assert!(second.await.is_err());
         drop(creating);
         table.forget_unless(|_| false);
