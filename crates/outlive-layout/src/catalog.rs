@@ -18,6 +18,7 @@ mod followers;
 mod identity;
 mod name_list;
 mod placement;
+mod purpose;
 mod record;
 mod state;
 
@@ -29,6 +30,7 @@ pub use followers::{BackupPlace, Followers};
 pub use identity::{CertificateSpan, IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
 pub use name_list::NameList;
 pub use placement::{CopyRule, Directory, MAX_UNITS, Members, UnitEntry};
+pub use purpose::{Content, Duty, Purpose};
 pub use record::{Extent, Record};
 pub use state::{Catalog, Owner, RegionEntry};
 

@@ -38,6 +38,7 @@ mod moving;
 pub mod pin;
 pub mod position;
 pub mod reader;
+pub mod recognise;
 pub mod recovery;
 pub mod region;
 mod renewal;

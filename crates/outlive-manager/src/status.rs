@@ -318,6 +318,7 @@ impl Inspector {
             rival_owner: rival_owner(region).unwrap_or_default(),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
+            purpose: region.shown_purpose(),
             is_damaged: self.damages.has_damaged_only_copy(region),
             ..told
         }
@@ -362,7 +363,7 @@ fn rival_owner(region: &KnownRegion) -> Option<String> {
     })
 }
 
-/// The regions whose mirrors need attention, whose owner is not heard, or that have a pair.
+/// The regions whose mirrors need attention, whose owner or backup is missed, or that have a pair.
 /// Each group has its own bound, so that none hides another.
 fn relevant(
     regions: impl Iterator<Item = Region>,
@@ -373,7 +374,15 @@ fn relevant(
     regions.filter(move |region| {
         let is_open = !region.owner.is_empty() || !region.lost_owner.is_empty();
         let lacks_owner = is_open && (!region.owner_alive || region.owner_awaited || region.owner_unheard);
-        let groups = [needs_attention(region), lacks_owner, has_pair(&region.name)];
+        let lacks_declared = region.purpose.as_ref().is_some_and(|it| {
+            let is_old = it.backup_age_s.is_none_or(|age| age >= it.max_backup_age_s);
+            it.members > 0 && !has_pair(&region.name) || it.max_backup_age_s > 0 && is_old
+        });
+        let groups = [
+            needs_attention(region),
+            lacks_owner || lacks_declared,
+            has_pair(&region.name),
+        ];
         let group = room
             .iter_mut()
             .zip(groups)

@@ -7,7 +7,7 @@
 //! | level | release | adds |
 //! |---|---|---|
 //! | 1 | 0.1.0 | |
-//! | 2 | 0.2.0 | the level itself: catalog version 12, superblock version 2 |
+//! | 2 | 0.2.0 | the level itself and purposes: catalog versions 12 and 13, superblock version 2 |
 //!
 //! A released level never changes. A new format gets the next one, and its writer first asks for
 //! the site's level: `Membership::format_level` in the manager, `Session::format_level` in a
@@ -20,6 +20,8 @@ use crate::v1::{Build, ErrorCode};
 
 /// The level of a site that has recorded none.
 pub const FIRST: u32 = 1;
+/// The level from which regions have a declared purpose.
+pub const PURPOSES: u32 = 2;
 /// The highest level that this build supports.
 pub const NEWEST: u32 = 2;
 

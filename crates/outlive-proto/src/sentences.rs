@@ -16,6 +16,25 @@ pub const PROGRAM_FAILED: &str = "the program failed on this host";
 /// Is part of the warning of a member with [`Condition::HookFailed`].
 pub const HOOK_FAILED: &str = "--on-takeover failed here";
 
+/// Begins the label of an owner that keeps a copy.
+pub const COPY_OWNER: &str = "outlive copy process";
+
+/// Whether an owner that has declared no duty keeps a copy.
+#[must_use]
+pub fn is_copy(owner: &str) -> bool {
+    owner.starts_with(COPY_OWNER)
+}
+
+/// Whether an owner that has declared no duty is expected to keep running. Commands and scripts
+/// have the default label, which ends in `process` and a number.
+#[must_use]
+pub fn is_service(owner: &str) -> bool {
+    let is_default = owner
+        .rsplit_once("process ")
+        .is_some_and(|(_, id)| id.parse::<u32>().is_ok());
+    is_copy(owner) || !owner.is_empty() && !is_default
+}
+
 impl MemberStatus {
     /// The member's conditions, whichever release has sent them. Those of later releases are
     /// left out.

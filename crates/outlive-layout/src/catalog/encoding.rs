@@ -4,7 +4,7 @@ use super::state::FIRST_FORMAT_LEVEL;
 use super::{
     AccessList, AccessRight, BackupPlace, Catalog, CatalogError, CertificateSpan, CopyRule, Directory,
     Extent, Followers, IdentityEntry, MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES,
-    MAX_SERIALS, Members, NameList, Owner, Record, RegionEntry,
+    MAX_SERIALS, Members, NameList, Owner, Purpose, Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder, NewerRelease};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
@@ -36,6 +36,8 @@ const SPANS_VERSION: u16 = 11;
 /// Version of an update or snapshot with a format level. This and every later version may be
 /// written only in a site whose level allows it.
 const LEVEL_VERSION: u16 = 12;
+/// Version of an update or snapshot with a [`Purpose`]. It belongs to format level 2.
+const PURPOSE_VERSION: u16 = 13;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 5;
@@ -56,6 +58,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::PurposeSet { .. } => PURPOSE_VERSION,
             Self::FormatRaised { .. } => LEVEL_VERSION,
             Self::IdentitySet { identity } if !identity.spans.is_empty() => SPANS_VERSION,
             Self::FollowerListed { .. } => PLACES_VERSION,
@@ -79,20 +82,7 @@ impl Record {
     /// # Errors
     /// The first fault in the payload.
     pub fn decode_all(payload: &[u8]) -> Result<Vec<Self>, DecodeError> {
-        let known = [
-            VERSION,
-            RENAMING_VERSION,
-            PLACEMENT_VERSION,
-            COPIES_VERSION,
-            NAMES_VERSION,
-            DAMAGE_VERSION,
-            HOSTS_VERSION,
-            FOLLOWERS_VERSION,
-            PLACES_VERSION,
-            SPANS_VERSION,
-            LEVEL_VERSION,
-        ];
-        let (_, mut decoder) = versioned(payload, &known)?;
+        let (_, mut decoder) = versioned(payload)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
         let records = (0..count)
             .map(|_| Self::decode(&mut decoder))
@@ -192,6 +182,10 @@ impl Record {
             }
             Self::FormatRaised { level } => {
                 to.u8(18).u32(*level);
+            }
+            Self::PurposeSet { region, purpose } => {
+                to.u8(19).bytes(&region.0);
+                purpose.encode(to);
             }
             Self::CopiesSet { region, rule } => {
                 to.u8(12).bytes(&region.0);
@@ -304,6 +298,10 @@ impl Record {
             18 => Self::FormatRaised {
                 level: from.u32("format level")?,
             },
+            19 => Self::PurposeSet {
+                region: region(from)?,
+                purpose: Purpose::decode(from)?,
+            },
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -313,7 +311,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if self.format_level() > FIRST_FORMAT_LEVEL {
+        let version = if !self.purposes().is_empty() {
+            PURPOSE_VERSION
+        } else if self.format_level() > FIRST_FORMAT_LEVEL {
             LEVEL_VERSION
         } else if self.identities().any(|it| !it.spans.is_empty()) {
             SPANS_VERSION
@@ -387,6 +387,13 @@ impl Catalog {
         if version >= LEVEL_VERSION {
             to.u32(self.format_level());
         }
+        if version >= PURPOSE_VERSION {
+            to.count(self.purposes().len());
+            for (region, purpose) in self.purposes() {
+                to.bytes(&region.0);
+                purpose.encode(&mut to);
+            }
+        }
         to.finish()
     }
 
@@ -394,7 +401,7 @@ impl Catalog {
     pub fn newer_version<'a>(sets: impl IntoIterator<Item = &'a Set>) -> Option<NewerRelease> {
         sets.into_iter()
             .filter_map(|set| Decoder::new(&set.payload).u16("version").ok())
-            .find(|version| *version > LEVEL_VERSION)
+            .find(|version| *version > PURPOSE_VERSION)
             .map(NewerRelease)
     }
 
@@ -403,21 +410,10 @@ impl Catalog {
     /// # Errors
     /// An invalid encoding, or a catalog rule that the content breaks.
     pub fn decode(payload: &[u8], allocatable: Extent) -> Result<Self, CatalogDecodeError> {
-        let (version, mut from) = versioned(
-            payload,
-            &[
-                VERSION,
-                PLACEMENT_VERSION,
-                COPIES_VERSION,
-                NAMES_VERSION,
-                DAMAGE_VERSION,
-                HOSTS_VERSION,
-                FOLLOWERS_VERSION,
-                PLACES_VERSION,
-                SPANS_VERSION,
-                LEVEL_VERSION,
-            ],
-        )?;
+        let (version, mut from) = versioned(payload)?;
+        if version == RENAMING_VERSION {
+            return Err(DecodeError::Version(version).into());
+        }
         let mut catalog = Self::new(allocatable);
         catalog.set_manager_generation(from.u64("manager generation")?);
         for _ in 0..from.count(LEAST_ENTRY, "regions")? {
@@ -465,6 +461,14 @@ impl Catalog {
             let level = from.u32("format level")?;
             catalog.apply(&Record::FormatRaised { level })?;
         }
+        if version >= PURPOSE_VERSION {
+            for _ in 0..from.count(size_of::<RegionId>(), "purposes")? {
+                catalog.apply(&Record::PurposeSet {
+                    region: region(&mut from)?,
+                    purpose: Purpose::decode(&mut from)?,
+                })?;
+            }
+        }
         from.end()?;
         Ok(catalog)
     }
@@ -482,11 +486,11 @@ pub enum CatalogDecodeError {
     Rule(#[from] CatalogError),
 }
 
-/// The payload's version, if it is one of `known`, and what follows it.
-fn versioned<'a>(payload: &'a [u8], known: &[u16]) -> Result<(u16, Decoder<'a>), DecodeError> {
+/// The payload's version, if this build knows it, and what follows it.
+fn versioned(payload: &[u8]) -> Result<(u16, Decoder<'_>), DecodeError> {
     let mut decoder = Decoder::new(payload);
     let version = decoder.u16("version")?;
-    if !known.contains(&version) {
+    if !(VERSION..=PURPOSE_VERSION).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     Ok((version, decoder))

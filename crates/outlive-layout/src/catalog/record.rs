@@ -1,6 +1,6 @@
 //! Catalog records: the changes to a catalog.
 
-use super::{AccessList, AccessRight, BackupPlace, CopyRule, Directory, IdentityEntry, Members};
+use super::{AccessList, AccessRight, BackupPlace, CopyRule, Directory, IdentityEntry, Members, Purpose};
 use crate::{RegionId, RegionKind, UnitId};
 
 /// A contiguous physical range of the medium.
@@ -164,6 +164,13 @@ pub enum Record {
     FormatRaised {
         /// The format level.
         level: u32,
+    },
+    /// A region's purpose was replaced. Without effect if the region is gone or has a greater one.
+    PurposeSet {
+        /// The region.
+        region: RegionId,
+        /// The complete new record.
+        purpose: Purpose,
     },
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     AccessList, BackupPlace, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, Followers,
-    IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Record, Violation,
-    footprint, valid_identity, valid_name,
+    IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Purpose, Record,
+    Violation, footprint, valid_identity, valid_name,
 };
 use crate::{Geometry, RegionId, RegionKind};
 
@@ -25,6 +25,7 @@ pub struct Catalog {
     members: BTreeMap<RegionId, Members>,
     /// Only those that differ from [`CopyRule::TWO`], so that earlier builds read most snapshots.
     copy_rules: BTreeMap<RegionId, CopyRule>,
+    purposes: BTreeMap<RegionId, Purpose>,
     damaged: BTreeSet<RegionId>,
     followers: Followers,
     directory: Option<Directory>,
@@ -80,6 +81,7 @@ impl Catalog {
             identities: BTreeMap::new(),
             members: BTreeMap::new(),
             copy_rules: BTreeMap::new(),
+            purposes: BTreeMap::new(),
             damaged: BTreeSet::new(),
             followers: Followers::default(),
             directory: None,
@@ -176,6 +178,12 @@ impl Catalog {
             }
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
             Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
+            Record::PurposeSet { region, purpose } => {
+                if self.regions.contains_key(region) && self.purposes.get(region) < Some(purpose) {
+                    self.purposes.insert(*region, purpose.clone());
+                }
+                Ok(())
+            }
             Record::DamageSet { region, damaged } => {
                 self.set_damaged(*region, *damaged);
                 Ok(())
@@ -282,6 +290,11 @@ impl Catalog {
     /// The regions with another rule than [`CopyRule::TWO`], ordered by id.
     pub fn copy_rules(&self) -> impl ExactSizeIterator<Item = (RegionId, CopyRule)> {
         self.copy_rules.iter().map(|(region, rule)| (*region, *rule))
+    }
+
+    /// The purposes of the regions that have one.
+    pub fn purposes(&self) -> &BTreeMap<RegionId, Purpose> {
+        &self.purposes
     }
 
     /// The regions whose mirror on this unit was reported as damaged, and not found intact since.
@@ -513,6 +526,7 @@ impl Catalog {
             .ok_or(CatalogError::NoSuchRegion { region })?;
         self.names.remove(&entry.name);
         self.members.remove(&region);
+        self.purposes.remove(&region);
         self.copy_rules.remove(&region);
         self.damaged.remove(&region);
         for extent in &entry.extents {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outlive_layout::catalog::{
-    AccessList, AccessRight, Allocator, BackupPlace, Catalog, CatalogError, CopyRule, Directory,
-    EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, Members, NoSpace, Owner, Record,
-    UnitEntry, footprint, valid_identity, valid_name,
+    AccessList, AccessRight, Allocator, BackupPlace, Catalog, CatalogError, Content, CopyRule, Directory,
+    EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, Members, NoSpace, Owner, Purpose,
+    Record, UnitEntry, footprint, valid_identity, valid_name,
 };
 use outlive_layout::metadata::MAX_ACCESS_ENTRIES;
 use outlive_layout::{MemberRole, RegionId, RegionKind};
@@ -835,4 +835,62 @@ fn the_format_level_only_rises_and_has_the_bytes_of_version_12() {
     let snapshot = catalog.encode();
     assert_eq!((catalog.format_level(), snapshot[0]), (2, 12));
     assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(catalog));
+}
+
+/// An update that gives region 1 a purpose of revision 7 with these fields.
+fn purpose_update(fields: &[u8]) -> Vec<u8> {
+    [
+        &[13, 0, 1, 0, 0, 0, 19][..],
+        &id(1).0,
+        &7u64.to_le_bytes(),
+        fields,
+        &[0],
+    ]
+    .concat()
+}
+
+#[test]
+fn a_purpose_keeps_unknown_fields_and_the_greatest_one_counts() {
+    let bytes = purpose_update(&[1, 1, 2, 2, 1, b'p', 6, 2, 44, 1, 200, 2, 9, 0]);
+    let records = Record::decode_all(&bytes).expect("valid");
+    let mut catalog = Catalog::new(MEDIUM);
+    let older = Record::PurposeSet {
+        region: id(1),
+        purpose: Purpose::default(),
+    };
+    for record in [&created(1, "one", 1, vec![at(0, 2)]), &records[0], &older] {
+        catalog.apply(record).expect("valid");
+    }
+    let mut catalog = Catalog::decode(&catalog.encode(), MEDIUM).expect("valid");
+    let purpose = catalog.purposes()[&id(1)].clone();
+    assert_eq!(
+        (purpose.content, &*purpose.parent, purpose.max_backup_age_s),
+        (Some(Content::Pair), "p", 300)
+    );
+    assert_eq!(
+        Record::encode_all(&[Record::PurposeSet {
+            region: id(1),
+            purpose
+        }]),
+        bytes
+    );
+    for record in [&Record::Deleted { region: id(1) }, &records[0]] {
+        catalog.apply(record).expect("valid");
+        assert!(catalog.purposes().is_empty());
+    }
+}
+
+#[test]
+fn a_malformed_purpose_is_refused() {
+    let too_long = [4, 9, 1, 1, 1, 1, 1, 1, 1, 1, 1];
+    for fields in [
+        &[1, 1, 2, 1, 1, 2][..],
+        &[1, 0],
+        &[1, 1, 0],
+        &[2, 1, 255],
+        &[9, 5, 1],
+        &too_long,
+    ] {
+        assert!(Record::decode_all(&purpose_update(fields)).is_err(), "{fields:?}");
+    }
 }

@@ -33,8 +33,9 @@ use crate::access::{auth, call_audit};
 use crate::api::failure_audit::CallAudit;
 use crate::api::state::ManagerState;
 use crate::label;
-use crate::ownership::absent_pairs::record_absence;
+use crate::ownership::expectations::Occasion;
 use crate::site::certificates::ms_between;
+use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
@@ -93,16 +94,6 @@ impl Service {
     }
 }
 
-/// For a grant, of which only one to write needs the region's minimum of copies.
-fn check_min_copies(units: &Units, want: &Want<'_>) -> Result<(), ControlError> {
-    let (Want::Own(name) | Want::Hold(name, _)) = want else {
-        return Ok(());
-    };
-    units
-        .named(name)
-        .map_or(Ok(()), |region| region.check_min_copies())
-}
-
 /// Checks access, runs the operation, and records a refusal or failure. Every call passes through
 /// here.
 async fn check_and_run<Q, A, F>(
@@ -137,14 +128,6 @@ fn wanted<'a, Q: Call>(shared: &ManagerState, caller: &Caller, request: &'a Q) -
         return Want::Administer;
     }
     want
-}
-
-/// Before the answer, since a shutdown of the whole site ends the manager next. In a task of its
-/// own, since the caller may not wait.
-async fn await_absence_recorded(shared: &ManagerState, pair: &str, was_stopped: bool) {
-    let (unused, pair) = (Arc::clone(&shared.unused), pair.to_owned());
-    let recording = tokio::spawn(async move { record_absence(&unused, &pair, was_stopped).await });
-    drop(tokio::time::timeout(crate::limits::UNIT_STATUS, recording).await);
 }
 
 #[async_trait]
@@ -206,7 +189,6 @@ impl Manager for Service {
 
     async fn open_region(&self, request: Request<OpenRegionRequest>) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
-            check_min_copies(&shared.units, &request.want())?;
             shared.grants.open(&caller, request).await
         })
         .await
@@ -217,7 +199,6 @@ impl Manager for Service {
         request: Request<ReconnectRegionRequest>,
     ) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
-            check_min_copies(&shared.units, &request.want())?;
             shared.grants.reconnect(&caller, request).await
         })
         .await
@@ -228,7 +209,6 @@ impl Manager for Service {
         request: Request<TakeoverRegionRequest>,
     ) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
-            check_min_copies(&shared.units, &request.want())?;
             shared.grants.take_over(&caller, request).await
         })
         .await
@@ -389,11 +369,24 @@ impl Manager for Service {
             }
             let report = shared.pairs.report(report, caller.source);
             let want = wanted(&shared, &caller, &request);
-            let answer = shared.units.while_allowed(&caller, &want, report).await?;
+            let mut answer = shared.units.while_allowed(&caller, &want, report).await?;
             if request.leaving {
-                await_absence_recorded(&shared, &request.pair, false).await;
+                let has_failed = request.member.as_ref().is_some_and(|it| !it.why.is_empty());
+                let occasion = if has_failed {
+                    Occasion::Report
+                } else {
+                    Occasion::Reduction
+                };
+                // The member ends whatever the answer is.
+                drop(shared.expectations.record(&request.pair, occasion).await);
             }
             let region = shared.units.named(&request.pair);
+            if let Some(region) = &region {
+                shared
+                    .pairs
+                    .recall_pause(&request.pair, region.purpose.pause, &mut answer);
+                shared.expectations.note_report(region);
+            }
             let units = region.map_or_else(|| vec![shared.units.first()], |region| region.units);
             let here = units.iter().filter_map(|unit| unit.attached());
             let data_ports = here.clone().filter(|_| units.len() > 1);
@@ -447,8 +440,9 @@ impl Archives for Service {
     ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
         self.run(request, |shared, caller, report| async move {
             if !report.target.is_empty() {
-                shared.inspector.archives.record(&caller, report).await?;
+                shared.inspector.archives.record(&caller, report.clone()).await?;
             }
+            shared.expectations.note_backup(&report).await?;
             let unix_ms = crate::catalog::now_ms();
             Ok(v1::ReportArchiveResponse { unix_ms })
         })
@@ -468,6 +462,13 @@ impl Takeovers for Service {
             if let Some(steps) = &report.takeover {
                 label::check("the new owner", &steps.member)?;
             }
+            if let Some(said) = &report.declaration {
+                let revised = |now: &KnownRegion| match now.declared(Some(said)) {
+                    Ok(purpose) if now.id == region.id && now.generation <= report.generation => purpose,
+                    _ => now.purpose.clone(),
+                };
+                shared.units.revise_purpose(&report.name, revised).await?;
+            }
             shared.takeovers.reported_by_owner(region.id, report);
             Ok(ReportTakeoverResponse {})
         })
@@ -483,8 +484,29 @@ impl Pairs for Service {
             let timeout = Duration::from_millis(request.timeout_ms);
             let directing = shared.pairs.direct(&request.pair, request.order(), timeout);
             let want = wanted(&shared, &caller, &request);
-            let done = shared.units.while_allowed(&caller, &want, directing).await?;
-            await_absence_recorded(&shared, &request.pair, request.order() == PairOrder::Stop).await;
+            let directed = shared.units.while_allowed(&caller, &want, directing).await;
+            let is_unknown = directed
+                .as_ref()
+                .is_err_and(|error| error.code == v1::ErrorCode::NoSuchPair);
+            let done = match is_unknown
+                && request.order() == PairOrder::Stop
+                && shared.expectations.is_missed(&request.pair)
+            {
+                true => DirectResponse::default(),
+                false => directed?,
+            };
+            let occasion = match request.order() {
+                PairOrder::Stop if done.obeyed.is_empty() => Occasion::Retirement,
+                PairOrder::Stop => Occasion::Stop,
+                PairOrder::Resume => Occasion::Reduction,
+                PairOrder::Pause | PairOrder::Unspecified => Occasion::Report,
+            };
+            match shared.expectations.record(&request.pair, occasion).await {
+                Err(error) if is_unknown => return Err(error),
+                // Members obey also while their region is unreachable.
+                Err(error) => tracing::warn!(pair = request.pair, %error, "an order is not recorded yet"),
+                Ok(()) => {}
+            }
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
             shared.units.audit.record(&entry);
             Ok(done)

@@ -19,6 +19,7 @@ use crate::mirrors::reports::Reports;
 use crate::mirrors::scrubs::Scrubs;
 use crate::mirrors::survey::Surveys;
 use crate::mirrors::unused::UnusedRegions;
+use crate::ownership::expectations::Expectations;
 use crate::ownership::grant::Grants;
 use crate::ownership::takeovers::TakeoverLog;
 use crate::ownership::watch::Watches;
@@ -45,6 +46,7 @@ pub(crate) struct ManagerState {
     pub(crate) inspector: Arc<Inspector>,
     pub(crate) takeovers: Arc<TakeoverLog>,
     pub(crate) grants: Grants,
+    pub(crate) expectations: Expectations,
     pub(crate) watches: Arc<Watches>,
     pub(crate) regions: Regions,
     pub(crate) membership: Arc<Membership>,
@@ -134,6 +136,7 @@ impl ManagerState {
             ),
             damages: damages.clone(),
             unused: membership.unused.clone(),
+            expectations: Expectations::new(membership.unused.clone()),
             membership: Arc::new(membership),
             units,
             election,

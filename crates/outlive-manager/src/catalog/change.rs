@@ -44,6 +44,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         | Record::AccessChanged { region, .. }
         | Record::MembersSet { region, .. }
         | Record::CopiesSet { region, .. }
+        | Record::PurposeSet { region, .. }
         | Record::DamageSet { region, .. }
         | Record::FollowerSet { region, .. }
         | Record::Renamed { region, .. }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use outlive_layout::catalog::{
     AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Followers, IdentityEntry,
-    Members, NameList, Record, RegionEntry,
+    Members, NameList, Purpose, Record, RegionEntry,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -42,7 +42,8 @@ impl Inner {
         let regions: u64 = state.regions().map(bytes_of).sum();
         let rules = state.copy_rules().len() as u64 * RULE_BYTES;
         let damaged = state.damaged().len() as u64 * DAMAGE_BYTES;
-        let snapshot_bytes = regions + identities + members + directory + rules + damaged;
+        let purposes: u64 = state.purposes().values().map(Purpose::bytes).sum();
+        let snapshot_bytes = regions + identities + members + directory + rules + damaged + purposes;
         let listed = Listed::of(&state);
         Self {
             generation,
@@ -99,6 +100,7 @@ impl Inner {
             Record::NamesComplete { revision } => self.state.name_list().complete_at() == *revision,
             Record::FormatRaised { level } => self.state.format_level() >= *level,
             Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
+            Record::PurposeSet { region: id, purpose } => self.state.purposes().get(id) >= Some(purpose),
             Record::DamageSet { region: id, damaged } => self.state.damaged().contains(id) == *damaged,
             Record::FollowerListed { name, place, follows } => {
                 self.state.followers().of(name).any(|listed| listed == place) == *follows
@@ -130,6 +132,9 @@ impl Inner {
             Record::MembersSet { members, .. } => (false, members_bytes(members)),
             Record::DirectorySet { directory } => (false, directory_bytes(directory)),
             Record::CopiesSet { .. } => (false, RULE_BYTES),
+            Record::PurposeSet { region, purpose } => {
+                (false, purpose.bytes().saturating_sub(self.purpose_bytes(*region)))
+            }
             Record::DamageSet { damaged: true, .. } => (false, DAMAGE_BYTES),
             Record::FollowerListed {
                 name,
@@ -234,7 +239,17 @@ impl Inner {
         let has_rule = self.state.copy_rule(region) != CopyRule::TWO;
         let is_damaged = self.state.damaged().contains(&region);
         let marks = u64::from(has_rule) * RULE_BYTES + u64::from(is_damaged) * DAMAGE_BYTES;
-        self.state.region(region).map_or(0, bytes_of) + members + marks
+        self.state.region(region).map_or(0, bytes_of) + members + marks + self.purpose_bytes(region)
+    }
+
+    fn purpose_bytes(&self, region: outlive_layout::RegionId) -> u64 {
+        self.state.purposes().get(&region).map_or(0, Purpose::bytes)
+    }
+
+    /// Whether a region may get its first purpose. The last eighth stays reserved for takeovers.
+    pub(super) fn has_room_for_purpose(&self) -> bool {
+        self.snapshot_bytes + self.state.name_list().bytes() + self.state.followers().bytes()
+            < self.max_snapshot / 8 * 7
     }
 
     /// The cheap part of the checks that `apply` makes. The other rules hold because of how changes
@@ -259,6 +274,7 @@ impl Inner {
             }
             Record::RegionCreated { .. }
             | Record::CopiesSet { .. }
+            | Record::PurposeSet { .. }
             | Record::DamageSet { .. }
             | Record::FollowerSet { .. }
             | Record::FollowerListed { .. }

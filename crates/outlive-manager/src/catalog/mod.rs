@@ -14,10 +14,11 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{
-    Catalog as State, CopyRule, Directory, Extent, Followers, IdentityEntry, Members, NameList, Record,
+    Catalog as State, CopyRule, Directory, Extent, Followers, IdentityEntry, Members, NameList, Purpose,
+    Record,
 };
-use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+use outlive_proto::{ControlError, formats};
 use tokio::sync::watch;
 
 use crate::access::rights::{self, MayStay, Sight};
@@ -108,6 +109,35 @@ impl Catalog {
     /// How many copies a region should have.
     pub(crate) fn copy_rule(&self, region: RegionId) -> CopyRule {
         self.read().state.copy_rule(layout_id(region))
+    }
+
+    /// A region's purpose, as far as this unit knows it.
+    pub(crate) fn purpose(&self, region: RegionId) -> Purpose {
+        self.read()
+            .state
+            .purposes()
+            .get(&layout_id(region))
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// The record that gives a region this purpose. `None` if the catalog has it, or a later one.
+    /// Below its format level, or in a full catalog, the region stays undeclared.
+    pub(crate) fn purpose_change(&self, region: RegionId, purpose: &Purpose) -> Option<Record> {
+        let (inner, region) = (self.read(), layout_id(region));
+        let is_due = match inner.state.purposes().get(&region) {
+            Some(known) => known < purpose,
+            None => {
+                purpose.revision > 0
+                    && inner.state.format_level() >= formats::PURPOSES
+                    && inner.state.region(region).is_some()
+                    && inner.has_room_for_purpose()
+            }
+        };
+        is_due.then(|| Record::PurposeSet {
+            region,
+            purpose: purpose.clone(),
+        })
     }
 
     /// The regions whose mirror on this unit counts as damaged.

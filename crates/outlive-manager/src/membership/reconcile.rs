@@ -165,9 +165,24 @@ impl Membership {
             let done = self.reconcile_part(unit, id).await;
             log("a part of a region is not up to date yet", done);
             log(
+                "a unit lacks the purpose of a region",
+                self.spread_purpose(unit, id).await,
+            );
+            log(
                 "damage is not recorded yet",
                 self.damages.record_damage(unit, id).await,
             );
+        }
+    }
+
+    async fn spread_purpose(&self, unit: &ManagedUnit, id: RegionId) -> Result<(), ControlError> {
+        let record = self
+            .units
+            .identified(id)
+            .and_then(|region| unit.catalog.purpose_change(id, &region.purpose));
+        match unit.in_reach().zip(record) {
+            Some((attachment, record)) => attachment.try_commit(record).await,
+            None => Ok(()),
         }
     }
 

@@ -287,7 +287,7 @@ impl Replacement {
             return Err(error);
         }
         if let Some(part) = new {
-            part.commit(next, now.rule).await?;
+            part.commit(next, now.rule, now.purpose.clone()).await?;
         }
         tracing::info!(region = region.name, revision, "a region has other units");
         self.make_owner_ask(&now).await

@@ -38,6 +38,8 @@ pub struct Unattended {
     pub is_damaged: bool,
     /// The label of its last owner, if that ended without closing it. Otherwise empty.
     pub lost_owner: String,
+    /// Whether that owner was expected to keep running.
+    pub has_lost_service: bool,
 }
 
 /// Starts the label of a manager that owns a region in place of a lost owner.
@@ -87,6 +89,7 @@ impl UnusedRegions {
             is_behind: self.is_behind(&region),
             is_damaged: self.damages.awaits_check(&region),
             lost_owner: region.lost_owner().to_owned(),
+            has_lost_service: region.is_service(region.lost_owner()),
             generation: region.generation,
             name: region.name.clone(),
         })

@@ -1,4 +1,5 @@
-//! Keeps a pair whose members have ended in good order from being forgotten.
+//! Keeps a pair whose members have ended in good order from being forgotten at format level 1.
+//! At later levels the region's purpose does that.
 //!
 //! Only the present manager has heard of them, and the last one has closed the region. So the
 //! manager takes a mirrored region in that member's place, as for a resync. Every later manager
@@ -7,8 +8,8 @@
 use std::sync::Arc;
 
 use outlive_layout::catalog::Record;
-use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
+use outlive_proto::{ControlError, formats};
 
 use crate::access::rights::MANAGER;
 use crate::mirrors::unused::{UnusedRegions, label_in_place_of};
@@ -28,6 +29,9 @@ pub(crate) async fn record_absence(
     was_stopped: bool,
 ) -> Result<(), ControlError> {
     let UnusedRegions { units, pairs, .. } = unused;
+    if units.highest_format_level() >= formats::PURPOSES {
+        return Ok(());
+    }
     let due = |region: &KnownRegion| match pairs.absence(&region.name) {
         // A backup that only the manager misses needs its tickets.
         Some(Absence::Missed { has_silent: true, .. }) if unused.is_used(region) => None,

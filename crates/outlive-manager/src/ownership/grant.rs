@@ -11,7 +11,7 @@ use std::time::Instant as Clock;
 use outlive_audit::Act;
 use outlive_fabric::{RegionId, Rights};
 use outlive_identity::Caller;
-use outlive_layout::catalog::Record;
+use outlive_layout::catalog::{Purpose, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{
@@ -69,6 +69,7 @@ impl Grants {
         let (_lock, mut region) = self.lock(caller, &want, request.mirrors).await?;
         let granted = if is_primary {
             let owner = owner_label(&request.owner, caller)?;
+            let purpose = region.declared(request.declaration.as_ref())?;
             // Check before the standby tickets are voided: a caller that is refused must not cost
             // the region its successors.
             if !request.take_over {
@@ -81,6 +82,7 @@ impl Grants {
             let next = NextOwner {
                 label: owner,
                 above: 0,
+                purpose,
             };
             self.grant_next(caller, &want, region, next).await?
         } else {
@@ -134,6 +136,7 @@ impl Grants {
         let want = request.want();
         let (_lock, region) = self.lock(caller, &want, request.mirrors).await?;
         check_meant(&region, &request.region_id)?;
+        let purpose = region.declared(request.declaration.as_ref())?;
         // Check before the standby tickets are voided: a caller that is too late must not cost the
         // region its successors.
         check_expected(&region, request.expected_generation)?;
@@ -142,6 +145,7 @@ impl Grants {
         let next = NextOwner {
             label: owner,
             above: request.above,
+            purpose,
         };
         let granted = self.grant_next(caller, &want, region, next).await?;
         Ok(self.audit_grant(Act::Takeover, caller, &want, granted))
@@ -220,6 +224,9 @@ impl Grants {
         knows_mirrors: bool,
     ) -> Result<(RegionLock, ReachedRegion), ControlError> {
         let (lock, mut region) = lock_and_refresh(&self.units, caller, want).await?;
+        if !matches!(want, Want::Read(_)) {
+            region.check_min_copies()?;
+        }
         check_knows_mirrors(&region, knows_mirrors)?;
         region.awaits_all = self.inspector.surveys.has_member_in_doubt(&region);
         Ok((lock, region))
@@ -259,8 +266,9 @@ impl Grants {
         };
         region
             .on_majority_awaiting_mirrors(|part| {
-                let opened = opened(part.record.region);
-                async move { part.commit(opened).await }
+                let mut change = vec![opened(part.record.region)];
+                change.extend(part.unit.catalog.purpose_change(id, &owner.purpose));
+                async move { part.commit(change).await }
             })
             .await?;
         self.takeovers.granted(caller, &region, generation, &owner.label);
@@ -362,6 +370,7 @@ struct NextOwner {
     /// The highest generation that the owner knows of. The region's own can be lower if the unit
     /// serves an older copy of its medium, or if the region was created again.
     above: u64,
+    purpose: Purpose,
 }
 
 impl NextOwner {

@@ -3,6 +3,7 @@
 
 pub(crate) mod absent_pairs;
 pub(crate) mod admission;
+pub(crate) mod expectations;
 pub(crate) mod forgotten_owner;
 pub(crate) mod former_members;
 pub(crate) mod grant;

@@ -75,6 +75,17 @@ pub(crate) enum Absence {
     Missed { member: String, has_silent: bool },
 }
 
+/// What the reports say about a pair now.
+#[derive(Default)]
+pub(crate) struct Attendance {
+    /// The members that serve or follow, if one serves.
+    pub(crate) serving: u64,
+    /// The members that live, also those that start.
+    pub(crate) living: u64,
+    pub(crate) is_stopped: bool,
+    pub(crate) pause: u64,
+}
+
 /// A member whose report was accepted, and the notifier for changes of its pair.
 struct Reporter {
     id: Vec<u8>,
@@ -132,6 +143,28 @@ impl Pairs {
     /// Whether members have reported for this pair.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.lock().contains_key(name)
+    }
+
+    pub(crate) fn attendance(&self, name: &str) -> Attendance {
+        let pairs = self.lock();
+        let Some(pair) = pairs.get(name) else {
+            return Attendance::default();
+        };
+        let count = |state| pair.in_state(state).count() as u64;
+        Attendance {
+            serving: count(MemberState::Primary).min(1) * (1 + count(MemberState::Backup)),
+            living: pair.living().count() as u64,
+            is_stopped: pair.is_stopped,
+            pause: pair.pause,
+        }
+    }
+
+    /// Continues from the pause count in the catalog, and corrects an answer that did not know it.
+    pub(crate) fn recall_pause(&self, name: &str, count: u64, answer: &mut ReportMemberResponse) {
+        if let Some(pair) = self.lock().get_mut(name).filter(|_| count > answer.pause) {
+            pair.pause = pair.pause.max(count);
+            (answer.pause, answer.stay_back) = (pair.pause, answer.stay_back || pair.is_paused());
+        }
     }
 
     /// `None` for a pair that is unknown, has a living member, or is being told something.

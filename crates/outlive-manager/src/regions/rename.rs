@@ -63,8 +63,11 @@ impl Regions {
         };
         let change = region.with_revision(change);
         let replaced_id = replaced.as_ref().map(|(_, replaced)| replaced.id);
+        let purpose = replaced.as_ref().map(|(_, replaced)| replaced.purpose.clone());
+        let purpose = region.renamed(&purpose.unwrap_or_default());
         let rename = |part: Arc<Part>| {
-            let (change, new_name) = (change.clone(), &request.new_name);
+            let (mut change, new_name) = (change.clone(), &request.new_name);
+            change.extend(part.unit.catalog.purpose_change(part.record.id, &purpose));
             async move { part.rename(change, new_name, replaced_id).await }
         };
         region.on_majority(rename).await?;

@@ -47,6 +47,7 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
         let UnitRecord { unit, record, .. } = said.swap_remove(0);
         return Some(KnownRegion::on_one_unit(record, unit));
     };
+    let purpose = said.iter().map(|said| said.unit.catalog.purpose(id)).max()?;
     let role = |unit: &Arc<ManagedUnit>| {
         let mut members = members.units.iter();
         members.find_map(|(member, role)| (*member == unit.id()).then_some(*role))
@@ -78,6 +79,7 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
         units,
         members: Some(members),
         rule,
+        purpose,
         highest,
         is_contested,
     })

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use outlive_layout::catalog::{CopyRule, Members, Record};
+use outlive_layout::catalog::{CopyRule, Members, Purpose, Record};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -25,6 +25,7 @@ pub(crate) struct KnownRegion {
     /// `None` for a region on one unit.
     pub(crate) members: Option<Members>,
     pub(crate) rule: CopyRule,
+    pub(crate) purpose: Purpose,
     /// The highest generation that a unit knows: a takeover that reached too few units has raised
     /// it only there.
     pub(crate) highest: u64,
@@ -57,6 +58,7 @@ impl KnownRegion {
         Self {
             highest: record.generation,
             rule: unit.catalog.copy_rule(record.id),
+            purpose: unit.catalog.purpose(record.id),
             record,
             units: vec![unit],
             members: None,

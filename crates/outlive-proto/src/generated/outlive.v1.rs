@@ -28,6 +28,9 @@ pub struct ArchiveStatus {
     /// In reports: the process is not the writer, so it replaces no other process's report.
     #[prost(bool, tag = "9")]
     pub stands_by: bool,
+    /// In reports, also without a target: sets RegionPurpose.max_backup_age_s.
+    #[prost(uint64, optional, tag = "10")]
+    pub max_age_s: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportArchiveResponse {
@@ -908,6 +911,49 @@ pub struct Region {
     /// The owner of a mirrored region is connected to a unit, but does not report to this manager.
     #[prost(bool, tag = "32")]
     pub owner_unheard: bool,
+    /// Absent if nothing is declared.
+    #[prost(message, optional, tag = "40")]
+    pub purpose: ::core::option::Option<RegionPurpose>,
+}
+/// What a region is for. Zero or empty means that a fact is not declared. The codes of `content` and
+/// `duty` are those of the catalog (docs/internals/media-format.md).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RegionPurpose {
+    #[prost(uint64, tag = "1")]
+    pub content: u64,
+    /// The region whose checkpoints this one holds a part of.
+    #[prost(string, tag = "2")]
+    pub parent: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub duty: u64,
+    /// How many members should report.
+    #[prost(uint64, tag = "4")]
+    pub members: u64,
+    #[prost(bool, tag = "5")]
+    pub paused: bool,
+    /// How old the newest stored backup may be.
+    #[prost(uint64, tag = "6")]
+    pub max_backup_age_s: u64,
+    /// With `max_backup_age_s`: the newest stored backup is at most this old.
+    #[prost(uint64, optional, tag = "7")]
+    pub backup_age_s: ::core::option::Option<u64>,
+}
+/// What a new owner says about its region. A site at format level 1 ignores it. An owner that sends
+/// none may write anything, so the region's content and duty become undeclared.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Declaration {
+    /// See RegionPurpose. Absent: content and parent stay.
+    #[prost(uint64, optional, tag = "1")]
+    pub content: ::core::option::Option<u64>,
+    #[prost(string, tag = "2")]
+    pub parent: ::prost::alloc::string::String,
+    /// 0: it stays.
+    #[prost(uint64, tag = "3")]
+    pub duty: u64,
+    /// The declared content that the caller has checked. The call fails with INVALID if the region has
+    /// got another one since, which excludes `content`. Absent: any content is replaced.
+    #[prost(uint64, optional, tag = "4")]
+    pub checked: ::core::option::Option<u64>,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1009,6 +1055,9 @@ pub struct OpenRegionRequest {
     /// A reader is about to scrub the region, so the units should read it from their devices.
     #[prost(bool, tag = "6")]
     pub scrubs: bool,
+    /// For a primary.
+    #[prost(message, optional, tag = "10")]
+    pub declaration: ::core::option::Option<Declaration>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReconnectRegionRequest {
@@ -1049,6 +1098,8 @@ pub struct TakeoverRegionRequest {
     /// See OpenRegionRequest.
     #[prost(bool, tag = "6")]
     pub mirrors: bool,
+    #[prost(message, optional, tag = "10")]
+    pub declaration: ::core::option::Option<Declaration>,
 }
 /// What a client needs to connect to the unit.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4149,6 +4200,11 @@ pub struct ReportTakeoverRequest {
     pub fenced_owner: ::prost::alloc::string::String,
     #[prost(enumeration = "TakeoverCause", tag = "4")]
     pub cause: i32,
+    /// From an owner that has begun `generation` without the manager. It may come without `takeover`.
+    #[prost(message, optional, tag = "5")]
+    pub declaration: ::core::option::Option<Declaration>,
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportTakeoverResponse {}

@@ -219,6 +219,12 @@ fn seeds() -> Vec<Seed> {
         owner: "host:1".into(),
         mirrors: true,
         scrubs: false,
+        declaration: Some(v1::Declaration {
+            content: Some(2),
+            parent: "raw".into(),
+            duty: 2,
+            checked: Some(0),
+        }),
     };
     let reconnect = v1::ReconnectRegionRequest {
         name: name(),

@@ -30,6 +30,8 @@ pub(super) fn regions(catalog: &Catalog, found: &[Found]) -> Vec<Record> {
         if found.condition != Condition::Absent {
             let rule = catalog.copy_rule(region);
             records.extend([created(entry), Record::CopiesSet { region, rule }]);
+            let purpose = catalog.purposes().get(&region).cloned();
+            records.extend(purpose.map(|purpose| Record::PurposeSet { region, purpose }));
             records.extend(ownership(entry, found.unrecorded_generation));
         }
     }

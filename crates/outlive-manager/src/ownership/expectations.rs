@@ -1,0 +1,151 @@
+//! Records in a region's purpose what later managers must expect: its members, a pause, and the
+//! age of its backup. The reports themselves are kept in memory only.
+//!
+//! The number of members is the most that have served together. A member that leaves on request
+//! lowers it, so a rolling deploy or a smaller team raises no alarm. The last one does not, because
+//! a reboot ends members in the same way.
+
+use std::sync::Arc;
+
+use outlive_layout::catalog::{Duty, Purpose};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{ArchiveStatus, ErrorCode};
+use tokio::sync::Semaphore;
+
+use crate::catalog::now_ms;
+use crate::limits;
+use crate::mirrors::unused::UnusedRegions;
+use crate::ownership::absent_pairs::record_absence;
+use crate::pairs::Attendance;
+use crate::site::parts::KnownRegion;
+
+/// Changes that reports may have under way. A member's next report repeats one that was left out.
+const UNDER_WAY: usize = 256;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Expectations {
+    site: Arc<UnusedRegions>,
+    under_way: Arc<Semaphore>,
+}
+
+/// Why the members of a region are counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// The number can only rise.
+    Report,
+    /// A member has left on request, or an operator accepts the present number.
+    Reduction,
+    /// An operator has stopped the members.
+    Stop,
+    /// An operator has stopped a service of which no member was left.
+    Retirement,
+}
+
+impl Expectations {
+    pub(crate) fn new(site: Arc<UnusedRegions>) -> Self {
+        Self {
+            site,
+            under_way: Arc::new(Semaphore::new(UNDER_WAY)),
+        }
+    }
+
+    /// Records in the background what a member's report has changed.
+    pub(crate) fn note_report(&self, region: &KnownRegion) {
+        if region.lacks(&self.expected(region, Occasion::Report))
+            && let Ok(permit) = Arc::clone(&self.under_way).try_acquire_owned()
+        {
+            let (this, name) = (self.clone(), region.name.clone());
+            tokio::spawn(async move {
+                if let Err(error) = this.write(&name, Occasion::Report).await {
+                    tracing::debug!(region = name, %error, "its members are not recorded yet");
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    /// Returns when the change is recorded, since a shutdown of the whole site ends the manager
+    /// next. The work goes on if the caller does not wait.
+    ///
+    /// # Errors
+    /// Those of the region's units; `TIMED_OUT`.
+    pub(crate) async fn record(&self, name: &str, occasion: Occasion) -> Result<(), ControlError> {
+        let (this, pair) = (self.clone(), name.to_owned());
+        let recording = tokio::spawn(async move {
+            record_absence(
+                &this.site,
+                &pair,
+                matches!(occasion, Occasion::Stop | Occasion::Retirement),
+            )
+            .await?;
+            this.write(&pair, occasion).await
+        });
+        match tokio::time::timeout(limits::UNIT_STATUS, recording).await {
+            Ok(Ok(recorded)) => recorded,
+            _ => Err(ControlError::new(
+                ErrorCode::TimedOut,
+                format!("the units of region {name} have not recorded that yet: repeat it"),
+            )),
+        }
+    }
+
+    /// Whether the catalog expects a service for this region, and nothing owns it.
+    pub(crate) fn is_missed(&self, name: &str) -> bool {
+        self.site.units.named(name).is_some_and(|region| {
+            let is_expected = region.purpose.members > 0 || region.is_service(region.lost_owner());
+            is_expected
+                && !region.owner_is_alive()
+                && region.lacks(&self.expected(&region, Occasion::Retirement))
+        })
+    }
+
+    /// Records how old a region's backup may be and, if that is declared, how old it is.
+    ///
+    /// # Errors
+    /// Those of the region's units.
+    pub(crate) async fn note_backup(&self, report: &ArchiveStatus) -> Result<(), ControlError> {
+        let reached_ms = report.age_ms.map_or(0, |age| now_ms().saturating_sub(age));
+        let revised = |region: &KnownRegion| {
+            region.revised(|purpose| {
+                purpose.max_backup_age_s = report.max_age_s.unwrap_or(purpose.max_backup_age_s);
+                // A follower reports every second, and is recorded ten times within the allowed age.
+                let step_ms = if report.follows {
+                    purpose.max_backup_age_s.saturating_mul(100)
+                } else {
+                    100
+                };
+                if purpose.max_backup_age_s == 0 {
+                    purpose.backed_up_ms = 0;
+                } else if reached_ms.saturating_sub(purpose.backed_up_ms) > step_ms {
+                    purpose.backed_up_ms = reached_ms;
+                }
+            })
+        };
+        self.site.units.revise_purpose(&report.region, revised).await
+    }
+
+    async fn write(&self, name: &str, occasion: Occasion) -> Result<(), ControlError> {
+        let revised = |region: &KnownRegion| self.expected(region, occasion);
+        self.site.units.revise_purpose(name, revised).await
+    }
+
+    fn expected(&self, region: &KnownRegion, occasion: Occasion) -> Purpose {
+        let now = self.site.pairs.attendance(&region.name);
+        region.revised(|purpose| {
+            purpose.members = members(purpose.members, &now, occasion);
+            purpose.pause = purpose.pause.max(now.pause);
+            if occasion == Occasion::Retirement && !region.owner_is_alive() {
+                purpose.duty = Some(Duty::Job);
+            }
+        })
+    }
+}
+
+fn members(expected: u64, now: &Attendance, occasion: Occasion) -> u64 {
+    match occasion {
+        _ if now.is_stopped => 0,
+        Occasion::Report => expected.max(now.serving),
+        Occasion::Reduction => expected.min(now.living.max(1)),
+        Occasion::Stop | Occasion::Retirement => 0,
+    }
+}

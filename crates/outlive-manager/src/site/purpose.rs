@@ -1,0 +1,141 @@
+//! Changes a region's purpose in the catalogs of its units.
+//!
+//! A change is made under the region's lock, and is done when most units have it. The greatest
+//! record on any unit counts, and reconciliation gives it to the others. So a unit that has missed
+//! a change can still take part in the next grant.
+
+use std::sync::Arc;
+
+use outlive_layout::catalog::{Content, Duty, Purpose, valid_name};
+use outlive_proto::v1::{Declaration, RegionPurpose};
+use outlive_proto::{ControlError, sentences};
+
+use crate::catalog::now_ms;
+use crate::error::invalid;
+use crate::site::parts::{KnownRegion, Part};
+use crate::site::units::Units;
+use crate::unit::region_table::LockFor;
+
+impl Units {
+    /// Changes the purpose of the region with this name, if there is one.
+    ///
+    /// # Errors
+    /// Those of the region's units.
+    pub(crate) async fn revise_purpose(
+        &self,
+        name: &str,
+        revised: impl Fn(&KnownRegion) -> Purpose,
+    ) -> Result<(), ControlError> {
+        let Some(known) = self.named(name).filter(|region| region.lacks(&revised(region))) else {
+            return Ok(());
+        };
+        let reached = known.reached().await?;
+        let _lock = self.regions.lock_region(reached.id, LockFor::Change).await;
+        let mut region = self.refreshed(reached)?;
+        let purpose = &revised(&region.known);
+        let commit = |part: Arc<Part>| async move {
+            match part.unit.catalog.purpose_change(part.record.id, purpose) {
+                Some(record) => part.commit(record).await,
+                None => Ok(()),
+            }
+        };
+        region.on_majority(commit).await.map(drop)
+    }
+}
+
+impl KnownRegion {
+    /// Its purpose after a change.
+    pub(crate) fn revised(&self, change: impl FnOnce(&mut Purpose)) -> Purpose {
+        let mut purpose = self.purpose.clone();
+        change(&mut purpose);
+        if purpose != self.purpose {
+            // The time lets this change outrank a failed one that only an unreachable unit has.
+            purpose.revision = self.purpose.revision.saturating_add(1).max(now_ms());
+        }
+        purpose
+    }
+
+    /// Whether this is a new purpose that a unit would record.
+    pub(crate) fn lacks(&self, purpose: &Purpose) -> bool {
+        *purpose != self.purpose
+            && self
+                .units
+                .iter()
+                .any(|unit| unit.catalog.purpose_change(self.id, purpose).is_some())
+    }
+
+    /// Its purpose under a new owner.
+    ///
+    /// # Errors
+    /// `INVALID`, also if the region has got another content since the owner checked it.
+    pub(crate) fn declared(&self, declaration: Option<&Declaration>) -> Result<Purpose, ControlError> {
+        let Some(said) = declaration else {
+            return Ok(self.revised(|it| (it.content, it.duty, it.members) = (None, None, 0)));
+        };
+        if !said.parent.is_empty() && !valid_name(&said.parent) {
+            return Err(invalid("the parent is no valid name of a region".to_owned()));
+        }
+        let (content, duty) = (said.content.map(Content::from_code), Duty::from_code(said.duty));
+        if let (Some(held), Some(Some(wanted))) = (self.purpose.content, content)
+            && held.excludes(wanted)
+            && said.checked.is_some_and(|checked| checked != held.code())
+        {
+            return Err(invalid(format!(
+                "region {} holds {held} now: choose another name",
+                self.name
+            )));
+        }
+        Ok(self.revised(|purpose| {
+            if let Some(content) = content {
+                if said.checked.is_none() || purpose.content.is_some_and(|held| Some(held) != content) {
+                    (purpose.members, purpose.pause) = (0, 0);
+                }
+                (purpose.content, purpose.parent) = (content, said.parent.clone());
+            }
+            // This is how `outlive takeover` retires a service.
+            if duty == Some(Duty::Job) {
+                purpose.members = 0;
+            }
+            purpose.duty = duty.or(purpose.duty);
+        }))
+    }
+
+    /// Its purpose under another name. Members and backups go by names, so what is expected of
+    /// them comes from the region that it replaces.
+    pub(crate) fn renamed(&self, replaced: &Purpose) -> Purpose {
+        self.revised(|purpose| {
+            let is_alike = purpose.content.is_none() || purpose.content == replaced.content;
+            (purpose.members, purpose.pause) = if is_alike {
+                (replaced.members, replaced.pause)
+            } else {
+                (0, 0)
+            };
+            purpose.max_backup_age_s = replaced.max_backup_age_s;
+            purpose.backed_up_ms = replaced.backed_up_ms;
+        })
+    }
+
+    /// Whether its present or last owner, which has this label, is expected to keep running.
+    pub(crate) fn is_service(&self, owner: &str) -> bool {
+        !owner.is_empty()
+            && self
+                .purpose
+                .duty
+                .map_or_else(|| sentences::is_service(owner), |duty| duty != Duty::Job)
+    }
+
+    /// Its purpose, as clients see it.
+    pub(crate) fn shown_purpose(&self) -> Option<RegionPurpose> {
+        let purpose = &self.purpose;
+        (purpose.revision > 0).then(|| RegionPurpose {
+            content: purpose.content.map_or(0, Content::code),
+            parent: purpose.parent.clone(),
+            duty: purpose.duty.map_or(0, Duty::code),
+            members: purpose.members,
+            paused: purpose.pause % 2 == 1,
+            max_backup_age_s: purpose.max_backup_age_s,
+            backup_age_s: (purpose.backed_up_ms > 0)
+                .then(|| now_ms().saturating_sub(purpose.backed_up_ms) / 1000),
+        })
+    }
+}
