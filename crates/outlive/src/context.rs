@@ -104,7 +104,6 @@ impl Context {
 
     /// The same identity for a site that is now at `control`. The result belongs to no file, and
     /// knows no other manager.
-    #[doc(hidden)]
     #[must_use]
     pub fn moved_to(self, control: String) -> Self {
         Self {

@@ -61,7 +61,6 @@ pub struct MemberOrders {
     /// The member must not take over.
     pub stay_back: bool,
     /// How long the member waits before it takes over, so that a fitter backup comes first.
-    #[doc(hidden)]
     pub takeover_delay: Duration,
     /// The member should end.
     pub stop: bool,
@@ -106,10 +105,8 @@ pub struct MemberNotes {
     /// What it is.
     pub kind: MemberKind,
     /// The settings on which its clients depend.
-    #[doc(hidden)]
     pub clients: Option<ClientAccess>,
     /// When the certificate that it shows to its clients is valid.
-    #[doc(hidden)]
     pub certificate_validity: Option<Range<SystemTime>>,
     /// `None` lets the manager translate the sentences, as for a member of release 0.1.0.
     pub(crate) conditions: Option<Vec<Condition>>,
@@ -131,7 +128,6 @@ impl MemberNotes {
 
     /// For a backup that last read its region and applied the result so long ago. If that is too
     /// long, it is reported as stuck: its reports go on while it waits for a network or a disk.
-    #[doc(hidden)]
     pub fn followed(&mut self, ago: Duration) {
         if let Some(why) = stall(ago) {
             self.why = why;

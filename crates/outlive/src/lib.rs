@@ -34,6 +34,19 @@
 //! # }
 //! ```
 //!
+//! Pairs, heaps, `outlive run` and stored backups are built on this interface. A layer of your own
+//! finds its parts here:
+//!
+//! | task | items |
+//! |---|---|
+//! | appear in the status, and take orders | [`membership`] |
+//! | follow without a second copy of the state | [`Backup::rewind`], [`Backup::read_updates_into`] |
+//! | replace one known owner | [`Backup::await_failed_generation`], [`Backup::takeover_from`] |
+//! | end as a crash would | [`Primary::fail`], [`Primary::stay_open`] |
+//! | notice that a region has gone back | [`Lineage`], [`Backup::keep_state`] |
+//! | keep a stored backup | [`DirectRead`], [`ArchiveReport`] |
+//! | fork the process | [`each_inherited_connection`] |
+//!
 //! This crate is not a client of the unit's data path for arbitrary protocols, and not a process
 //! pair (see `outlive-pair`). It keeps these invariants:
 //!
@@ -78,16 +91,14 @@ mod transport;
 mod waiting;
 
 pub use access::{AccessRight, IdentityView, IssueOptions, IssuedIdentity};
-#[doc(hidden)]
-pub use backup::DirectRead;
 pub use backup::{
-    Backup, BackupOptions, Follow, Fresh, LoadOptions, Overrun, Suspicion, TakenOver, TakeoverOptions,
+    Backup, BackupOptions, DirectRead, Follow, Fresh, LoadOptions, Overrun, Suspicion, TakenOver,
+    TakeoverOptions,
 };
 pub use catalog::CatalogView;
 pub use certificate::{Ahead, Certificate};
 pub use context::Context;
 pub use error::Error;
-#[doc(hidden)]
 pub use forking::each_inherited_connection;
 pub use holding::{HISTORIES_PART, HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
@@ -104,26 +115,25 @@ pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitS
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
-    AddressContext, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, Condition, Connected,
-    CopyDamage, CopyState, EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport,
-    MemberState, MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role,
-    SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
+    AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
+    Condition, Connected, CopyDamage, CopyState, EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind,
+    MemberReport, MemberState, MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView,
+    Role, SecretMark, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, TrustFault,
+    UnitView,
 };
-#[doc(hidden)]
-pub use status::{ClientAccess, SecretMark, TrustFault};
 
 pub use primary::{Approval, Saving};
 pub use transport::{Connecting, ControlStream, Transport};
 
 /// Whether this build contains deliberate bugs, for the simulation. Released programs refuse to be
 /// built like this.
-#[doc(hidden)]
 pub const CAN_MAKE_MISTAKES: bool = cfg!(feature = "deliberate-bugs");
 
 pub use bytes::Bytes;
 pub use outlive_fabric::tcp::Rdma;
 pub use outlive_fabric::{PersistMethod, RegionId};
 pub use outlive_identity::Credentials;
+// Only the tests of this workspace switch deliberate bugs on.
 #[doc(hidden)]
 pub use outlive_layout::bugs;
 pub use outlive_layout::lineage::{Epoch, Lineage, Relation};

@@ -22,7 +22,7 @@ mod managers;
 mod members;
 mod pair;
 
-pub use archives::ArchiveView;
+pub use archives::{ArchiveReport, ArchiveView};
 pub use build::BuildView;
 pub use certificates::{CertificateHolder, ExpiryView, TrustFault};
 pub use clients::{ClientAccess, SecretMark};
@@ -86,7 +86,6 @@ pub struct RegionView {
     #[serde(skip)]
     pub owner_awaited: bool,
     /// The owner of a mirrored region is connected to a unit, but does not report to the manager.
-    #[doc(hidden)]
     #[serde(skip)]
     pub owner_unheard: bool,
     /// The region has no mirrors, and its unit has found its present state damaged.
@@ -94,7 +93,6 @@ pub struct RegionView {
     pub is_damaged: bool,
     /// Another owner that is connected to a unit. It may have a majority with units that the
     /// manager does not reach. Usually empty.
-    #[doc(hidden)]
     #[serde(skip)]
     pub rival_owner: String,
     #[serde(skip)]
@@ -103,7 +101,6 @@ pub struct RegionView {
 
 impl RegionView {
     /// Whether one of its mirrors is unreachable, so that it cannot grow.
-    #[doc(hidden)]
     #[must_use]
     pub fn lacks_mirror(&self) -> bool {
         self.members.iter().any(|it| !it.witness && !it.reachable)
@@ -221,8 +218,7 @@ pub struct StatusView {
     /// The certificates of the site's servers, and those of clients that end soon. Only
     /// administrators see others than their own.
     pub certificates: Vec<ExpiryView>,
-    /// For administrators.
-    #[doc(hidden)]
+    /// The processes whose certificates are not trusted. Only administrators see them.
     pub trust_faults: Vec<TrustFault>,
     /// The backups that `outlive backup` has reported to this manager.
     pub archives: Vec<ArchiveView>,
@@ -327,7 +323,6 @@ pub struct UnitView {
     #[serde(skip)]
     pub standbys: Option<Vec<StandbyView>>,
     /// Another medium answers at its address than the one that the manager knows there.
-    #[doc(hidden)]
     #[serde(skip)]
     pub is_foreign: bool,
 }

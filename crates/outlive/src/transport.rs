@@ -60,25 +60,22 @@ pub trait Transport: Send + Sync + 'static {
         options: &ConnectOptions,
     ) -> Result<Box<dyn Endpoint>, FabricError>;
 
-    /// The manager has named the control addresses of all managers of its site.
-    #[doc(hidden)]
+    /// Receives the control addresses of all managers of the site, whenever a manager names them.
+    /// The default ignores them.
     fn learn_managers(&self, _addresses: &[&str]) {}
 
     /// How often it has tried to connect to a manager. `None` if it cannot learn of managers.
-    #[doc(hidden)]
     fn connects(&self) -> Option<u64> {
         None
     }
 
     /// The manager has refused a call. Ends the connection if the next one would show a
     /// certificate for another key, and returns whether it would.
-    #[doc(hidden)]
     fn change_certificate(&self) -> bool {
         false
     }
 
-    /// The context whose file the session is to keep renewed.
-    #[doc(hidden)]
+    /// The context whose file the session is to keep renewed. By default nothing is renewed.
     fn context(&self) -> Option<&Context> {
         None
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use outlive_proto::v1::ArchiveStatus;
+use outlive::ArchiveReport;
 
 use super::Job;
 use crate::store::heads::MOST_SKEW_MS;
@@ -46,11 +46,7 @@ impl Clock {
 /// Refuses a clock that differs from the manager's: the backup would list states at wrong times for
 /// good. Returns whether the manager has told its time, which one of an earlier release does not.
 fn check(job: &Job<'_>, asked_ms: u64) -> Result<bool> {
-    let question = ArchiveStatus {
-        region: job.name.to_owned(),
-        ..ArchiveStatus::default()
-    };
-    let Ok(told_ms) = job.session.report_archive(question) else {
+    let Ok(told_ms) = job.session.report_backup(ArchiveReport::new(job.name, "", "")) else {
         return Ok(false);
     };
     let skew_ms = asked_ms

@@ -6,8 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{ArchiveView, Session};
-use outlive_proto::v1::ArchiveStatus;
+use outlive::{ArchiveReport, ArchiveView, Session};
 use outlive_proto::with_causes;
 
 use super::{Event, Job, now_ms};
@@ -35,14 +34,8 @@ pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
     if known.is_empty() {
         session.describe(name)?;
     }
-    let forget = |ArchiveView { target, host, .. }| {
-        // A report on nothing.
-        session.report_archive(ArchiveStatus {
-            region: name.to_owned(),
-            target: target.clone(),
-            host,
-            ..ArchiveStatus::default()
-        })?;
+    let forget = |ArchiveView { target, host, .. }: ArchiveView| {
+        session.report_backup(ArchiveReport::new(name, &target, &host))?;
         Ok(target)
     };
     known.into_iter().map(forget).collect()
@@ -181,19 +174,14 @@ impl Report {
         if self.is_single_run && failure.is_none() && facts.until_ms.is_none() {
             return;
         }
-        let status = ArchiveStatus {
-            region: job.name.to_owned(),
-            target: distinct(job.store.name()),
-            host: distinct(job.store.host()),
-            age_ms: facts.age_ms(),
-            follows,
-            failure: printable(&failure.unwrap_or_default(), TEXT_BYTES.1),
-            is_single_run: self.is_single_run,
-            process: self.process,
-            stands_by: !facts.is_writer,
-        };
+        let mut report =
+            ArchiveReport::new(job.name, &distinct(job.store.name()), &distinct(job.store.host()));
+        report.age = facts.age_ms().map(Duration::from_millis);
+        report.failure = printable(&failure.unwrap_or_default(), TEXT_BYTES.1);
+        (report.follows, report.is_single_run) = (follows, self.is_single_run);
+        (report.process, report.stands_by) = (self.process, !facts.is_writer);
         drop(facts);
-        let sent = job.session.report_archive(status);
+        let sent = job.session.report_backup(report);
         let mut facts = self.facts();
         facts.unheard = if sent.is_ok() {
             0

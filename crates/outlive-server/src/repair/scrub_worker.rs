@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outlive::{ScrubOptions, ScrubReport, Scrubber};
+use outlive::{ScrubOptions, Scrubber};
 use outlive_manager::ScrubWorker;
 use outlive_proto::v1::ScrubResult;
 
@@ -18,6 +18,6 @@ pub(crate) fn scrub_worker(connect: Connect) -> Arc<ScrubWorker> {
             failure: error.to_string(),
             ..ScrubResult::default()
         };
-        report.map_or_else(failed, ScrubReport::into_result)
+        report.map_or_else(failed, ScrubResult::from)
     })
 }

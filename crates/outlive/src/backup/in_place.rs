@@ -13,7 +13,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`read_all`](Self::read_all).
-    #[doc(hidden)]
     pub fn rewind(&mut self) -> Result<Option<SnapshotInfo>> {
         let (cursor, snapshot) = self.behind_newest()?;
         self.begin_at(cursor)?;
@@ -25,7 +24,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`read_all`](Self::read_all). A lost seal is an error, too.
-    #[doc(hidden)]
     pub fn newest_snapshot(&mut self) -> Result<Option<SnapshotInfo>> {
         Ok(self.behind_newest()?.1)
     }
@@ -35,7 +33,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`read_all`](Self::read_all). The cursor has not moved then.
-    #[doc(hidden)]
     pub fn read_updates_into(&mut self, fresh: &mut Fresh) -> Result<()> {
         self.spare.take_back(&mut fresh.sets);
         fresh.clear();

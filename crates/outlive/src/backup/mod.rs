@@ -221,7 +221,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`await_failure`](Self::await_failure).
-    #[doc(hidden)]
     pub fn await_failed_generation(&mut self, timeout: Duration) -> Result<Option<u64>> {
         Ok(self.await_failure(timeout)?.and(self.liveness.suspected))
     }
@@ -231,7 +230,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`await_failure`](Self::await_failure).
-    #[doc(hidden)]
     pub fn last_heartbeat_ms(&mut self) -> Result<Option<u64>> {
         match self.connection.floor_record() {
             Err(Error::Unreadable { .. }) => Ok(None),

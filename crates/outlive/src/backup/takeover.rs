@@ -84,7 +84,6 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`takeover`](Self::takeover).
-    #[doc(hidden)]
     pub fn takeover_from(&mut self, expected: u64, options: &TakeoverOptions) -> Result<TakenOver> {
         let mut open = options.open.clone();
         open.accept_loss |= options.accept_loss;

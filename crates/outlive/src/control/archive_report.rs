@@ -4,16 +4,30 @@ use std::time::Duration;
 
 use outlive_proto::v1::ArchiveStatus;
 
-use crate::{Result, Session};
+use crate::{ArchiveReport, Result, Session};
 
 /// The next report replaces this one, so it gets one attempt of this length.
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 impl Session {
-    /// Reports a backup for the status, and returns the manager's time in milliseconds since 1970.
-    /// Only `outlive backup` calls this.
-    #[doc(hidden)]
+    /// Replaces what the status says about a stored backup. Returns the manager's time, in
+    /// milliseconds since 1970. A report with an empty target only asks for that time.
+    ///
+    /// # Errors
+    /// [`NoSuchRegion`](crate::Error::NoSuchRegion), also without the right to read the region;
+    /// [`Invalid`](crate::Error::Invalid) for a text that is too long or not printable;
+    /// [`Unreachable`](crate::Error::Unreachable), without a retry.
+    pub fn report_backup(&self, report: ArchiveReport) -> Result<u64> {
+        self.send_archive_status(report.into_proto())
+    }
+
+    /// Like [`report_backup`](Self::report_backup), with the protocol's message.
+    #[deprecated(note = "use `report_backup`")]
     pub fn report_archive(&self, report: ArchiveStatus) -> Result<u64> {
+        self.send_archive_status(report)
+    }
+
+    fn send_archive_status(&self, report: ArchiveStatus) -> Result<u64> {
         let (control, region) = (self.control(), report.region.clone());
         let client = control.archives.clone();
         let answer = control.call_within(&region, Duration::ZERO, ATTEMPT, move |_| {

@@ -176,7 +176,6 @@ impl Primary {
     ///
     /// # Errors
     /// As there.
-    #[doc(hidden)]
     pub fn try_grow(&self, growth: &Growth) -> Result<()> {
         self.grow_within(growth, BRIEFLY)
     }

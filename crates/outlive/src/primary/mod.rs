@@ -273,7 +273,6 @@ impl Primary {
 
     /// Like [`has_found_loss`](Self::has_found_loss), but also asks the manager now, and counts
     /// damage that no owner has verified yet. For an owner that begins, or is about to close.
-    #[doc(hidden)]
     pub fn asks_for_loss(&self, within: Duration) -> bool {
         self.has_found_loss() || self.shared.session.is_damaged(&self.shared.name, within) == Some(true)
     }
@@ -443,19 +442,16 @@ impl Primary {
 
     /// From now on a drop ends this primary as a crash would, so that every later manager reports
     /// the lost owner. Only [`close`](Self::close) gives the region up.
-    #[doc(hidden)]
     pub fn stay_open(&mut self) {
         self.stays_open = true;
     }
 
     /// Ends this primary as a crash would, so that a backup takes over.
-    #[doc(hidden)]
     pub fn fail(&self) {
         self.shared.lock().end(Error::Closed);
     }
 
-    /// Tells the manager now which mirrors are in sync.
-    #[doc(hidden)]
+    /// Tells the manager now which mirrors are in sync. Otherwise that happens in the background.
     pub fn report_mirrors(&self) {
         driver::report_now(&self.shared);
     }

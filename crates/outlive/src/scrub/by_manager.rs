@@ -52,10 +52,8 @@ impl Scrubber {
     }
 }
 
-impl ScrubReport {
-    /// The report as the manager sends it.
-    #[doc(hidden)]
-    pub fn into_result(self) -> v1::ScrubResult {
+impl From<ScrubReport> for v1::ScrubResult {
+    fn from(report: ScrubReport) -> Self {
         let set = |(generation, sequence)| v1::ScrubbedSet {
             generation,
             sequence,
@@ -72,19 +70,27 @@ impl ScrubReport {
             host: finding.host,
             message: finding.message,
         };
-        v1::ScrubResult {
+        Self {
             failure: String::new(),
-            size: self.size,
-            sets: self.sets,
-            payload_bytes: self.payload_bytes,
-            raw_bytes: self.raw_bytes,
-            snapshot: self.snapshot.map(set),
-            last: self.last.map(set),
-            outrun: self.outrun,
-            findings: self.findings.into_iter().map(finding).collect(),
-            hosts: self.hosts,
-            unreachable: self.unreachable,
+            size: report.size,
+            sets: report.sets,
+            payload_bytes: report.payload_bytes,
+            raw_bytes: report.raw_bytes,
+            snapshot: report.snapshot.map(set),
+            last: report.last.map(set),
+            outrun: report.outrun,
+            findings: report.findings.into_iter().map(finding).collect(),
+            hosts: report.hosts,
+            unreachable: report.unreachable,
         }
+    }
+}
+
+impl ScrubReport {
+    /// The report as the manager sends it.
+    #[deprecated(note = "only a manager needs this message, and converts the report with `into`")]
+    pub fn into_result(self) -> v1::ScrubResult {
+        self.into()
     }
 
     fn of_result(region: &str, result: v1::ScrubResult) -> Self {

@@ -22,6 +22,57 @@ pub struct ArchiveView {
     pub failure: String,
 }
 
+/// What a process [reports](crate::Session::report_backup) about the stored backup that it keeps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ArchiveReport {
+    /// The region's name.
+    pub region: String,
+    /// The folder or URL, in at most 200 bytes.
+    pub target: String,
+    /// Tells equal targets on different hosts apart, in at most 200 bytes. May be empty.
+    pub host: String,
+    /// Time since the last moment that can be restored, if there is one.
+    pub age: Option<Duration>,
+    /// The process keeps the backup up to date, and is missed if it stops reporting.
+    pub follows: bool,
+    /// Why the last attempt failed, in at most 500 bytes. Empty if it did not.
+    pub failure: String,
+    /// The report is from a single run, and says nothing about a process that follows.
+    pub is_single_run: bool,
+    /// A random number that stays the same until the process ends.
+    pub process: u64,
+    /// Another process writes the backup, so this report does not replace that one's.
+    pub stands_by: bool,
+}
+
+impl ArchiveReport {
+    /// A report that only names a backup. Sent like this, it removes the backup from the status.
+    #[must_use]
+    pub fn new(region: &str, target: &str, host: &str) -> Self {
+        Self {
+            region: region.to_owned(),
+            target: target.to_owned(),
+            host: host.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn into_proto(self) -> v1::ArchiveStatus {
+        v1::ArchiveStatus {
+            region: self.region,
+            target: self.target,
+            host: self.host,
+            age_ms: self.age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),
+            follows: self.follows,
+            failure: self.failure,
+            is_single_run: self.is_single_run,
+            process: self.process,
+            stands_by: self.stands_by,
+        }
+    }
+}
+
 impl From<v1::ArchiveStatus> for ArchiveView {
     fn from(archive: v1::ArchiveStatus) -> Self {
         Self {

@@ -66,8 +66,7 @@ impl CertificateHolder {
     }
 }
 
-/// Somebody whom the active manager refuses, or who does not share its authorities.
-#[doc(hidden)]
+/// A process that the active manager refuses, or that does not share its authorities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TrustFault {

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use outlive_proto::v1;
 
 /// How clients get to a member.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientAccess {
@@ -35,7 +34,6 @@ pub struct ClientAccess {
 
 /// Equal for members of a pair with equal secrets. A member reports a salted digest, which the
 /// manager replaces by a number before it shows it.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretMark(Vec<u8>);

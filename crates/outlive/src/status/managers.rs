@@ -48,10 +48,8 @@ pub struct StandbyView {
     /// One unit that it does not reach, and why. Empty if there is none.
     pub missed: String,
     /// Names the running kernel of its machine. Empty if it is not known.
-    #[doc(hidden)]
     pub boot_id: String,
     /// When its certificates are valid. Empty if it is not known.
-    #[doc(hidden)]
     pub valid_unix_ms: std::ops::Range<u64>,
     /// The age of this report.
     pub silent: Duration,

@@ -136,24 +136,19 @@ pub struct MemberView {
         skip_serializing_if = "Option::is_none"
     )]
     pub served_ago: Option<Duration>,
-    /// `None` if it does not say.
-    #[doc(hidden)]
+    /// The settings on which its clients depend. `None` if it does not say.
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
     /// The state in its memory.
-    #[doc(hidden)]
     #[serde(skip)]
     pub held: Option<HeldState>,
     /// The addresses of managers and units to which it cannot connect.
-    #[doc(hidden)]
     #[serde(skip)]
     pub missed: Vec<String>,
-    /// Its clock at the report. 0 if it does not say.
-    #[doc(hidden)]
+    /// Its clock at the report, in milliseconds since 1970. 0 if it does not say.
     #[serde(skip)]
     pub unix_ms: u64,
-    /// By how much that differed from the manager's.
-    #[doc(hidden)]
+    /// By how much its clock differed from the manager's.
     #[serde(skip)]
     pub clock_skew: Duration,
     #[serde(skip)]
@@ -172,7 +167,6 @@ impl MemberView {
     }
 
     /// Whether both members are known to run under one kernel, if only in different containers.
-    #[doc(hidden)]
     #[must_use]
     pub fn shares_kernel_with(&self, other: &Self) -> bool {
         !self.boot_id.is_empty() && self.boot_id == other.boot_id
