@@ -53,7 +53,7 @@ _watchers: dict[Path, threading.Thread] = {}
 def embedded(
     file: str | os.PathLike[str],
     *,
-    retry_for: float = 10.0,
+    retry_for: float | None = None,
     shared_memory: bool = True,
 ) -> Session:
     """Connect to a server that keeps its regions in `file`, and start it if none runs.

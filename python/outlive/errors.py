@@ -74,6 +74,10 @@ class Forked(Closed):
     """The handle belongs to the process that has forked this one. Its session works here, too."""
 
 
+class Stopped(Closed):
+    """An operator has ended the heap with `outlive stop`. It keeps all its commits."""
+
+
 class Changed(Error):
     """A buffer changed while it was saved, or the save was cancelled. The state before it stays."""
 

@@ -72,6 +72,7 @@ pub(crate) fn of_heap(error: outlive_heap::Error) -> PyErr {
         Error::NotAHeap { .. } => "Exists",
         Error::Layout { .. } => "Invalid",
         Error::Full { .. } => "Full",
+        Error::Stopped { .. } => "Stopped",
         Error::Unusable { .. } | Error::Overwritten { .. } => "Corrupt",
         _ => "Error",
     };

@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::commit::{Commit, Receipt};
-use crate::errors::{after_block, of_heap, warn};
+use crate::errors::{after_block, of_heap, raise, warn};
 use crate::local::Local;
 use crate::lock;
 use crate::waiting::wait;
@@ -71,8 +71,18 @@ impl Heap {
         act: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T> + Send,
     ) -> PyResult<T> {
         let heap = self.0.get()?;
-        py.detach(|| act(lock(heap).as_mut().ok_or(outlive::Error::Closed)?))
-            .map_err(of_heap)
+        let mut obstacle = None;
+        let done = py.detach(|| {
+            let mut heap = lock(heap);
+            let heap = heap.as_mut().ok_or(outlive::Error::Closed)?;
+            act(heap).inspect_err(|_| obstacle = heap.obstacle().map(str::to_owned))
+        });
+        done.map_err(|error| match (&error, obstacle) {
+            (outlive_heap::Error::Full { .. }, Some(why)) => {
+                raise("Full", &format!("{error}: {why}"), |_| Ok(()))
+            }
+            _ => of_heap(error),
+        })
     }
 
     /// Closes the heap, and returns whether that has discarded changes.
@@ -123,6 +133,14 @@ impl Heap {
 
     /// Commits the changes to all arrays atomically, and waits. Returns a receipt.
     fn commit(&self, py: Python<'_>) -> PyResult<Option<Receipt>> {
+        // A large commit would wait for the end of an outage where Ctrl-C cannot interrupt it.
+        wait(py, Duration::MAX, |time| {
+            let is_cut_off = self.status(py).is_ok_and(|status| !status.is_connected);
+            if is_cut_off {
+                py.detach(|| std::thread::sleep(time));
+            }
+            Ok((!is_cut_off).then_some(()))
+        })?;
         self.begin_commit(py)?.wait(py, None)
     }
 
@@ -161,6 +179,20 @@ impl Heap {
         })
     }
 
+    /// How full the heap is, and how many standbys it has. Asks no server. Raises `Fenced` or
+    /// `Stopped` once this process has lost the heap, so an idle owner can poll it.
+    fn status(&self, py: Python<'_>) -> PyResult<HeapStatus> {
+        let status = self.with(py, outlive_heap::Heap::status)?;
+        Ok(HeapStatus {
+            size: status.size,
+            used: status.used,
+            standbys: status.standbys,
+            is_full: status.is_full,
+            is_paused: status.is_paused,
+            is_connected: status.is_connected,
+        })
+    }
+
     /// How commits find changes.
     #[getter]
     fn finder(&self, py: Python<'_>) -> PyResult<String> {
@@ -191,6 +223,36 @@ impl Heap {
             return self.close(kind.py());
         }
         after_block(self.end(kind.py()).map(drop), error)
+    }
+}
+
+/// How full a heap is, and what protects it; see `Heap.status`.
+#[pyclass(frozen, get_all, module = "outlive")]
+pub(crate) struct HeapStatus {
+    /// Bytes of the heap now.
+    size: usize,
+    /// Bytes of its arrays, with the heap's own data.
+    used: usize,
+    /// How many processes follow it. `None` while no manager says.
+    standbys: Option<u32>,
+    /// Whether it had no room for an array, and has not grown since.
+    is_full: bool,
+    /// Whether an operator has turned takeovers off.
+    is_paused: bool,
+    /// Whether it has a connection to its region. Commits wait while it has none.
+    is_connected: bool,
+}
+
+#[pymethods]
+impl HeapStatus {
+    fn __repr__(&self) -> String {
+        let standbys = self
+            .standbys
+            .map_or_else(|| "None".to_owned(), |count| count.to_string());
+        format!(
+            "HeapStatus(size={}, used={}, standbys={standbys})",
+            self.size, self.used
+        )
     }
 }
 

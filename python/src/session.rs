@@ -23,14 +23,15 @@ use crate::set::State;
 
 /// Connects to the manager that a context file names. Without one, takes the file that
 /// `outlive serve` has written, or the one in the environment variable OUTLIVE_CONTEXT. If manager
-/// or unit cannot be reached, calls try again for `retry_for` seconds. Without
-/// `shared_memory`, all data crosses the network, also to a unit on this host.
+/// or unit cannot be reached, calls try again for `retry_for` seconds. By default that is 10, and
+/// a heap's owner waits for any time. Without `shared_memory`, all data crosses the network, also
+/// to a unit on this host.
 #[pyfunction]
-#[pyo3(signature = (context=None, *, retry_for=10.0, shared_memory=true))]
+#[pyo3(signature = (context=None, *, retry_for=None, shared_memory=true))]
 pub(crate) fn connect(
     py: Python<'_>,
     context: Option<PathBuf>,
-    retry_for: f64,
+    retry_for: Option<f64>,
     shared_memory: bool,
 ) -> PyResult<Session> {
     let context = match context {
@@ -59,7 +60,7 @@ fn default_context() -> outlive::Result<PathBuf> {
 }
 
 /// The arguments of `connect`. They hold no secret.
-type Arguments = (PathBuf, f64, bool);
+type Arguments = (PathBuf, Option<f64>, bool);
 
 /// Creates, lists, opens and deletes regions. Threads may share it. In a forked child, or after it
 /// was pickled, it reads its context file again and connects at its first use.
@@ -86,7 +87,7 @@ impl Session {
         }
         let (context, retry_for, shared_memory) = &self.arguments;
         let options = SessionOptions {
-            retry_for: duration(*retry_for)?,
+            retry_for: retry_for.map_or(Ok(SessionOptions::default().retry_for), duration)?,
         };
         let connected = py.detach(|| {
             let context = Context::load(context)?.with_shared_memory(*shared_memory);
@@ -260,10 +261,12 @@ impl Session {
     /// default the first where it is allowed, else the last. `check=True` compares everything at
     /// each commit, and raises if the finder has missed a change. An owner that has been silent for
     /// `suspect_after` seconds within one call is replaced, so a standby needs a longer `timeout`.
+    /// The heap grows for new arrays, up to `max_size`. Without that, it grows only for an array
+    /// that is no larger than the heap or twice its data, and not if release 0.1.0 created it.
     /// The rest is as for `open`.
     #[pyo3(signature = (
         name, *, size=None, layout=0, timeout=None, finder=None, check=false, suspect_after=3.0, copies=0,
-        owner="", level=None
+        owner="", level=None, max_size=None
     ))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn heap(
@@ -279,9 +282,12 @@ impl Session {
         copies: u32,
         owner: &str,
         level: Option<LevelName>,
+        max_size: Option<Size>,
     ) -> PyResult<Heap> {
         self.warn_of_other_copies(py, name, copies, 0)?;
         let mut options = outlive_heap::Options::new(size.map_or(0, |size| size.0).try_into()?);
+        options.max_size = max_size.map(|size| size.0.try_into()).transpose()?;
+        options.retry_for = self.arguments.1.map(duration).transpose()?;
         options.layout = layout;
         options.finder = finder.map(|finder| finder.0);
         options.checks |= check;

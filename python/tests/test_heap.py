@@ -119,3 +119,18 @@ def test_a_process_is_told_that_it_waits_for_its_own_heap(session, name, recwarn
     with session.heap(name, size="1MiB"), pytest.raises(outlive.Owned):
         session.heap(name, timeout=0)
     assert any("owns that heap already" in str(it.message) for it in recwarn)
+
+
+def test_arrays_stay_valid_while_the_heap_grows(session, name):
+    with session.heap(name, size="1MiB", max_size="3MiB") as heap:
+        first = heap.array("first", 1000)
+        heap.array("second", 2 << 20, "uint8")[:] = 2
+        first[:] = 1
+        heap.commit()
+        with pytest.raises(outlive.Full, match="larger max_size"):
+            heap.array("third", 1 << 20, "uint8")
+        status = heap.status()
+        assert (status.size >> 20, status.used >> 20, status.is_full) == (3, 2, True)
+    with session.heap(name) as heap:
+        assert heap.array("first", 1000).sum() == 1000
+        assert (heap.array("second", 2 << 20, "uint8") == 2).all()

@@ -32,6 +32,8 @@ def test_a_heap_and_its_backup(released: outlive.testing.Server, tmp_path: Path)
     for name in ("grid", "restored"):
         with released.connect().heap(name, size="8MiB") as heap:
             assert digest(heap.array("rows", (1024, 64), "float64").tobytes()) == "a2431ca745c7f059"
+            with pytest.raises(outlive.Full, match="larger max_size"):
+                heap.array("more", 8000 << 10, "uint8")
 
 
 def test_a_training_run(released: outlive.testing.Server) -> None:

@@ -7,14 +7,20 @@ module outlive
   use, intrinsic :: iso_fortran_env, only: error_unit
   implicit none
   private
-  public :: outlive_heap, outlive_message
+  public :: outlive_heap, outlive_heap_info, outlive_message
+
+  type, bind(c) :: outlive_heap_info
+    integer(c_size_t) :: size = 0, used = 0
+    integer(c_int32_t) :: standbys = 0
+    logical(c_bool) :: is_full = .false., is_paused = .false., is_connected = .false.
+  end type
 
   type :: outlive_heap
     type(c_ptr) :: handle = c_null_ptr
     integer(c_int64_t), private :: sequence = 0
     integer(c_int), private :: commit_code = 0
   contains
-    procedure :: own => heap_own, root => heap_root, touch => heap_touch
+    procedure :: own => heap_own, root => heap_root, touch => heap_touch, status => heap_status
     procedure :: commit => heap_commit, wait => heap_wait, set_layout => heap_set_layout
     procedure :: rollback => heap_rollback, trim => heap_trim, close => heap_close
   end type
@@ -26,6 +32,7 @@ module outlive
     type(c_ptr) :: owner = c_null_ptr
     integer(c_int32_t) :: level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0
     integer(c_int32_t) :: finder = 0, flags = 0
+    integer(c_size_t) :: max_size = 0
   end type
 
   integer(c_int), parameter :: forever = -1
@@ -87,6 +94,11 @@ module outlive
       type(c_ptr), value :: heap
       integer(c_int64_t), value :: layout
     end function
+    integer(c_int) function outlive_heap_status(heap, info) bind(c)
+      import
+      type(c_ptr), value :: heap
+      type(outlive_heap_info), intent(out) :: info
+    end function
     integer(c_int) function outlive_heap_rollback(heap) bind(c)
       import
       type(c_ptr), value :: heap
@@ -105,12 +117,15 @@ contains
 
   ! Connects as the command does, and follows the heap's owner until this process owns it.
   ! Close the heap before another call.
-  subroutine heap_own(heap, name, size, layout, copies, stat)
+  subroutine heap_own(heap, name, size, layout, copies, stat, owner, max_size, retry_for_ms)
     class(outlive_heap), intent(inout) :: heap
     character(*), intent(in) :: name
     integer(c_size_t), intent(in) :: size
-    integer, intent(in), optional :: layout, copies
+    integer, intent(in), optional :: layout, copies, retry_for_ms
     integer, intent(out), optional :: stat
+    character(*), intent(in), optional :: owner
+    integer(c_size_t), intent(in), optional :: max_size
+    character(:, c_char), allocatable, target :: label
     type(heap_options) :: options
     type(c_ptr) :: session
     integer(c_int) :: code
@@ -125,6 +140,12 @@ contains
     options%size = size
     if (present(layout)) options%layout = layout
     if (present(copies)) options%copies = copies
+    if (present(max_size)) options%max_size = max_size
+    if (present(retry_for_ms)) options%retry_for_ms = retry_for_ms
+    if (present(owner)) then
+      label = trim(owner)//c_null_char
+      options%owner = c_loc(label)
+    end if
     code = outlive_connect(c_null_ptr, session)
     if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
     if (code == 0) code = outlive_heap_own(heap%handle, forever)
@@ -170,6 +191,12 @@ contains
       call conclude(outlive_heap_wait(heap%handle, heap%sequence, forever, c_null_ptr), stat)
     end if
   end subroutine
+
+  type(outlive_heap_info) function heap_status(heap, stat) result(info)
+    class(outlive_heap), intent(in) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_status(heap%handle, info), stat)
+  end function
 
   subroutine heap_set_layout(heap, layout, stat)
     class(outlive_heap), intent(inout) :: heap

@@ -38,6 +38,7 @@ enum {
     OUTLIVE_CORRUPT = 11,
     OUTLIVE_MEDIA_FAILED = 12,
     OUTLIVE_FOUND = 13,     /* a heap's check has findings */
+    OUTLIVE_STOPPED = 19,   /* `outlive stop` has ended the heap: exit, and stay down */
     OUTLIVE_TIMED_OUT = 124 /* as of timeout(1); the commit goes on, so wait again */
 };
 
@@ -139,6 +140,8 @@ int outlive_backup_close(outlive_backup *backup);
  * - Writes by another process, or to pinned pages (io_uring's registered buffers, RDMA, GPUs), need
  *   a touch. A trim loses those of GPUs. A read() needs none. Do not madvise, mprotect or remap it.
  * - A forked child lacks it, and crashes if it uses a pointer.
+ * - `outlive switchover` and `outlive stop` complete the commits that have begun, and give up the
+ *   heap. Then commit, confirm and status return OUTLIVE_FENCED or OUTLIVE_STOPPED.
  * - A stray write is committed like any other. `outlive backup` keeps earlier states.
  * - A standby holds the allocated bytes once. An owner holds written pages twice until a trim, and
  *   up to four times during a commit.
@@ -172,22 +175,36 @@ typedef struct outlive_heap_options {
     uint32_t level;
     uint32_t copies;
     uint32_t suspect_after_ms; /* default 3,000 */
-    uint32_t retry_for_ms;
+    uint32_t retry_for_ms;     /* default: no limit, or 10,000 for a heap that 0.1.0 created */
     uint32_t finder;
     uint32_t flags;
+    /* The heap grows up to this size when a block does not fit. Default: while its units have room,
+     * but not for a block that exceeds both the heap and twice its used bytes. A heap that release
+     * 0.1.0 created grows in use only if this is set. */
+    size_t max_size;
 } outlive_heap_options;
+
+typedef struct outlive_heap_info {
+    size_t size, used; /* bytes of the heap now, and of its allocated blocks */
+    int32_t standbys;  /* processes that follow it; -1 while no manager says */
+    bool is_full;      /* an allocation was refused, and not as much was freed since */
+    bool is_paused;    /* an operator has turned takeovers off */
+    bool is_connected; /* commits wait while this is false */
+} outlive_heap_info;
 
 /* Loads the heap. Damage may show only in outlive_heap_own. Its owner does not notice that. */
 int outlive_heap_open(outlive_session *session, const char *name,
                       const outlive_heap_options *options, outlive_heap **heap);
 /* Follows the owner until it fails or closes the heap, and takes over. All later calls need this.
  * After the timeout: OUTLIVE_OWNED, or OUTLIVE_UNREACHABLE in an outage; call again to go on. A
- * load, or an outage, can delay the return. It succeeds only once for a handle. */
+ * load, or an outage, can delay the return. It succeeds only once for a handle.
+ * It does not take over during `outlive pause`, and returns OUTLIVE_STOPPED after a stop. */
 int outlive_heap_own(outlive_heap *heap, int timeout_ms);
 /* Finds the block with this name, or creates it filled with zeroes. It is aligned to 64 bytes,
  * keeps its size, and is never freed. */
 int outlive_heap_root(outlive_heap *heap, const char *name, size_t size, void **root, bool *is_new);
-/* NULL after a failure. An alignment of 0 is malloc's. The block is not zeroed. */
+/* NULL after a failure. An alignment of 0 is malloc's. The block is not zeroed. If it does not fit,
+ * the call waits while the heap grows. No block moves, and the next commit is a snapshot. */
 void *outlive_heap_alloc(outlive_heap *heap, size_t size, size_t alignment);
 int outlive_heap_free(outlive_heap *heap, void *block);
 /* Memory at a fixed address that is never saved, and is zero for each new owner. The heap may point
@@ -206,6 +223,8 @@ int outlive_heap_wait(outlive_heap *heap, uint64_t sequence, int timeout_ms,
                       outlive_receipt *receipt);
 /* As outlive_confirm. */
 int outlive_heap_confirm(outlive_heap *heap);
+/* Asks no server. It fails once this process has lost the heap, so an idle owner can poll it. */
+int outlive_heap_status(outlive_heap *heap, outlive_heap_info *info);
 /* Undoes all changes and allocations since the last commit. Refused if that would remove a root. */
 int outlive_heap_rollback(outlive_heap *heap);
 /* Frees the second copies of written pages. Refused while there are uncommitted changes, or while
@@ -217,7 +236,8 @@ int outlive_heap_trim(outlive_heap *heap);
 int outlive_heap_check(outlive_heap *heap);
 /* To migrate: open with the old number, convert the data, set the new one, and commit. */
 int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);
-/* Waits for all commits, unmaps the heap, and lets a standby take over. Does not commit. */
+/* Waits for all commits, unmaps the heap, and lets a standby take over. Does not commit.
+ * In an outage it gives up after retry_for_ms, by default 10,000. */
 int outlive_heap_close(outlive_heap *heap);
 
 #ifdef __cplusplus

@@ -104,6 +104,7 @@ struct HeapOptions {
     uintptr_t address = 0;
     const char *owner = nullptr;
     uint32_t level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0, finder = 0, flags = 0;
+    size_t max_size = 0;
 };
 
 // Valid while its heap is.
@@ -132,7 +133,8 @@ public:
     Heap(const Session &session, const std::string &name, const HeapOptions &with = {}) {
         outlive_heap_options options = {
             sizeof options, with.size, with.layout, with.address, with.owner, with.level,
-            with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags};
+            with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags,
+            with.max_size};
         outlive_heap *heap;
         throw_if(outlive_heap_open(session.get(), name.c_str(), &options, &heap));
         heap_.reset(heap);
@@ -175,6 +177,12 @@ public:
         Commit begun{get(), 0};
         throw_if(outlive_heap_commit(get(), &begun.sequence));
         return begun;
+    }
+
+    outlive_heap_info status() const {
+        outlive_heap_info info;
+        throw_if(outlive_heap_status(get(), &info));
+        return info;
     }
 
     void touch(const void *bytes, size_t size) { throw_if(outlive_heap_touch(get(), bytes, size)); }

@@ -13,7 +13,7 @@ use outlive_heap::{Address, Finder, Standby};
 
 use crate::arguments::{Growing, Out, Text, choice, duration, level, timeout};
 use crate::commits::{Commits, Receipt};
-use crate::failure::{FOUND, Failure, Result, USAGE, code_of};
+use crate::failure::{FOUND, FULL, Failure, Result, USAGE, code_of};
 use crate::handle::{self, Borrowed, Owned, lock, poisoned};
 
 const CHECKS: u32 = 1;
@@ -34,6 +34,19 @@ struct Options {
     retry_for_ms: u32,
     finder: u32,
     flags: u32,
+    max_size: usize,
+}
+
+/// `outlive_heap_info`
+#[derive(Default)]
+#[repr(C)]
+struct Info {
+    size: usize,
+    used: usize,
+    standbys: i32,
+    is_full: bool,
+    is_paused: bool,
+    is_connected: bool,
 }
 
 /// `void *`
@@ -58,7 +71,10 @@ extern "C" fn outlive_heap_open(
     heap: Out<'_, Owned<Heap>>,
 ) -> c_int {
     code_of(|| {
-        let (heap, options) = (heap.required("heap")?, options.read()?.convert()?);
+        let heap = heap.required("heap")?;
+        let options = options
+            .read_grown(std::mem::offset_of!(Options, max_size))?
+            .convert()?;
         let standby = outlive_heap::Heap::open(handle::value(session)?, name.name()?, &options)?;
         *heap = handle::new(Heap {
             role: Mutex::new(Role::Standby(standby.into())),
@@ -144,6 +160,23 @@ extern "C" fn outlive_heap_confirm(heap: Borrowed<'_, Heap>) -> c_int {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn outlive_heap_status(heap: Borrowed<'_, Heap>, info: Out<'_, Info>) -> c_int {
+    code_of(|| {
+        let info = info.required("info")?;
+        let status = as_owner(heap, |heap| heap.status())?;
+        *info = Info {
+            size: status.size,
+            used: status.used,
+            standbys: status.standbys.map_or(-1, u32::cast_signed),
+            is_full: status.is_full,
+            is_paused: status.is_paused,
+            is_connected: status.is_connected,
+        };
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn outlive_heap_rollback(heap: Borrowed<'_, Heap>) -> c_int {
     code_of(|| as_owner(heap, |heap| heap.rollback()))
 }
@@ -185,6 +218,7 @@ impl Options {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
         }
         let mut options = outlive_heap::Options::new(self.size);
+        options.max_size = Some(self.max_size).filter(|size| *size > 0);
         options.layout = self.layout;
         options.address = match self.address {
             0 => Address::Fixed,
@@ -215,7 +249,10 @@ fn as_owner<T>(
             USAGE,
             "this process does not own the heap yet: call outlive_heap_own",
         )),
-        Role::Owner(heap) => Ok(body(heap)?),
+        Role::Owner(heap) => body(heap).map_err(|error| match (&error, heap.obstacle()) {
+            (outlive_heap::Error::Full { .. }, Some(why)) => Failure::new(FULL, format!("{error}: {why}")),
+            _ => error.into(),
+        }),
     }
 }
 

@@ -234,3 +234,34 @@ fn build_systems_find_the_installed_libraries() {
         assert_eq!(bench.run("build/words static"), "static\n");
     }
 }
+
+#[test]
+fn pointers_stay_valid_while_a_heap_grows_up_to_its_limit() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/grows.c");
+    assert_eq!(bench.run("./program 15"), "15 fits");
+    let full = bench.run("./program 40");
+    assert!(
+        full.starts_with("31 ") && full.ends_with("a larger max_size"),
+        "{full}"
+    );
+    assert_eq!(bench.run("./program 40 released"), "40 fits");
+}
+
+#[test]
+fn a_service_in_fortran_grows_its_heap() {
+    let bench = Bench::new();
+    if bench.has("gfortran", "gfortran --version") {
+        bench.run("gfortran crate/include/outlive.f90 crate/tests/programs/grows.f90 liboutlive.so.0");
+        assert_eq!(bench.run("./a.out"), "3 2 F T\n");
+        assert!(
+            bench
+                .server
+                .session()
+                .describe("grows")
+                .unwrap()
+                .owner
+                .starts_with("solver (")
+        );
+    }
+}
