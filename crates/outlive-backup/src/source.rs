@@ -35,6 +35,8 @@ pub(crate) struct Look {
     pub(crate) kept: Vec<Kept>,
     geometry: Option<Geometry>,
     records: Records,
+    /// The generation and sequence that the owner has announced as committed.
+    committed: Option<(u64, u64)>,
 }
 
 /// Sets between which nothing has replaced the state.
@@ -151,7 +153,16 @@ impl Look {
             kept: kept.collect(),
             geometry: Some(reader.geometry().clone()),
             records: reader.records(),
+            committed: reader.committed(),
         })
+    }
+
+    /// The lineage of the announced commits. `None` at level *placed*, where a power cut may
+    /// rightly take them.
+    pub(crate) fn commits(&self) -> Option<Lineage> {
+        let lineage = self.records.lineage(self.committed?);
+        let writer = self.records.of(lineage.last()?.generation)?;
+        writer.is_persistent().then_some(lineage)
     }
 
     /// The id of the epoch that a cursor is in, or 0.

@@ -24,6 +24,7 @@ pub(crate) fn archive(archive: &ArchiveView) -> Value {
         "host": Some(&archive.host).filter(|host| !host.is_empty()),
         "age_ms": archive.age.map(|age| micros(age) / 1000),
         "follows": archive.follows,
+        "before_loss_unix_ms": archive.before_loss_unix_ms,
         "failure": Some(&archive.failure).filter(|failure| !failure.is_empty()),
     })
 }

@@ -187,6 +187,7 @@ impl Archives {
             target: place.target.clone(),
             host: place.host.clone(),
             age_ms: known.last().and_then(Heard::age_ms),
+            before_loss_unix_ms: known.last().and_then(|it| it.report.before_loss_unix_ms),
             follows,
             failure,
             ..ArchiveStatus::default()
@@ -203,6 +204,7 @@ impl Known {
         // A process that has not read the place says nothing about the age of its backup.
         if heard.report.age_ms.is_none() && (heard.report.follows || !heard.is_empty()) {
             heard.report.age_ms = self.last().and_then(Heard::age_ms);
+            heard.report.before_loss_unix_ms = self.last().and_then(|it| it.report.before_loss_unix_ms);
         }
         let ArchiveStatus {
             is_single_run,

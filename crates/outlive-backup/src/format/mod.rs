@@ -3,12 +3,15 @@
 
 pub(crate) mod frame;
 pub mod fuzzing;
+mod history;
 pub(crate) mod layer;
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Deserializer, Serialize};
+
+pub(crate) use self::history::History;
 
 /// Objects in one folder of the store.
 const FOLDER_OBJECTS: u64 = 4096;
@@ -45,6 +48,8 @@ pub(crate) struct Head {
     /// First and last times that may restore another state than the region had, in order.
     #[serde(deserialize_with = "optional")]
     pub(crate) doubts: Vec<(u64, u64, Doubt)>,
+    #[serde(deserialize_with = "optional")]
+    pub(crate) history: History,
 }
 
 /// Why a backup cannot vouch that a moment restores exactly what was committed by then.

@@ -81,10 +81,23 @@ impl Job<'_> {
     /// # Errors
     /// Any [`Error`]. The times that were restorable before stay so.
     pub fn once(&self) -> Result<Summary> {
+        self.run_once(false)
+    }
+
+    /// Like [`once`](Self::once), and ends the status's warning about commits that the region has
+    /// lost. They stay in the backup.
+    ///
+    /// # Errors
+    /// As for [`once`](Self::once).
+    pub fn once_accepting_loss(&self) -> Result<Summary> {
+        self.run_once(true)
+    }
+
+    fn run_once(&self, accepts_loss: bool) -> Result<Summary> {
         Report::during(self, false, Option::default, |report| {
             self.check()?;
-            match self.attempt(report) {
-                Err(error) if self.make_room(&error, report) => self.attempt(report),
+            match self.attempt(report, accepts_loss) {
+                Err(error) if self.make_room(&error, report) => self.attempt(report, accepts_loss),
                 done => done,
             }
         })
@@ -176,7 +189,7 @@ impl Job<'_> {
         ))
     }
 
-    fn attempt(&self, report: &Report) -> Result<Summary> {
+    fn attempt(&self, report: &Report, accepts_loss: bool) -> Result<Summary> {
         let mut writer = Writer::claim(self, report)?;
         let caught_up = self.catch_up(&mut writer).and_then(|()| {
             let swept = writer.expire()?.run()?;
@@ -186,6 +199,9 @@ impl Job<'_> {
             }
             Ok(verdict)
         });
+        if accepts_loss {
+            writer.accept_loss();
+        }
         if caught_up.as_ref().err().is_none_or(Error::spares_writer) {
             writer.close()?;
         }

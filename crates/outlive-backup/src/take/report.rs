@@ -52,6 +52,8 @@ pub(super) struct Report {
 pub(super) struct Facts {
     /// The last time that is committed.
     until_ms: Option<u64>,
+    /// The last time before the region lost commits.
+    before_loss_ms: Option<u64>,
     /// When the last new head was written or seen.
     advanced: Option<Instant>,
     /// The damage that this head names.
@@ -81,6 +83,7 @@ impl Report {
         let mut facts = self.facts();
         facts.until_ms = head.current.as_ref().map(|span| span.until_ms);
         facts.damage = head.checked.verdict().err().map(|error| error.to_string());
+        facts.before_loss_ms = head.history.before_loss_ms();
         facts.advanced = Some(Instant::now());
     }
 
@@ -177,6 +180,7 @@ impl Report {
         let mut report =
             ArchiveReport::new(job.name, &distinct(job.store.name()), &distinct(job.store.host()));
         report.age = facts.age_ms().map(Duration::from_millis);
+        report.before_loss_unix_ms = facts.before_loss_ms;
         report.failure = printable(&failure.unwrap_or_default(), TEXT_BYTES.1);
         (report.follows, report.is_single_run) = (follows, self.is_single_run);
         (report.process, report.stands_by) = (self.process, !facts.is_writer);

@@ -15,7 +15,7 @@ use super::tail::{Break, Tail};
 use super::{Event, Job, Summary, now_ms};
 use crate::family::{self, Member};
 use crate::format::frame::Kind;
-use crate::format::{Content, Entry, Head, Id, Part, Track};
+use crate::format::{Content, Entry, Head, History, Id, Part, Track};
 use crate::store::uploads::Uploads;
 use crate::store::{heads, index};
 use crate::{Error, Result};
@@ -99,6 +99,11 @@ impl<'a> Writer<'a> {
             until_ms: span.until_ms,
             regions: span.parts.len(),
         })
+    }
+
+    /// Stops reporting the commits that the region has lost.
+    pub(super) fn accept_loss(&mut self) {
+        self.head.history.forget_loss_before(u64::MAX);
     }
 
     pub(super) fn kept_from_ms(&self) -> u64 {
@@ -202,6 +207,7 @@ impl<'a> Writer<'a> {
             self.head.earlier.retain(|entry| entry.last >= kept_from_ms);
             self.head.lost.retain(|(_, last)| *last >= kept_from_ms);
             self.head.doubts.retain(|(_, last, _)| *last >= kept_from_ms);
+            self.head.history.forget_loss_before(kept_from_ms);
             self.head.kept_from_ms = kept_from_ms;
         }
         self.commit()?;
@@ -245,12 +251,26 @@ impl<'a> Writer<'a> {
             self.flush()?;
             let tail = &mut self.tails[at];
             let was_known = at == 0 && self.head.current.is_some();
+            if let (0, Some(span)) = (at, &self.head.current) {
+                let history = &mut self.head.history;
+                if why == Break::OtherRegion {
+                    *history = History::default();
+                } else if why == Break::Diverged && tail.region()?.relate(&history.committed())?.is_missing()
+                {
+                    history.lose(span.until_ms);
+                }
+            }
             tail.begin(why)?;
             match why {
                 Break::OtherRegion if was_known => (self.job.tell)(Event::Replaced),
                 Break::Diverged if was_known => (self.job.tell)(Event::WentBack),
                 _ => {}
             }
+        }
+        if at == 0
+            && let Some(commits) = self.tails[0].look.commits()
+        {
+            self.head.history.observe(&commits);
         }
         self.note_losses(at);
         if self.tails[at].is_full(self.tails.len()) {

@@ -223,3 +223,60 @@ fn an_older_medium_is_noticed_although_its_journal_was_overwritten_since() {
     }
     assert_eq!(site.back_up().unwrap()[0], Event::WentBack);
 }
+
+#[test]
+fn lost_commits_are_reported_until_they_are_accepted_written_back_or_replaced() {
+    for end in ["accepted", "written back", "replaced"] {
+        let mut server = Server::on_file("8MiB");
+        let site = Site::new(server.session(), InMemory::new());
+        let reported = || {
+            site.back_up().unwrap();
+            site.session.status().unwrap().archives[0].before_loss_unix_ms
+        };
+        save(&site.create(&small()), "base ");
+        server.stop();
+        let older = fs::read(server.medium()).unwrap();
+        server.resume();
+        let primary = site.own(NAME);
+        append(&primary, "lost");
+        primary.close().unwrap();
+        let mut holder = site.session.backup(NAME).unwrap();
+        holder.read_new().unwrap();
+        assert_eq!(reported(), None);
+
+        server.stop();
+        fs::write(server.medium(), older).unwrap();
+        server.resume();
+        let before_loss = reported();
+        assert_eq!(site.state(before_loss).unwrap(), b"base lost");
+        server.restart();
+        assert_eq!(reported(), before_loss, "a new process tells a new manager");
+
+        match end {
+            "accepted" => {
+                site.job(&drop).once_accepting_loss().unwrap();
+            }
+            "written back" => {
+                let (region, sequence) = (holder.region(), holder.sequence());
+                let place = outlive::Place {
+                    region: region.id,
+                    generation: region.generation,
+                    sequence,
+                };
+                let options = outlive::OpenOptions::default();
+                let primary = site
+                    .session
+                    .primary_holding(NAME, &options, &place, &holder.lineage())
+                    .unwrap();
+                save(&primary, "base lost");
+                primary.close().unwrap();
+            }
+            _ => {
+                site.session.delete(NAME).unwrap();
+                site.restore(before_loss, NAME).unwrap();
+            }
+        }
+        assert_eq!(reported(), None, "{end}");
+        assert_eq!(site.state(before_loss).unwrap(), b"base lost");
+    }
+}

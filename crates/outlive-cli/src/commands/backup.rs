@@ -51,6 +51,10 @@ pub(crate) struct Backup {
     /// state; default: keep everything
     #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
     keep_for: Option<Duration>,
+    /// End the warning WENT BACK of `outlive status`; the commits that the region has lost stay in
+    /// the backup
+    #[arg(long, conflicts_with = "follow")]
+    accept_loss: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -110,6 +114,7 @@ impl Backup {
         };
         let (event, summary) = match self.follow {
             true => ("ended", job.follow_minding(accident)),
+            false if self.accept_loss => ("backed_up", job.once_accepting_loss().map(Some)),
             false => ("backed_up", job.once().map(Some)),
         };
         printer.bar.finish_and_clear();

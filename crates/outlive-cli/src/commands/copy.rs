@@ -2,7 +2,7 @@
 //! continuously.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::{AccessRight, Backup, Error, RegionKind, RegionSpec, RegionView, Relation, Session};
@@ -21,6 +21,9 @@ use crate::{contents, progress};
 
 /// How often a region that has gone back is compared with the copy. That reads its journal.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
+/// How long its owner gets to write the lost commits back. Only the follower's end shows in the
+/// status, so it does not wait for an operator.
+const WRITE_BACK_WITHIN: Duration = Duration::from_secs(10);
 
 /// Copy a region's sets to another unit, or to a region of another size
 ///
@@ -94,6 +97,8 @@ impl Copy {
         copier.tell(invocation, "copied")?;
         if self.follow {
             crate::spool::start();
+            // After a failure, the status of the copy's site must miss this process.
+            copier.primary.stay_open();
             self.follow(invocation, &mut copier, &mut backup, &interrupt)?;
             copier.tell(invocation, "ended")?;
         }
@@ -239,7 +244,7 @@ impl Copy {
         backup: &mut Backup,
         interrupt: &Interrupt,
     ) -> Result<(), Failure> {
-        let (mut reachable, mut is_behind) = (true, false);
+        let (mut reachable, mut behind_since) = (true, None::<Instant>);
         while !interrupt.is_set() {
             // Also checked while no sets arrive: a takeover of the copy ends this command.
             if let Some(error) = copier.primary.ended() {
@@ -257,7 +262,7 @@ impl Copy {
             match copied {
                 Ok(()) if reachable => {}
                 Ok(()) => {
-                    (reachable, is_behind) = (true, false);
+                    (reachable, behind_since) = (true, None);
                     copier.tell(invocation, "copied")?;
                 }
                 Err(CopyError::Source(Error::Unreachable { .. })) => {
@@ -269,8 +274,9 @@ impl Copy {
                 Err(CopyError::Source(Error::WentBack {
                     relation: Relation::Lost,
                     ..
-                })) => {
-                    if !std::mem::replace(&mut is_behind, true) {
+                })) if behind_since.is_none_or(|at| at.elapsed() < WRITE_BACK_WITHIN) => {
+                    if behind_since.is_none() {
+                        behind_since = Some(Instant::now());
                         invocation.output.warn(&self.copy_is_newer());
                         copier.tell(invocation, "waiting")?;
                     }

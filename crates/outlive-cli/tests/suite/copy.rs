@@ -1,7 +1,9 @@
 //! Copies of regions on other units and with other sizes.
 
+use crate::health::await_problem;
 use crate::support::{Process, World, noise};
 use outlive::{Context, OpenOptions, SaveOptions, Session};
+use outlive_server::health::Kind;
 use rustix::process::Signal;
 
 /// Copies the region `orders` from one unit to the other, continuously.
@@ -251,6 +253,7 @@ fn an_original_that_has_gone_back_does_not_overwrite_its_copy() {
     (0..2).for_each(|_| drop(here.ok_with_input(&["save", "orders"], b"other")));
     copying.signal(Signal::CONT);
     assert_eq!(copying.wait(), 11);
+    await_problem(&there, Kind::CopyStopped);
     let [to_here, to_there] = [&here, &there].map(|it| it.path("context.json").display().to_string());
     let replace = ["copy", "orders", "--to", &to_there, "--replace"];
     here.fails(&replace, 11, "--accept-loss");
@@ -290,4 +293,35 @@ fn a_copy_that_has_gone_back_with_its_original_is_not_recommended() {
         said.contains("about the copy") && !said.contains("copy it back"),
         "{said}"
     );
+}
+
+#[test]
+fn the_status_shows_a_loss_that_only_a_copy_and_a_stored_backup_know_of() {
+    let (here, there) = (World::new(), World::new());
+    let (serve, _other) = (here.serve(), there.serve());
+    here.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    let session = Session::connect(&Context::load(&here.path("context.json")).unwrap()).unwrap();
+    let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+    primary.append("old").unwrap().wait().unwrap();
+    let older = std::fs::read(here.medium()).unwrap();
+    primary.append("new").unwrap().wait().unwrap();
+    primary.close().unwrap();
+    let mut copying = follow(&here, &there, ["--retry-for", "60s"]);
+    assert_eq!(copying.json_line()["event"], "copied");
+    let place = here.path("backup").display().to_string();
+    let backup = |option| ["backup", "orders", "--to", place.as_str(), "--json", option];
+    let following = Process::start(here.command(backup("--follow")));
+    assert_eq!(following.json_line()["event"], "following");
+
+    let before = serve.kill();
+    std::fs::write(here.medium(), older).unwrap();
+    let _serve = here.serve_again(&before);
+    assert_eq!(await_problem(&here, Kind::WentBack)["subjects"][0], "orders");
+    await_problem(&there, Kind::CopyStopped);
+    assert_eq!(copying.wait(), 11);
+    assert_eq!(there.ok(&["load", "orders", "--all"]), b"oldnew");
+
+    here.ok(&backup("--accept-loss"));
+    assert_eq!(following.json_line()["event"], "following");
+    crate::support::eventually(|| !here.run(&["status"]).text().contains("WENT BACK"));
 }

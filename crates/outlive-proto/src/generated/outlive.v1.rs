@@ -28,6 +28,10 @@ pub struct ArchiveStatus {
     /// In reports: the process is not the writer, so it replaces no other process's report.
     #[prost(bool, tag = "9")]
     pub stands_by: bool,
+    /// Set while the region lacks commits that it once had: the last time before that loss which the
+    /// backup can restore.
+    #[prost(uint64, optional, tag = "20")]
+    pub before_loss_unix_ms: ::core::option::Option<u64>,
     /// In reports, also without a target: sets RegionPurpose.max_backup_age_s.
     #[prost(uint64, optional, tag = "10")]
     pub max_age_s: ::core::option::Option<u64>,

@@ -1,9 +1,10 @@
 //! Backups in folders and object stores, as `outlive backup` reports them.
 
 use std::cmp::Reverse;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use outlive::{ArchiveView, StatusView};
+use outlive_identity::date;
 
 use super::kind::BACKUP_OLD;
 use super::problem::NAMED;
@@ -13,6 +14,15 @@ use crate::text::age_text;
 pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
     let old = status.archives.iter().filter(|it| is_problem(it));
     old.map(|it| Problem::new(Kind::BackupOld, &[&it.region], text(it)))
+}
+
+/// The regions that have lost commits, according to their backups.
+pub(super) fn losses(status: &StatusView) -> impl Iterator<Item = Problem> {
+    status.archives.iter().filter_map(|it| {
+let time = date(UNIX_EPOCH + Duration::from_millis(it.before_loss_unix_ms?));
+let text = format!("region {} has lost commits, as on an older medium; its backup in {} has the state before that, of {time}", it.region, it.target);
+Some(Problem::new(Kind::WentBack, &[&it.region], text))
+})
 }
 
 /// The ages of the other backups, the oldest first.

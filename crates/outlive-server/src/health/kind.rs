@@ -95,6 +95,8 @@ pub enum Kind {
     CopyStopped,
     /// `outlive backup` fails, or has fallen behind a region that it follows.
     BackupOld,
+    /// A stored backup has seen commits that its region has lost.
+    WentBack,
     /// Several managers are configured, and none could replace the active one.
     NoStandby,
     /// The manager does not reach most members of etcd, or etcd refuses writes.
@@ -139,12 +141,13 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 41] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
-        Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld, Self::NoStandby,
+        Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld,
+        Self::WentBack, Self::NoStandby,
         Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::Untrusted, Self::PrimaryUnheard,
         Self::Unverified, Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull,
         Self::Repaired, Self::Expiring, Self::UpgradeUnfinished,
@@ -257,6 +260,8 @@ impl Kind {
             Self::BackupOld => row("backup_old", "OLD BACKUP", Warning, "OutliveBackupOld",
                 "Read its log, or run it again. Only to retire it")
                 .run("outlive backup forget NAME").at(Time(BACKUP_OLD)),
+            Self::WentBack => row("went_back", "WENT BACK", Warning, "OutliveProblem",
+                "Restore that time, or accept the loss with one run of that backup with --accept-loss"),
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
                 "Start another host, or a manager with every unit in --unit").at(Time(SILENT)),
             Self::EtcdUnreachable => row("etcd_unreachable", "ETCD AWAY", Warning, "OutliveEtcdAway",

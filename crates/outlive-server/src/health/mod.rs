@@ -60,6 +60,7 @@ impl Health {
         problems.extend(owners::problems(status));
         problems.extend(managers::problems(status));
         problems.extend(archives::problems(status));
+        problems.extend(archives::losses(status));
         problems.extend(expiry::problems(status));
         problems.extend(mirrors::repairs(status));
         problems.extend(builds::problem(status));

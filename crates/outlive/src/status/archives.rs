@@ -20,6 +20,9 @@ pub struct ArchiveView {
     pub follows: bool,
     /// Why the last attempt failed. Empty if it did not.
     pub failure: String,
+    /// Set while the region lacks commits that it once had: the last time before that loss which
+    /// the backup can restore, in milliseconds since 1970.
+    pub before_loss_unix_ms: Option<u64>,
 }
 
 /// What a process [reports](crate::Session::report_backup) about the stored backup that it keeps.
@@ -44,6 +47,8 @@ pub struct ArchiveReport {
     pub process: u64,
     /// Another process writes the backup, so this report does not replace that one's.
     pub stands_by: bool,
+    /// See [`ArchiveView::before_loss_unix_ms`].
+    pub before_loss_unix_ms: Option<u64>,
 }
 
 impl ArchiveReport {
@@ -69,6 +74,7 @@ impl ArchiveReport {
             is_single_run: self.is_single_run,
             process: self.process,
             stands_by: self.stands_by,
+            before_loss_unix_ms: self.before_loss_unix_ms,
         }
     }
 }
@@ -82,6 +88,7 @@ impl From<v1::ArchiveStatus> for ArchiveView {
             age: archive.age_ms.map(Duration::from_millis),
             follows: archive.follows,
             failure: archive.failure,
+            before_loss_unix_ms: archive.before_loss_unix_ms,
         }
     }
 }
