@@ -24,6 +24,14 @@ impl Reader {
         if !lineage.relate(held).is_missing() {
             return Ok(lineage);
         }
+        self.lineage(source)
+    }
+
+    /// The lineage up to the region's last set. Walks the journal.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub fn lineage<S: Source>(&mut self, source: &mut S) -> Result<Lineage, ReadError<S::Error>> {
         let end = self.progress(source)?.last;
         // The walk may have met an owner that has come since.
         self.head(source)?;

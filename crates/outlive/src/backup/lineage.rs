@@ -87,9 +87,7 @@ impl Backup {
     /// [`Error::Unreachable`].
     pub fn relate_copy(&mut self, copy: &mut Self) -> Result<Relation> {
         let returned = self.copied_from(copy)?;
-        let in_copy = copy
-            .connection
-            .with(|reader, link| reader.lineage_for(link, &returned))?;
+        let in_copy = copy.connection.with(|reader, link| reader.lineage(link))?;
         match returned.relate(&in_copy) {
             // All of the copy was copied back.
             Relation::Contained => Ok(Relation::Contained),

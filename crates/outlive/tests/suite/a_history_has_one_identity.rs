@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use outlive::{Backup, Commit, Error, OpenOptions, Place, Primary, Relation, Session};
 
-use crate::support::{Server, eventually, primary_of};
+use crate::support::{Server, eventually, forget_floors, primary_of};
 
 /// A region with the update "base", and a copy of its medium from that time.
 struct Site {
@@ -182,4 +182,21 @@ fn an_owner_from_before_a_restore_cannot_write_under_the_same_label_and_generati
     assert_eq!(told.try_recv(), Ok(Relation::Forked));
     assert!(former.reopen().is_err_and(|error| error.is_fenced()));
     assert_eq!(site.state(), "basekeptnext");
+}
+
+#[test]
+fn a_copy_with_neither_snapshot_nor_floor_is_not_taken_for_empty() {
+    let (mut site, mut there) = (Site::new(), Server::on_file("16MiB"));
+    site.write(&["lost"]);
+    let (session, copy) = primary_of(&there, "r");
+    copy.note_original(&site.reader());
+    append(&copy, "baselost");
+    copy.close().unwrap();
+    there.stop();
+    forget_floors(&there);
+    there.resume();
+    let mut copy = session.backup("r").unwrap();
+    assert_eq!(site.reader().relate_copy(&mut copy).unwrap(), Relation::Contained);
+    site.restore();
+    assert!(site.reader().relate_copy(&mut copy).unwrap().is_missing());
 }
