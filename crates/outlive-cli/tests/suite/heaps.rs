@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use outlive::{Context, Session};
 use outlive_heap::{Heap, Options, Standby};
+use outlive_server::health::Kind;
 
+use crate::health::{await_ok, await_problem, kinds};
 use crate::support::World;
 use crate::support::site::Site;
 
@@ -101,4 +103,48 @@ fn a_larger_standby_does_not_wait_for_a_lost_mirror() {
     units.remove(site.hosts_of("h", false)[1]).kill();
     drop(heap);
     assert_eq!(ends(&mut standby.own().unwrap()), (1, 1));
+}
+
+#[test]
+fn a_service_is_not_ok_once_it_has_lost_its_standby_or_is_full() {
+    let world = World::with_media("32MiB");
+    let _server = world.serve();
+    let mut heap = open(&world, "h", "notes").own().unwrap();
+    await_ok(&world);
+    let standby = open(&world, "h", "notes");
+    let shown = world.run(&["status", "h"]).text();
+    assert!(shown.contains(" backup ") && shown.contains(" of 4"), "{shown}");
+    drop(standby);
+    await_problem(&world, Kind::NoBackup);
+
+    let standby = open(&world, "h", "notes");
+    let standby = std::thread::spawn(|| standby.own().err().unwrap().exit_code());
+    await_ok(&world);
+    while heap.allocate(100_000, 8).is_ok() {}
+    await_problem(&world, Kind::PairFull);
+    let check = world.run(&["status", "--check"]);
+    assert!(check.code != 0 && check.text().contains("its unit has no more room"));
+    heap.rollback().unwrap();
+    await_ok(&world);
+
+    world.ok(&["stop", "h"]);
+    assert_eq!(standby.join().unwrap(), 19);
+    await_ok(&world);
+}
+
+#[test]
+fn a_job_that_has_finished_leaves_no_alarm_also_for_the_next_manager() {
+    let world = World::with_media("64MiB");
+    let server = world.serve();
+    for (name, owner) in [("unnamed", ""), ("named", "solver")] {
+        let heap = open(&world, name, owner).own().unwrap();
+        let standby = open(&world, name, owner);
+        heap.close().unwrap();
+        drop(standby.own().unwrap());
+    }
+    await_ok(&world);
+    assert!(kinds(&world).is_empty());
+    drop(server);
+    let _server = world.serve();
+    await_ok(&world);
 }

@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod finders;
+mod growth;
 mod older_media;
+mod orders;
 mod power_cuts;
 mod random_writes;
 mod refusals;

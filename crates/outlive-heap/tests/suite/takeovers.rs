@@ -207,7 +207,7 @@ fn a_full_heap_grows_in_small_steps() {
     for first in [1, 2] {
         let (session, mut options) = (server.session(), options("a"));
         for grains in first..20 {
-            options.size = grains << 16;
+            (options.size, options.max_size) = (grains << 16, Some(grains << 16));
             let mut heap = own(&session, &options);
             while heap.allocate(4000, 8).is_ok() {}
             // That needs a snapshot, which fills its slot.

@@ -1,0 +1,146 @@
+//! A heap's processes obey an operator, and wait for an absent server.
+
+use std::thread;
+use std::time::Instant;
+
+use outlive::{PairOrder, SessionOptions};
+use outlive_testing::Server;
+
+use crate::*;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn eventually(mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE);
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn count(heap: &mut Heap) -> &mut u64 {
+    heap.value("count").unwrap()
+}
+
+/// An owner that has counted to 1, and a standby with the same name. The manager knows both.
+fn service(session: &Session) -> (Heap, Standby) {
+    let mut heap = own(session, &options("same"));
+    *count(&mut heap) = 1;
+    commit(&mut heap);
+    let mut standby = open(session, "same");
+    eventually(|| {
+        follow(&mut standby);
+        heap.status().unwrap().standbys == Some(1) && session.status().unwrap().pairs[0].members.len() == 2
+    });
+    (heap, standby)
+}
+
+#[test]
+fn an_idle_owner_hands_over_also_during_a_pause() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let (mut heap, standby) = service(&session);
+    let successor = thread::spawn(|| standby.own().unwrap());
+    *count(&mut heap) = 2;
+    session.direct("h", PairOrder::Pause, PATIENCE).unwrap();
+    session.switchover("h", PATIENCE).unwrap();
+    assert_eq!(*count(&mut successor.join().unwrap()), 1);
+    assert_eq!(heap.status().unwrap_err().exit_code(), 8);
+    heap.close().unwrap();
+}
+
+#[test]
+fn a_busy_owner_hands_over_every_commit_that_it_has_begun() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let (mut heap, standby) = service(&session);
+    let successor = thread::spawn(|| standby.own().unwrap());
+    let operator = thread::spawn(move || session.switchover("h", PATIENCE));
+    let mut last = heap.commit().unwrap();
+    let error = loop {
+        *count(&mut heap) += 1;
+        match heap.commit() {
+            Ok(commit) => last = commit,
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.exit_code(), 8, "{error}");
+    last.wait().unwrap();
+    operator.join().unwrap().unwrap();
+    assert_eq!(*count(&mut successor.join().unwrap()), *count(&mut heap) - 1);
+}
+
+#[test]
+fn a_switchover_that_no_standby_takes_comes_back() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let (mut heap, standby) = service(&session);
+    *count(&mut heap) = 2;
+    assert!(session.switchover("h", PATIENCE).is_err());
+    assert_eq!(heap.commit().unwrap().wait().unwrap().generation, 2);
+    heap.close().unwrap();
+    assert_eq!(*count(&mut standby.own().unwrap()), 2);
+}
+
+#[test]
+fn no_standby_takes_over_during_a_pause() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let (mut heap, mut standby) = service(&session);
+    session.direct("h", PairOrder::Pause, PATIENCE).unwrap();
+    assert!(heap.status().unwrap().is_paused);
+    heap.close().unwrap();
+    assert!(
+        standby
+            .own_within(Duration::from_secs(1))
+            .err()
+            .unwrap()
+            .is_transient()
+    );
+    session.direct("h", PairOrder::Resume, PATIENCE).unwrap();
+    assert_eq!(*count(&mut standby.own().unwrap()), 1);
+}
+
+#[test]
+fn a_stop_ends_idle_processes_and_keeps_their_commits() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let (mut heap, standby) = service(&session);
+    assert_eq!(
+        session
+            .direct("h", PairOrder::Stop, PATIENCE)
+            .unwrap()
+            .obeyed
+            .len(),
+        2
+    );
+    assert!(!session.describe("h").unwrap().owner_alive);
+    assert!(matches!(standby.own(), Err(Error::Stopped { .. })));
+    assert!(matches!(heap.commit(), Err(Error::Stopped { .. })));
+    assert_eq!(*count(&mut own(&session, &options("next"))), 1);
+}
+
+#[test]
+fn an_owner_outlasts_an_absent_server_unless_it_has_a_retry_time() {
+    let mut server = Server::on_file("48MiB");
+    let session = Session::connect(&server.context()).unwrap();
+    let (longer, mut limited) = (SessionOptions::default().retry_for * 3 / 2, options("b"));
+    limited.retry_for = Some(longer);
+    let others = [
+        ("own", &session, &limited),
+        ("session", &server.session_for(longer), &options("c")),
+    ]
+    .map(|(name, session, options)| Heap::open(session, name, options).unwrap().own().unwrap());
+    let mut heap = own(&session, &options("a"));
+    data(&mut heap)[0] = 1;
+    server.stop();
+    let begun = heap.commit().unwrap();
+    let growing = thread::spawn(move || heap.allocate(DATA, 8).map(|_| heap).unwrap());
+    for mut other in others {
+        eventually(|| other.status().is_err_and(|error| error.exit_code() == 10));
+    }
+    server.resume();
+    begun.wait().unwrap();
+    commit(&mut growing.join().unwrap());
+    assert_eq!(data(&mut own(&session, &options("d")))[0], 1);
+}
