@@ -1,10 +1,9 @@
 //! `outlive pause`, `resume` and `stop`: orders to all members of a pair.
 
-use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{MemberState, PairOrder, Session};
+use outlive::{Directed, MemberState, PairOrder, Session};
 use outlive_server::health::is_service;
 use outlive_server::health::views::members;
 use serde_json::json;
@@ -13,7 +12,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::running;
+use crate::{confirm, running};
 
 /// Members report several times a second.
 const OBEYS_WITHIN: Duration = Duration::from_secs(10);
@@ -51,25 +50,34 @@ pub(crate) struct Stop {
     /// How long that may take
     #[arg(long, value_name = "TIME", default_value = "90s", value_parser = parse_time)]
     timeout: Duration,
+    /// Do not ask before a member is ended whose state the region lacks
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Pause {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        direct(invocation, &self.name, PairOrder::Pause, OBEYS_WITHIN, "paused")
+        let directed = direct(&invocation.session()?, &self.name, PairOrder::Pause, OBEYS_WITHIN)?;
+        print(invocation, &self.name, &directed, "paused")
     }
 }
 
 impl Resume {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        direct(invocation, &self.name, PairOrder::Resume, OBEYS_WITHIN, "resumed")
+        let directed = direct(
+            &invocation.session()?,
+            &self.name,
+            PairOrder::Resume,
+            OBEYS_WITHIN,
+        )?;
+        print(invocation, &self.name, &directed, "resumed")
     }
 }
 
 impl Stop {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         if let Some(name) = &self.name {
-            confirm_end_of_holder(invocation, name)?;
-            return direct(invocation, name, PairOrder::Stop, self.timeout, "stopped");
+            return self.stop_members(invocation, name);
         }
         let context = invocation.context()?;
         let Some(process) = running::listening_at(context.control()) else {
@@ -93,65 +101,49 @@ impl Stop {
             )),
         }
     }
+
+    fn stop_members(&self, invocation: &Invocation, name: &str) -> Result<(), Failure> {
+        let session = invocation.session()?;
+        let pairs = session.status()?.pairs;
+        let all = || pairs.iter().filter(|pair| pair.name == name).flat_map(members);
+        // A member that is holding may have the only copy of its state.
+        if !self.yes
+            && let Some(holder) = all().find(|it| it.state == MemberState::Holding && it.held.is_some())
+        {
+            let what = format!(
+                "discarding the state of {}, which its region lacks",
+                holder.address
+            );
+            let way_out = format!("`outlive status {name}` says how to keep that state");
+            confirm::ask_or_warn(&what, &way_out, invocation.output)?;
+        }
+        let primary = all().find(|it| it.state == MemberState::Primary);
+        let mut directed = direct(&session, name, PairOrder::Stop, self.timeout)?;
+        // Once the primary has obeyed, a silent member is an earlier one, or a backup.
+        let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
+        if !has_ended && directed.silent.is_empty() && !directed.obeyed.is_empty() {
+            // A new manager has never heard of a primary that is cut off, but its region names it.
+            let owner = session.describe(name).ok().map(|region| region.owner);
+            let untold = owner.filter(|owner| is_service(owner) && !directed.obeyed.contains(owner));
+            directed.silent.extend(untold);
+        }
+        if !directed.silent.is_empty() && !has_ended {
+            let message = format!(
+                "{name} may go on: {} is silent, and was not told; the others have ended. End it on its host, or repeat this when it is back",
+                directed.silent.join(", ")
+            );
+            return Err(Failure::new(Exit::Unreachable, message));
+        }
+        print(invocation, name, &directed, "stopped")
+    }
 }
 
-/// A member that is holding may have the only copy of its state. Scripts only get a warning.
-fn confirm_end_of_holder(invocation: &Invocation, name: &str) -> Result<(), Failure> {
-    let pairs = invocation.session()?.status()?.pairs;
-    let mut members = pairs.iter().filter(|pair| pair.name == name).flat_map(members);
-    let Some(holder) = members.find(|it| it.state == MemberState::Holding && it.held.is_some()) else {
-        return Ok(());
-    };
-    let what = format!(
-        "discarding the state of {}, which its region lacks",
-        holder.address
-    );
-    if stdin().is_terminal() {
-        return crate::confirm::destroying(&what, false);
-    }
-    invocation.output.warn(&what);
-    Ok(())
+fn direct(session: &Session, name: &str, order: PairOrder, timeout: Duration) -> Result<Directed, Failure> {
+    let explained = |error| crate::member::explain_absence(session, name, "running member", error);
+    session.direct(name, order, timeout).map_err(explained)
 }
 
-/// The address of the member that serves.
-fn primary_of(session: &Session, name: &str) -> Result<Option<String>, Failure> {
-    let pairs = session.status()?.pairs.into_iter();
-    let mut members = pairs
-        .filter(|pair| pair.name == name)
-        .flat_map(|pair| pair.members);
-    let primary = members.find(|member| member.state == MemberState::Primary);
-    Ok(primary.map(|member| member.address))
-}
-
-fn direct(
-    invocation: &Invocation,
-    name: &str,
-    order: PairOrder,
-    timeout: Duration,
-    done: &str,
-) -> Result<(), Failure> {
-    let session = invocation.session()?;
-    let primary = match order {
-        PairOrder::Stop => primary_of(&session, name)?,
-        _ => None,
-    };
-    let explained = |error| crate::member::explain_absence(&session, name, "running member", error);
-    let mut directed = session.direct(name, order, timeout).map_err(explained)?;
-    // Once the primary has obeyed, a silent member is an earlier one, or a backup.
-    let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary));
-    if order == PairOrder::Stop && !has_ended && directed.silent.is_empty() && !directed.obeyed.is_empty() {
-        // A new manager has never heard of a primary that is cut off, but its region names it.
-        let owner = session.describe(name).ok().map(|region| region.owner);
-        let untold = owner.filter(|owner| is_service(owner) && !directed.obeyed.contains(owner));
-        directed.silent.extend(untold);
-    }
-    if order == PairOrder::Stop && !directed.silent.is_empty() && !has_ended {
-        let message = format!(
-            "{name} may go on: {} is silent, and was not told; the others have ended. End it on its host, or repeat this when it is back",
-            directed.silent.join(", ")
-        );
-        return Err(Failure::new(Exit::Unreachable, message));
-    }
+fn print(invocation: &Invocation, name: &str, directed: &Directed, done: &str) -> Result<(), Failure> {
     let value = json!({"pair": name, "obeyed": directed.obeyed, "silent": directed.silent});
     invocation.output.result(&value, || {
         let mut text = match directed.obeyed.is_empty() {

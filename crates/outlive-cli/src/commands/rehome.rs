@@ -1,6 +1,5 @@
 //! `outlive rehome`: restores a pair whose region is lost from its members' memory.
 
-use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use clap::Args;
@@ -52,21 +51,15 @@ impl Rehome {
         })
     }
 
-    /// Without a terminal it only warns, because scripts for earlier releases have no `--yes`.
     fn confirm(&self, session: &Session, invocation: &Invocation) -> Result<(), Failure> {
         let name = &self.pair;
         if self.yes || !self.would_overwrite(session)? {
             return Ok(());
         }
         let what = format!("overwriting region {name} with the state of its pair's members");
-        if !stdin().is_terminal() {
-            invocation.output.warn(&what);
-            return Ok(());
-        }
-        invocation.output.note(&format!(
-            "to keep what the region holds as well, first run `outlive copy {name} {name}-before`"
-        ));
-        confirm::destroying(&what, false)
+        let way_out =
+            format!("to keep what the region holds as well, first run `outlive copy {name} {name}-before`");
+        confirm::ask_or_warn(&what, &way_out, invocation.output)
     }
 
     fn would_overwrite(&self, session: &Session) -> Result<bool, Failure> {
