@@ -174,17 +174,33 @@ impl<S: Service> Core<S> {
         if found.generation > 0 && self.node.holds() < Some(Holds::Served) {
             self.check_heard(&orders)?;
         }
+        // Each opening raises the generation, so a member that waits compares as a reader.
+        if self.standing.has_declined
+            && !found.owner_alive
+            && let Ok((sets, relation)) = self.read_unowned()
+        {
+            self.compare(&found, &sets, relation, &orders)?;
+        }
         let opened = self.open_found(&found);
         let primary = opened.map_err(|error| region::open_failed(&error))?;
         let sets = primary.read_all().map_err(|error| region::open_failed(&error))?;
         let sets: Vec<Set> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        let is_behind = self.compare(&found, &sets, primary.found(&self.standing.lineage), &orders)?;
-        if is_behind {
+        let is_behind = self.compare(&found, &sets, primary.found(&self.standing.lineage), &orders);
+        self.standing.has_declined = is_behind.is_err();
+        if is_behind? {
             return Ok(self.own_behind(primary));
         }
         let opened = self.own_with(primary, sets);
         self.standing.is_acknowledged = true;
         Ok(opened)
+    }
+
+    /// The region's sets, and what has become of this member's state there.
+    fn read_unowned(&self) -> outlive::Result<(Vec<Set>, Relation)> {
+        let mut reader = self.session.backup(&self.config.pair)?;
+        let sets = reader.read_all()?;
+        let sets = sets.snapshot.into_iter().chain(sets.updates).collect();
+        Ok((sets, reader.relate(&self.standing.lineage)?))
     }
 
     /// Becomes owner of a region to which the state in memory will be written.

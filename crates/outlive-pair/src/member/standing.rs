@@ -21,6 +21,8 @@ pub(super) struct Standing {
     pub(super) lineage: Lineage,
     /// The region has lost some of that part, and has nothing instead.
     pub(super) is_ahead: bool,
+    /// The member has opened the region, compared it, and given it up again.
+    pub(super) has_declined: bool,
     /// The incarnations of the region's units, and since when the member knows each.
     units: Vec<(u64, Instant)>,
     /// The highest generation of the region that was seen.
@@ -70,7 +72,7 @@ impl Standing {
         self.is_volatile = is_volatile;
         self.found = None;
         self.accepted = None;
-        self.is_ahead = false;
+        (self.is_ahead, self.has_declined) = (false, false);
     }
 
     /// The state's position in the form of the report.

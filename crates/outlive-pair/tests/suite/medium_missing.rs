@@ -289,6 +289,16 @@ async fn a_new_member_waits_for_the_only_copy(finds_owner: bool) {
         newcomer.waits_for().filter(|why| why.contains("b:2 has them"))
     })
     .await;
+    // Both members try again several times during this pause, and leave the generation alone.
+    let generation = || session.describe("pair").expect("it exists").generation;
+    eventually(|| {
+        block_in_place(|| {
+            let before = generation();
+            std::thread::sleep(Duration::from_secs(3));
+            (generation() == before).then_some(())
+        })
+    })
+    .await;
     block_in_place(|| session.rehome("pair", Duration::from_secs(60))).expect("it is written");
     assert_eq!(client.add(&[newcomer, second], 1).await, "101");
 }
