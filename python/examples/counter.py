@@ -11,6 +11,7 @@ A line `word` counts it, `? word` asks. The member that does not serve names the
 import argparse
 import asyncio
 import json
+import sys
 
 import outlive
 
@@ -47,8 +48,8 @@ class Counter(outlive.Service):
         self.counts = json.loads(snapshot)
 
 
-async def main() -> None:
-    """Serve until the process is killed."""
+async def main() -> str | None:
+    """Serve until the member stops. Return its failure, or None after `outlive stop`."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pair", help="the pair's name")
     parser.add_argument("--port", type=int, required=True)
@@ -68,8 +69,10 @@ async def main() -> None:
 
     server = await asyncio.start_server(serve, "127.0.0.1", arguments.port)
     print(await member.settled(), flush=True)
-    await server.serve_forever()
+    await member.ended()
+    server.close()
+    return member.stopped
 
 
 if __name__ == "__main__":
-    asyncio.run(main())
+    sys.exit(asyncio.run(main()))

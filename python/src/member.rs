@@ -122,6 +122,11 @@ impl Member {
         self.role_when(|view| view.role == Role::Primary)
     }
 
+    /// Returns when this member has stopped, as after `outlive stop`. `stopped` names a failure.
+    fn ended(&self) -> PyResult<Call> {
+        self.role_when(|view| view.role == Role::Stopped)
+    }
+
     /// Ends this member. A primary first answers what it has accepted, and its backup takes over
     /// immediately.
     fn leave(&self) -> Call {

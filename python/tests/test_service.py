@@ -96,6 +96,9 @@ def test_a_service_that_is_killed_goes_on_in_the_other_process(server, name):
                 pass
             assert reply == b"100"
             assert ask(ports[1], b"word") == b"101"
+            stop = [sys.executable, "-m", "outlive", "--context", str(server.context), "stop", name]
+            subprocess.run(stop, check=True)
+            assert (backup, primary)[serving].wait(60) == 0
         finally:
             primary.kill()
             backup.kill()

@@ -106,9 +106,9 @@ pub(crate) async fn run(address: &str) -> Result<(), Box<dyn Error>> {
             tokio::spawn(serve(members.clone(), client));
         }
     });
-    // A service manager is expected to restart the process.
+    // After `outlive stop` there is no failure, so a service manager does not restart the process.
     let end = book.wait_until(|_| false).await;
-    Err(end.stopped.unwrap_or_else(|| "the member left".into()).into())
+    end.stopped.map_or(Ok(()), |failure| Err(failure.into()))
 }
 
 #[tokio::main]
@@ -119,6 +119,7 @@ async fn main() -> ExitCode {
     };
     if let Err(error) = run(&address).await {
         eprintln!("{error}");
+        return ExitCode::FAILURE;
     }
-    ExitCode::FAILURE
+    ExitCode::SUCCESS
 }

@@ -4,7 +4,9 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
+use outlive::PairOrder;
 use outlive_pair::{Elsewhere, PairClient};
 use outlive_unit::Unit;
 
@@ -33,7 +35,7 @@ impl Process {
             .stdout(Stdio::piped())
             .spawn()
             .expect("a process");
-        let said = BufReader::new(child.stdout.take().expect("piped")).lines();
+        let said = BufReader::new(child.stdout.as_mut().expect("piped")).lines();
         let settled = format!(" is {role}");
         let address = said
             .map_while(Result::ok)
@@ -84,7 +86,7 @@ async fn a_killed_order_book_is_followed_by_one_that_has_every_order() {
     });
     let (_folder, context) = temporary_context(&server);
     let primary = Process::start(&context, "primary");
-    let backup = Process::start(&context, "backup");
+    let mut backup = Process::start(&context, "backup");
     let mut client = PairClient::new(&backup.address).member(&primary.address);
 
     let session = ask(&mut client, "hello").await;
@@ -108,6 +110,14 @@ async fn a_killed_order_book_is_followed_by_one_that_has_every_order() {
     assert_eq!(ask(&mut client, &cancel).await, cancelled);
     assert_eq!(ask(&mut client, "book").await, open);
     assert_eq!(ask(&mut client, &buy(52)).await, bought(51));
+
+    tokio::task::block_in_place(|| {
+        server
+            .session()
+            .direct("book", PairOrder::Stop, Duration::from_secs(60))
+            .expect("it obeys");
+        assert!(backup.child.wait().expect("it ends").success());
+    });
 }
 
 #[tokio::test]
