@@ -59,12 +59,28 @@ pub(crate) struct InUse {
     pub(crate) validity: Validity,
     /// Why it is not renewed; empty if no reason is known.
     pub(crate) obstacle: String,
+    has_fixed_end: bool,
 }
 
 impl InUse {
     pub(crate) fn new(validity: Validity, obstacle: &str) -> Self {
         let obstacle = plain(obstacle);
-        Self { validity, obstacle }
+        Self {
+            validity,
+            obstacle,
+            has_fixed_end: false,
+        }
+    }
+
+    /// A fixed end comes before any other obstacle.
+    fn fixed_if(self, has_fixed_end: bool) -> Self {
+        match has_fixed_end {
+            true => Self {
+                has_fixed_end,
+                ..Self::new(self.validity, fixed_end::REASON)
+            },
+            false => self,
+        }
     }
 
     fn end(&self, holder: CertificateHolder, name: &str, now: SystemTime) -> CertificateEnd {
@@ -76,6 +92,7 @@ impl InUse {
             left_ms: ms_between(now, until),
             is_ending: self.validity.is_ending(now),
             obstacle: self.obstacle.clone(),
+            has_fixed_end: self.has_fixed_end,
         }
     }
 }
@@ -170,6 +187,7 @@ impl Certificates {
 
     /// Records that a client cannot renew its certificate.
     pub(crate) fn reported(&self, caller: &Caller, certificate: InUse) {
+        let certificate = certificate.fixed_if(fixed_end::is_in_serial(&caller.serial.0));
         let reports = &mut self.lock().reports;
         reports.retain(|key, (_, at)| at.elapsed() < REPORT_LASTS && *key != client(caller));
         if reports.len() < REPORTS {
@@ -222,15 +240,13 @@ impl Known {
                 .filter(|it| it.until_ms < identity.expires_ms);
             spans.filter_map(|span| {
                 let serial = hex(&span.serial);
-                let why = match fixed_end::is_in_serial(&span.serial) {
-                    true => fixed_end::REASON.to_owned(),
-                    false => format!(
-                        "the context file with its serial number {serial} is idle: use it, if you need it"
-                    ),
-                };
+                let why = format!(
+                    "the context file with its serial number {serial} is idle: use it, if you need it"
+                );
                 Some((
                     &identity.name,
-                    InUse::new(between(span.from_ms, span.until_ms)?, &why),
+                    InUse::new(between(span.from_ms, span.until_ms)?, &why)
+                        .fixed_if(fixed_end::is_in_serial(&span.serial)),
                 ))
             })
         });
@@ -240,12 +256,11 @@ impl Known {
                 .renewals
                 .get(&identity.name)
                 .filter(|it| it.until >= recorded.until);
-            let why = if fixed_end::is_in_all(&identity.serials) {
-                fixed_end::REASON
-            } else {
-                ""
-            };
-            Some((&identity.name, InUse::new(*renewed.unwrap_or(&recorded), why)))
+            let certificate = InUse::new(*renewed.unwrap_or(&recorded), "");
+            Some((
+                &identity.name,
+                certificate.fixed_if(fixed_end::is_in_all(&identity.serials)),
+            ))
         });
         let mut ends = BTreeMap::new();
         for (name, certificate) in reports.chain(listed).chain(several) {

@@ -1483,6 +1483,9 @@ pub struct CertificateEnd {
     /// Why it is not renewed, if that is known.
     #[prost(string, tag = "6")]
     pub obstacle: ::prost::alloc::string::String,
+    /// It was issued for a fixed time, and is never renewed.
+    #[prost(bool, tag = "7")]
+    pub has_fixed_end: bool,
 }
 /// Somebody whom the active manager refuses, or who does not share its authorities.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

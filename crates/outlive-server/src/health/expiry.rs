@@ -9,6 +9,8 @@ use super::problem::NAMED;
 use super::{Kind, Problem};
 use crate::text::age_text;
 
+const FIXED_END: &str = "Issue a new one if its access should continue. Otherwise let it end";
+
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let ending = status.certificates.iter().filter(|it| it.is_ending);
     let (clients, servers): (Vec<_>, Vec<_>) = ending.partition(|it| it.holder == CertificateHolder::Client);
@@ -24,7 +26,11 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
             "the certificates of more identities expire soon: {}",
             names.join(", ")
         );
-        problems.push(Problem::new(Kind::Expiring, &names, text));
+        let problem = Problem::new(Kind::Expiring, &names, text);
+        problems.push(match others.iter().all(|it| it.has_fixed_end) {
+            true => problem.with_remedy(FIXED_END, None),
+            false => problem,
+        });
     }
     problems
 }
@@ -55,6 +61,7 @@ fn problem(certificate: &ExpiryView, status: &StatusView) -> Problem {
     };
     let problem = Problem::new(kind, &[name], format!("{what} {when}; {why}"));
     match certificate.holder {
+        _ if certificate.has_fixed_end => problem.with_remedy(FIXED_END, None),
         CertificateHolder::Client if certificate.obstacle.is_empty() => problem.with_remedy(
             "Use its context file, which renews it, or revoke the identity",
             None,
@@ -93,6 +100,25 @@ mod tests {
         let found = judged(&[(Manager, 9, false), (Unit, 9, true), (Manager, 0, true)]);
         let found: Vec<_> = found.iter().map(|it| (it.kind, it.is_notice())).collect();
         assert_eq!(found, [(Kind::Expiring, true), (Kind::Expired, false)]);
+    }
+
+    #[test]
+    fn no_renewal_is_advised_for_a_fixed_end() {
+        let end = v1::CertificateEnd {
+            left_ms: 9,
+            is_ending: true,
+            has_fixed_end: true,
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            certificates: vec![end; 5],
+            ..Default::default()
+        };
+        let advice: Vec<_> = problems(&status.into())
+            .iter()
+            .map(|it| it.remedies[0].advice)
+            .collect();
+        assert_eq!(advice, [FIXED_END; 4]);
     }
 
     #[test]

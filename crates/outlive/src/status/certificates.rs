@@ -22,6 +22,9 @@ pub struct ExpiryView {
     pub is_ending: bool,
     /// Why it is not renewed. Empty if no reason is known.
     pub obstacle: String,
+    /// It was issued for a fixed time, and is never renewed.
+    #[serde(skip)]
+    pub has_fixed_end: bool,
 }
 
 /// Who holds a certificate.
@@ -50,6 +53,7 @@ impl From<v1::CertificateEnd> for ExpiryView {
             left: Duration::from_millis(end.left_ms),
             is_ending: end.is_ending,
             obstacle: end.obstacle,
+            has_fixed_end: end.has_fixed_end,
         }
     }
 }
