@@ -207,7 +207,7 @@ def _start(medium: Path, folder: Path) -> None:
         if started.returncode == 0 or _is_served(medium):
             return
     said = started.stderr.decode(errors="replace").strip()
-    if "--new-medium" in said:
+    if (folder / "served.json").exists() and not (medium.exists() and medium.stat().st_size):
         said = (
             f"the file was there before, and is missing or empty now. Put it back, or delete "
             f"{folder} too to begin with an empty one"

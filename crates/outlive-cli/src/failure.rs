@@ -119,8 +119,6 @@ impl From<outlive::Error> for Failure {
         let exit = Exit::of_code(error.exit_code().into()).unwrap_or(Exit::Failure);
         let failure = Self::from_error(exit, &error);
         match &error {
-            // A problem with the file's mode already says what to do.
-            Error::Context { problem, .. } if problem.contains("chmod") => failure,
             Error::Context { path, .. } => failure.and(&context_advice(path)),
             Error::Unreachable { reason, .. } if !failure.message.contains(reason) => failure.and(reason),
             _ => failure,
@@ -141,7 +139,7 @@ impl From<outlive_heap::Error> for Failure {
 fn context_advice(path: &Path) -> String {
     match File::open(path).map_err(|error| error.kind()) {
         Ok(_) => {
-            "get a new one with `outlive login`, or restart the server that wrote it, or name another one with --context".to_owned()
+            "a new one comes from `outlive login` or from a restart of the server that wrote it, and --context names another one".to_owned()
         }
         Err(ErrorKind::PermissionDenied) => {
             "it is another user's: have an administrator issue one for you (`outlive access issue NAME`), and name it with --context".to_owned()

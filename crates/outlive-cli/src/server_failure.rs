@@ -67,11 +67,9 @@ fn of_site(error: &SiteError) -> Failure {
         SiteError::Token(_) => (Exit::Usage, NEW_TOKEN),
         SiteError::Expired { .. } => (Exit::NoAccess, NEW_TOKEN),
         SiteError::Refused(why) => match why.code {
-            ErrorCode::NoAccess if why.message.starts_with("the token") => (Exit::NoAccess, NEW_TOKEN),
+            ErrorCode::TokenRefused => (Exit::NoAccess, NEW_TOKEN),
             ErrorCode::NoAccess => (Exit::NoAccess, ""),
-            ErrorCode::Invalid if why.message.contains("another host") => {
-                (Exit::Usage, "name this one with --site HOST")
-            }
+            ErrorCode::WrongAddress => (Exit::Usage, "name this one with --site HOST"),
             ErrorCode::Invalid => (Exit::Usage, ""),
             ErrorCode::UnitUnreachable | ErrorCode::EtcdUnreachable | ErrorCode::Superseded => (
                 Exit::Unreachable,

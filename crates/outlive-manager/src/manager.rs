@@ -301,7 +301,7 @@ impl Manager {
         self.kept.shared.pairs.lines.clone()
     }
 
-    /// What the listener calls for a failed handshake, so that the status can name its cause.
+    /// What the listener calls for a refused certificate, so that the status can name its cause.
     #[doc(hidden)]
     pub fn on_rejection(&self) -> impl Fn(&outlive_identity::Rejected) + Send + Sync + use<> {
         let shared = Arc::downgrade(&self.kept.shared);

@@ -3,6 +3,7 @@
 use prost::Message;
 use tonic::{Code, Status};
 
+use crate::sentences;
 use crate::v1::{ErrorCode, ErrorDetail};
 
 /// Why the control plane refused a request: a code for programs and a line of text for people.
@@ -62,8 +63,8 @@ impl From<ControlError> for Status {
             ErrorCode::NoSuchRegion | ErrorCode::NoSuchPair => Code::NotFound,
             ErrorCode::RegionExists => Code::AlreadyExists,
             ErrorCode::NoSpace | ErrorCode::Limit | ErrorCode::DiskFull => Code::ResourceExhausted,
-            ErrorCode::NoAccess => Code::PermissionDenied,
-            ErrorCode::Invalid => Code::InvalidArgument,
+            ErrorCode::NoAccess | ErrorCode::TokenRefused => Code::PermissionDenied,
+            ErrorCode::Invalid | ErrorCode::WrongAddress | ErrorCode::UnitInUse => Code::InvalidArgument,
             ErrorCode::UnitUnreachable | ErrorCode::EtcdUnreachable | ErrorCode::FenceUnconfirmed => {
                 Code::Unavailable
             }
@@ -77,7 +78,9 @@ impl From<ControlError> for Status {
         let (code_for_all, finer_code) = match error.code {
             ErrorCode::DiskFull => (ErrorCode::MediaFailed, ErrorCode::DiskFull),
             ErrorCode::EtcdUnreachable => (ErrorCode::UnitUnreachable, ErrorCode::EtcdUnreachable),
-            code => (code, ErrorCode::Unspecified),
+            ErrorCode::TokenRefused => (ErrorCode::NoAccess, error.code),
+            ErrorCode::WrongAddress | ErrorCode::UnitInUse => (ErrorCode::Invalid, error.code),
+            code => (code, code),
         };
         let detail = ErrorDetail {
             code: code_for_all.into(),
@@ -100,6 +103,7 @@ impl FromStatus for Status {
     fn control_error(&self) -> Option<ControlError> {
         let detail = ErrorDetail::decode(self.details()).ok()?;
         let code = match detail.finer_code() {
+            _ if detail.finer_code == 0 => sentences::finer_code(detail.code(), self.message()),
             ErrorCode::Unspecified => detail.code(),
             finer => finer,
         };
@@ -116,6 +120,30 @@ impl FromStatus for Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_finer_code_is_taken_from_the_words_only_of_a_peer_that_sends_none() {
+        use ErrorCode::{Invalid, NoAccess, TokenRefused, UnitInUse, WrongAddress};
+        let code_of = |status: Status| status.control_error().expect("a reason").code;
+        for (released, words, finer) in [
+            (NoAccess, "the token was used", TokenRefused),
+            (Invalid, "a:1 leads to another host than this one", WrongAddress),
+            (Invalid, "the unit holds regions, such as a", UnitInUse),
+            (
+                Invalid,
+                "the unit holds regions that have their only copy there",
+                Invalid,
+            ),
+        ] {
+            let reworded = Status::from(ControlError::new(finer, "other words"));
+            let mut detail = ErrorDetail::decode(reworded.details()).expect("its details");
+            assert_eq!((detail.code(), code_of(reworded)), (released, finer));
+            assert_eq!(code_of(ControlError::new(released, words).into()), released);
+            detail.finer_code = 0;
+            let earlier = Status::with_details(Code::Unknown, words, detail.encode_to_vec().into());
+            assert_eq!(code_of(earlier), finer);
+        }
+    }
 
     #[test]
     fn a_reason_survives_the_status() {

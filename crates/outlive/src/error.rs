@@ -342,11 +342,11 @@ impl Error {
             ErrorCode::LostRace => Self::LostRace { region, generation },
             ErrorCode::NoSpace => Self::NoSpace { reason },
             ErrorCode::DiskFull => Self::DiskFull { reason },
-            ErrorCode::NoAccess => Self::NoAccess {
+            ErrorCode::NoAccess | ErrorCode::TokenRefused => Self::NoAccess {
                 reason,
                 missing: Some(missing_right).filter(|right| !right.is_empty()),
             },
-            ErrorCode::Invalid => Self::Invalid { reason },
+            ErrorCode::Invalid | ErrorCode::WrongAddress | ErrorCode::UnitInUse => Self::Invalid { reason },
             ErrorCode::FenceUnconfirmed => Self::FenceUnconfirmed { region, reason },
             ErrorCode::MediaFailed => Self::MediaFailed { reason },
             ErrorCode::Limit => Self::Limit { reason },

@@ -116,10 +116,10 @@ pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
     AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
-    Condition, Connected, CopyDamage, CopyState, EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind,
-    MemberReport, MemberState, MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView,
-    Role, SecretMark, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, TrustFault,
-    UnitView,
+    Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, ManagerView,
+    ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, RdmaBinding, RegionMember,
+    RegionMetadata, RegionView, Role, SecretMark, SingleCopy, StandbyView, StatusView, SwitchoverView,
+    TakeoverView, TrustFault, UnitView,
 };
 
 pub use primary::{Approval, Saving};

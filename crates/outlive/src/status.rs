@@ -17,6 +17,7 @@ mod build;
 mod certificates;
 mod clients;
 mod condition;
+mod damage;
 mod json;
 mod managers;
 mod members;
@@ -27,6 +28,7 @@ pub use build::BuildView;
 pub use certificates::{CertificateHolder, ExpiryView, TrustFault};
 pub use clients::{ClientAccess, SecretMark};
 pub use condition::Condition;
+pub use damage::{DamagePlace, DamagedPart};
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
 pub use pair::{
@@ -242,6 +244,9 @@ pub struct EtcdView {
     /// The pairs of answering members that do not reach each other, each as "URL and URL".
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unlinked: Vec<String>,
+    /// etcd has members that the manager was not told of. They count as silent.
+    #[serde(skip)]
+    pub has_unnamed: bool,
 }
 
 /// A unit as the manager knows it.
@@ -362,6 +367,9 @@ pub struct BackgroundScrub {
     pub found: u64,
     /// Descriptions of the first few of them.
     pub findings: Vec<String>,
+    /// The place of each of these findings.
+    #[serde(skip)]
+    pub places: Vec<DamagePlace>,
     /// Why something is still unread. Such a round does not count in `rounds`.
     pub incomplete: Option<String>,
     /// Number of incomplete rounds.
@@ -456,6 +464,7 @@ impl From<v1::StatusResponse> for StatusView {
             manager_generation: answer.manager_generation,
             listening: answer.listening_ms.map(Duration::from_millis),
             etcd: answer.etcd.map(|etcd| EtcdView {
+                has_unnamed: etcd.lacks_names(),
                 endpoints: etcd.endpoints,
                 away: etcd.away,
                 silent: etcd.silent,
@@ -511,6 +520,11 @@ impl From<v1::UnitStatus> for UnitView {
                 sets: state.sets,
                 bytes: state.bytes,
                 found: state.found,
+                places: state
+                    .known_places()
+                    .into_iter()
+                    .map(DamagePlace::from_proto)
+                    .collect(),
                 findings: state.findings,
                 incomplete: Some(state.incomplete).filter(|reason| !reason.is_empty()),
                 incomplete_rounds: state.incomplete_rounds,

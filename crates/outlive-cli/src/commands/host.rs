@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use outlive::{Error, RegionView, Session, UnitView};
+use outlive::{RegionView, Session, UnitView};
 use outlive_identity::Invited;
 use outlive_server::daemon::hosts;
 use outlive_server::health::managers::{self, Manager, Role};
@@ -139,19 +139,11 @@ impl Remove {
 
     /// Returns whether the unit is removed.
     fn try_to_remove(&self, session: &Session, unit: &UnitView) -> Result<bool, Failure> {
-        let removed = match self.accept_loss {
-            true => session.give_up_unit(&unit.id),
-            false => session.remove_unit(&unit.id),
-        };
-        let Err(error) = removed else {
-            return Ok(true);
-        };
-        match all(session)?.into_iter().find(|now| now.id == unit.id) {
+        // It keeps its old copies until their owners have heard of the new ones.
+        match session.try_remove_unit(&unit.id, self.accept_loss) {
             // The answer was lost, and the call was repeated.
-            None => Ok(true),
-            // It keeps its old copies until their owners have heard of the new ones.
-            Some(_) if is_about_regions(&error) => Ok(false),
-            Some(_) => Err(error.into()),
+            Err(_) if all(session)?.iter().all(|now| now.id != unit.id) => Ok(true),
+            removed => Ok(removed?),
         }
     }
 }
@@ -169,10 +161,6 @@ fn await_end_of_manager(session: &Session, unit: &UnitView) {
     {
         std::thread::sleep(LOOK_EVERY);
     }
-}
-
-fn is_about_regions(error: &Error) -> bool {
-    matches!(error, Error::Invalid { reason } if reason.contains("holds regions") && !reason.contains("only copy"))
 }
 
 /// The regions of which the unit is one of several members.

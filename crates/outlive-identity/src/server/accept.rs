@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustls::Error as Tls;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -29,6 +30,8 @@ pub(super) struct Accepted {
 pub(super) struct Failed {
     pub(super) claimed: Option<Name>,
     pub(super) reason: String,
+    /// One side has refused the certificate of the other.
+    pub(super) is_distrust: bool,
 }
 
 /// Returns `None` for a probe: a connection that is closed before its first byte.
@@ -42,6 +45,7 @@ pub(super) async fn accept(
     let failed = |reason: String| Failed {
         claimed: witness.shown().map(|certificate| certificate.name.clone()),
         reason,
+        is_distrust: false,
     };
     let config = tls
         .config(&trust, Arc::clone(&witness))
@@ -57,7 +61,16 @@ pub(super) async fn accept(
     let stream = match tokio::time::timeout(timeout, handshake).await {
         Ok(Ok(Some(stream))) => stream,
         Ok(Ok(None)) => return Ok(None),
-        Ok(Err(error)) => return Err(failed(reason(&error))),
+        Ok(Err(error)) => {
+            let is_distrust = matches!(
+                tls_error(&error),
+                Some(Tls::InvalidCertificate(_) | Tls::AlertReceived(_))
+            );
+            return Err(Failed {
+                is_distrust,
+                ..failed(reason(&error))
+            });
+        }
         Err(_) => return Err(failed(format!("no handshake within {} s", timeout.as_secs_f32()))),
     };
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -72,11 +85,13 @@ pub(super) async fn accept(
     }))
 }
 
+fn tls_error(error: &io::Error) -> Option<&Tls> {
+    error.get_ref()?.downcast_ref()
+}
+
 /// Describes the error for operators, where rustls's message is for programmers.
 fn reason(error: &io::Error) -> String {
-    use rustls::Error as Tls;
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>());
-    match inner {
+    match tls_error(error) {
         Some(Tls::NoCertificatesPresented) => "no client certificate".to_owned(),
         Some(Tls::InvalidCertificate(problem)) => {
             let problem = describe(problem).unwrap_or_else(|| problem.to_string());

@@ -68,6 +68,8 @@ pub enum ListenEvent<'a> {
     Connected(&'a Caller),
     /// A client was rejected.
     Rejected(&'a Rejected),
+    /// Follows `Rejected` if one side has refused the certificate of the other.
+    Distrusted(&'a Rejected),
 }
 
 /// The callback for events.
@@ -197,6 +199,7 @@ impl Listener {
         if let Some(evicted) = evicted {
             let failed = Failed {
                 claimed: None,
+                is_distrust: false,
                 reason: "too many handshakes in progress: the oldest was broken off".to_owned(),
             };
             self.reject(SocketAddr::new(evicted, 0), failed);
@@ -235,7 +238,14 @@ impl Listener {
                     }
                 };
                 let claimed = Some(certificate.name);
-                return self.reject(source, Failed { claimed, reason });
+                return self.reject(
+                    source,
+                    Failed {
+                        claimed,
+                        reason,
+                        is_distrust: false,
+                    },
+                );
             }
         };
         let caller = Caller {
@@ -274,6 +284,9 @@ impl Listener {
             "connection refused"
         );
         (self.on_event)(ListenEvent::Rejected(&rejected));
+        if failed.is_distrust {
+            (self.on_event)(ListenEvent::Distrusted(&rejected));
+        }
     }
 
     /// Ends connections whose certificates have expired or are no longer trusted, and reloads

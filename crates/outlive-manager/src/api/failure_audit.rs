@@ -135,7 +135,7 @@ impl CallAudit {
     /// not: no region is hidden from it.
     fn is_refusal(&self, log: &FailureAudit, error: &ControlError) -> bool {
         match error.code {
-            ErrorCode::NoAccess => true,
+            ErrorCode::NoAccess | ErrorCode::TokenRefused => true,
             ErrorCode::NoSuchRegion => !log.units.is_administrator(&self.caller),
             _ => false,
         }

@@ -61,6 +61,7 @@ pub struct Standby {
     obstacle: Obstacle,
     validity: Arc<dyn Fn() -> Option<Validity> + Send + Sync>,
     marks: Arc<dyn Fn() -> String + Send + Sync>,
+    has_list: bool,
     /// For trying the units' ports. The simulation's units have none.
     tls: Option<ClientTls>,
 }
@@ -113,6 +114,7 @@ impl Standby {
             obstacle: Arc::new(|_| None),
             validity: Arc::new(|| None),
             marks: Arc::new(String::new),
+            has_list: false,
             tls: None,
         }
     }
@@ -139,6 +141,12 @@ impl Standby {
     pub fn known_as(mut self, process: ManagerProcess) -> Self {
         self.process = Some(process);
         self
+    }
+
+    /// Says whether this manager has a list of managers, so that the active one must probe it.
+    #[must_use]
+    pub fn listed(self, has_list: bool) -> Self {
+        Self { has_list, ..self }
     }
 
     /// `obstacle` says why this manager could not serve clients, given how long the units have had
@@ -267,7 +275,7 @@ impl Asked {
             let mut client = UnitWatchClient::new((standby.connect)(address));
             let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
             let (sender, addresses) = (sender.clone(), addresses.to_vec());
-            let obstacle = Arc::clone(&obstacle);
+            let (obstacle, has_list) = (Arc::clone(&obstacle), Some(standby.has_list));
             let (validity, marks) = (Arc::clone(&standby.validity), Arc::clone(&standby.marks));
             asking.spawn(async move {
                 loop {
@@ -279,6 +287,7 @@ impl Asked {
                         valid_from_unix_ms,
                         valid_until_unix_ms,
                         authority_marks: marks(),
+                        has_list,
                         ..introduction(process, &obstacle, &addresses, &sender.borrow())
                     });
                     let answer = ask(&mut client, ManagerStateRequest { standby }).await;

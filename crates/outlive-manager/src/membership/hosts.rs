@@ -35,7 +35,7 @@ impl Membership {
     /// earlier host at its address.
     ///
     /// # Errors
-    /// `UNIT_UNREACHABLE`; `INVALID` if the address leads to another unit.
+    /// `UNIT_UNREACHABLE`; `WRONG_ADDRESS` if the address leads to another unit.
     pub(crate) async fn add_host(
         self: &Arc<Self>,
         request: AddHostRequest,
@@ -51,14 +51,18 @@ impl Membership {
             ..error
         })?;
         if answering != request.unit {
-            return Err(invalid(format!(
-                "for the site's manager, {address} leads to another host than this one"
-            )));
+            return Err(ControlError::new(
+                ErrorCode::WrongAddress,
+                format!("for the site's manager, {address} leads to another host than this one"),
+            ));
         }
         if let Some(known) = network.other_address(address, &answering).await {
-            return Err(invalid(format!(
-                "the site reaches this host's unit at {known}, and would take it for another host at {address}"
-            )));
+            return Err(ControlError::new(
+                ErrorCode::WrongAddress,
+                format!(
+                    "the site reaches this host's unit at {known}, and would take it for another host at {address}"
+                ),
+            ));
         }
         self.add_entry(entry_of(UnitId::default(), &host)).await?;
         self.announce_hosts(None).await;

@@ -110,7 +110,7 @@ impl Membership {
     /// Uses up the caller's token. That is durable before anything is handed out.
     ///
     /// # Errors
-    /// `NO_ACCESS` if the token is not open; `INVALID` if the request cannot be signed.
+    /// `TOKEN_REFUSED` if the token is not open; `INVALID` if the request cannot be signed.
     pub(crate) async fn redeem(
         &self,
         caller: &Caller,
@@ -120,7 +120,8 @@ impl Membership {
         let _locked = self.identities_locked_for(caller, &Want::Redeem).await?;
         let known = self.units.identity(caller.name.as_str());
         let used = used_up(known, &caller.serial.0, request, now_ms());
-        let used = used.map_err(|why| ControlError::new(ErrorCode::NoAccess, format!("the token {why}")))?;
+        let used =
+            used.map_err(|why| ControlError::new(ErrorCode::TokenRefused, format!("the token {why}")))?;
         let mut change = vec![Record::IdentitySet { identity: used }];
         let mut answer = RedeemResponse {
             authorities: signer.trusted_pem.clone(),

@@ -351,7 +351,8 @@ impl Membership {
     /// and has the only copy of regions.
     ///
     /// # Errors
-    /// `INVALID` for an unknown unit, for one that holds regions, and for the only one.
+    /// `UNIT_IN_USE`; `INVALID` for an unknown unit, for one with a region's only copy, and for the
+    /// only one.
     pub(crate) async fn remove_unit(&self, request: &RemoveUnitRequest) -> Result<(), ControlError> {
         let unit = self.unit_of(&request.unit)?;
         let id = unit.id();
@@ -368,10 +369,12 @@ impl Membership {
                 "the site needs a manager, and this is its only host with one".to_owned(),
             ));
         }
-        let _excluded =
-            self.replacement.placement.exclude(id).ok_or_else(|| {
-                invalid("the unit holds regions that are being created: try again".to_owned())
-            })?;
+        let _excluded = self.replacement.placement.exclude(id).ok_or_else(|| {
+            ControlError::new(
+                ErrorCode::UnitInUse,
+                "the unit holds regions that are being created: try again",
+            )
+        })?;
         let held = self.regions_on(&unit).into_iter();
         // A region's owner may still need what a former member has.
         let is_here = unit.present().is_some();
@@ -381,14 +384,20 @@ impl Membership {
         let may_hold_more = !is_here && !unit.has_been_read();
         let is_given_up_unread = may_hold_more && request.accept_loss;
         if let Some(region) = mirrored.first().filter(|_| !is_given_up_unread) {
-            let before = match region.members {
-                Some(_) => "",
-                None => ", after `outlive region mirror` for those that have their only copy there",
+            let (code, before) = match region.members {
+                Some(_) => (ErrorCode::UnitInUse, ""),
+                None => (
+                    ErrorCode::Invalid,
+                    ", after `outlive region mirror` for those that have their only copy there",
+                ),
             };
-            return Err(invalid(format!(
-                "the unit holds regions, such as {:?}: move them away first with `outlive unit drain`{before}",
-                region.name
-            )));
+            return Err(ControlError::new(
+                code,
+                format!(
+                    "the unit holds regions, such as {:?}: move them away first with `outlive unit drain`{before}",
+                    region.name
+                ),
+            ));
         }
         if !request.accept_loss && (may_hold_more || !single.is_empty()) {
             let what = match single.first() {

@@ -63,13 +63,11 @@ impl TrustFaults {
             .set(client(caller.name.as_str(), caller.source), Some(why));
     }
 
-    /// Records a failed handshake, if a certificate was the cause.
+    /// Records a failed handshake whose cause was a certificate.
     pub(crate) fn rejected(&self, rejected: &Rejected) {
-        if rejected.is_distrust() {
-            let name = rejected.claimed.as_ref().map_or("", |name| name.as_str());
-            self.refused
-                .set(client(name, Some(rejected.source)), Some(&rejected.reason));
-        }
+        let name = rejected.claimed.as_ref().map_or("", |name| name.as_str());
+        self.refused
+            .set(client(name, Some(rejected.source)), Some(&rejected.reason));
     }
 }
 

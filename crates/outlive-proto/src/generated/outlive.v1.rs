@@ -362,12 +362,13 @@ pub struct ErrorDetail {
     /// something about other identities.
     #[prost(string, tag = "4")]
     pub missing_right: ::prost::alloc::string::String,
-    /// A more exact reason than `code`, for clients that know it.
+    /// A more exact reason than `code`, for clients that know it. If there is none, it repeats
+    /// `code`. Release 0.1.0 leaves it out then, and has only sentences for some reasons.
     #[prost(enumeration = "ErrorCode", tag = "5")]
     pub finer_code: i32,
 }
 /// Results of the background scrub.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScrubState {
     /// Complete rounds. Each of them verified everything.
     #[prost(uint64, tag = "1")]
@@ -418,6 +419,17 @@ pub struct ScrubState {
     /// Damaged sets that a newer snapshot has replaced. `found` does not include them.
     #[prost(uint64, tag = "16")]
     pub superseded: u64,
+    /// The place of each of `findings`. Empty from units and managers of release 0.1.0.
+    #[prost(message, repeated, tag = "17")]
+    pub places: ::prost::alloc::vec::Vec<DamagePlace>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DamagePlace {
+    #[prost(enumeration = "DamagedPart", tag = "1")]
+    pub part: i32,
+    /// Empty for a part of no region.
+    #[prost(string, tag = "2")]
+    pub region: ::prost::alloc::string::String,
 }
 /// Whether clients' RDMA adapters have access to a unit's medium.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -484,6 +496,9 @@ pub struct StandbyManager {
     /// As `MemberStatus.boot_id`.
     #[prost(string, tag = "11")]
     pub boot_id: ::prost::alloc::string::String,
+    /// It has a list of managers, and expects the active one to probe it. Absent from release 0.1.0.
+    #[prost(bool, optional, tag = "30")]
+    pub has_list: ::core::option::Option<bool>,
     /// A unit of release 0.1.0 does not pass it on.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
@@ -701,6 +716,14 @@ pub enum ErrorCode {
     /// The call changes the directory, and etcd, which keeps it, is away. Sent as `finer_code` of
     /// UNIT_UNREACHABLE.
     EtcdUnreachable = 17,
+    /// The token is used up, has expired or was withdrawn. Sent as `finer_code` of NO_ACCESS.
+    TokenRefused = 30,
+    /// The site cannot know a joining host by the address that it gives. Sent as `finer_code` of
+    /// INVALID.
+    WrongAddress = 31,
+    /// The unit cannot be removed until its mirrors have moved, or a creation has ended. Sent as
+    /// `finer_code` of INVALID.
+    UnitInUse = 32,
 }
 impl ErrorCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -727,6 +750,9 @@ impl ErrorCode {
             Self::TimedOut => "TIMED_OUT",
             Self::DiskFull => "DISK_FULL",
             Self::EtcdUnreachable => "ETCD_UNREACHABLE",
+            Self::TokenRefused => "TOKEN_REFUSED",
+            Self::WrongAddress => "WRONG_ADDRESS",
+            Self::UnitInUse => "UNIT_IN_USE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -750,6 +776,42 @@ impl ErrorCode {
             "TIMED_OUT" => Some(Self::TimedOut),
             "DISK_FULL" => Some(Self::DiskFull),
             "ETCD_UNREACHABLE" => Some(Self::EtcdUnreachable),
+            "TOKEN_REFUSED" => Some(Self::TokenRefused),
+            "WRONG_ADDRESS" => Some(Self::WrongAddress),
+            "UNIT_IN_USE" => Some(Self::UnitInUse),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DamagedPart {
+    Unspecified = 0,
+    Catalog = 1,
+    MetadataPage = 2,
+    /// The contents of a directory's files.
+    Files = 3,
+}
+impl DamagedPart {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DAMAGED_PART_UNSPECIFIED",
+            Self::Catalog => "DAMAGED_PART_CATALOG",
+            Self::MetadataPage => "DAMAGED_PART_METADATA_PAGE",
+            Self::Files => "DAMAGED_PART_FILES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DAMAGED_PART_UNSPECIFIED" => Some(Self::Unspecified),
+            "DAMAGED_PART_CATALOG" => Some(Self::Catalog),
+            "DAMAGED_PART_METADATA_PAGE" => Some(Self::MetadataPage),
+            "DAMAGED_PART_FILES" => Some(Self::Files),
             _ => None,
         }
     }
@@ -1530,6 +1592,9 @@ pub struct EtcdStatus {
     /// The pairs of answering members that do not reach each other, each as "URL and URL".
     #[prost(string, repeated, tag = "4")]
     pub unlinked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// etcd has members that the manager was not told of. Absent from release 0.1.0.
+    #[prost(bool, optional, tag = "5")]
+    pub has_unnamed: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnitStatus {

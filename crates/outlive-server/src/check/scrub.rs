@@ -413,7 +413,10 @@ mod tests {
         let mut task = task();
         let mut round = |damage: &[&str], unread: Option<&str>| {
             let outcome = Outcome {
-                damage: damage.iter().map(|&text| text.to_owned()).collect(),
+                damage: damage
+                    .iter()
+                    .map(|&text| (text.to_owned(), Default::default()))
+                    .collect(),
                 unread: unread.map(str::to_owned),
                 ..Outcome::default()
             };

@@ -62,6 +62,7 @@ impl Peer<'_> {
                 .and_then(outlive_manager::EtcdOptions::validity);
             let standby = Standby::new(&self.trust.tls(), &site.units)
                 .known_as(self.process.clone())
+                .listed(is_listed)
                 .trusting({
                     let fitness = fitness.clone();
                     move || fitness.marks()

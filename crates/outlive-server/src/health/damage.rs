@@ -1,6 +1,6 @@
 //! What the units' scrubs have found, and what they have not read yet.
 
-use outlive::{RegionKind, RegionView, StatusView, UnitView};
+use outlive::{DamagedPart, RegionKind, RegionView, StatusView, UnitView};
 
 use super::units::name;
 use super::{Kind, Problem};
@@ -16,7 +16,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let regions = regions.filter(|region| region.is_damaged && status.units.is_empty());
     let of_regions = regions.map(|region| {
         let text = format!("region {}: its only copy does not verify", region.name);
-        damaged(&region.name, text, advice(region, ""))
+        damaged(&region.name, text, advice(region, DamagedPart::Other))
     });
     of_units.chain(of_regions).collect()
 }
@@ -31,16 +31,11 @@ pub(super) fn of_unit(unit: &UnitView, regions: &[RegionView]) -> Vec<Problem> {
     let superblock = unit.superblock.iter();
     let mut problems: Vec<_> = superblock.map(|it| damaged(host, located(it), rewrite)).collect();
     let Some(scrub) = scrub else { return problems };
-    for finding in scrub
-        .findings
-        .iter()
-        .filter(|finding| !unit.superblock.contains(finding))
-    {
-        // A finding begins with the region's name.
-        let (name, what) = finding.split_once(": ").unwrap_or_default();
-        let advice = match regions.iter().find(|region| region.name == name) {
-            Some(region) => advice(region, what),
-            None if name == "catalog" => {
+    let findings = scrub.findings.iter().zip(&scrub.places);
+    for (finding, place) in findings.filter(|(finding, _)| !unit.superblock.contains(finding)) {
+        let advice = match regions.iter().find(|region| region.name == place.region) {
+            Some(region) => advice(region, place.part),
+            None if place.part == DamagedPart::Catalog => {
                 "Leave the manager running: it rewrites the catalog. Check the disk, and verify"
             }
             None => Kind::Damaged.advice(),
@@ -99,17 +94,17 @@ fn damaged(subject: &str, text: String, advice: &'static str) -> Problem {
     Problem::new(Kind::Damaged, &[subject], text).with_remedy(advice, Kind::Damaged.command())
 }
 
-/// What ends the finding `what` in this region.
-fn advice(region: &RegionView, what: &str) -> &'static str {
+/// What ends damage in this part of the region.
+fn advice(region: &RegionView, part: DamagedPart) -> &'static str {
     if !region.members.is_empty() {
         "Wait for its repair from another mirror. Check the disk, and verify"
-    } else if what.starts_with("metadata page") {
+    } else if part == DamagedPart::MetadataPage {
         "Open the region as its owner again, which rewrites the page. Check the disk, and verify"
     } else if region.kind == RegionKind::Raw {
         "Write those bytes again, or delete the region. Check the disk, and verify"
     } else if region.owner_alive {
         "Leave its owner running: pairs, heaps and `outlive run` save again, others must save a snapshot. Then verify"
-    } else if what.starts_with("contents of files") {
+    } else if part == DamagedPart::Files {
         "Start the program with --adopt on the host that ran it last, or restore a copy. Then verify"
     } else {
         "Start a program with --adopt where it ran last. Else save with --accept-loss, or restore a copy. Then verify"

@@ -265,7 +265,7 @@ fn is_promised(status: &StatusView) -> bool {
 /// Whether a standby waits for probes that the active manager, without a list, does not send.
 fn has_list_alone(status: &StatusView, standby: &StandbyView) -> bool {
     let is_unlisted = status.managers.as_ref().is_some_and(|it| it.listed.is_empty());
-    is_unlisted && standby.silent < SILENT && standby.obstacle.contains("--manager")
+    is_unlisted && standby.silent < SILENT && standby.has_list && !standby.obstacle.is_empty()
 }
 
 /// The latest report of each standby that is not silent.
@@ -336,10 +336,7 @@ fn obstacle(
         if !standby.missed.is_empty() {
             why = format!("{why}, and not {}", standby.missed);
         }
-        let advice = match standby.missed.contains("certificate") {
-            true => "Check the clock and the trust folder on both hosts",
-            false => "Let it reach the admin port and the data port of every unit",
-        };
+        let advice = "Let it reach each unit's admin port and data port. For a refused certificate, check clocks and trust folders";
         return Some((why, advice));
     }
     // If no unit is known to share the active manager's host, any of them may.

@@ -70,11 +70,10 @@ pub(super) fn serve(
     let (audit, on_rejection) = (options.audit.clone(), manager.on_rejection());
     // Only refused connections are recorded here. An accepted client is recorded when it makes
     // calls; with an entry for each connection, a client could flood the log.
-    let record = move |event: ListenEvent<'_>| {
-        if let ListenEvent::Rejected(rejected) = event {
-            audit.record(&refusal(rejected));
-            on_rejection(rejected);
-        }
+    let record = move |event: ListenEvent<'_>| match event {
+        ListenEvent::Rejected(rejected) => audit.record(&refusal(rejected)),
+        ListenEvent::Distrusted(rejected) => on_rejection(rejected),
+        _ => {}
     };
     let incoming = listen(listener, options.tls.clone(), ListenOptions::default(), record)
         .map_err(ServerError::listen(Listener::Control, options.address))?;

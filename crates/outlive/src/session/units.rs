@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use outlive_proto::FromStatus;
 use outlive_proto::v1;
 use outlive_proto::v1::units_client::UnitsClient;
 use tonic::transport::Channel;
@@ -119,16 +120,39 @@ impl Session {
         self.remove(id, true)
     }
 
+    /// Like [`remove_unit`](Self::remove_unit), or with `accept_loss` like
+    /// [`give_up_unit`](Self::give_up_unit), for a caller that waits for a drain. Returns false
+    /// while the unit still has mirrors, or regions that are being created.
+    ///
+    /// # Errors
+    /// The other errors of those calls.
+    pub fn try_remove_unit(&self, id: &[u8], accept_loss: bool) -> Result<bool> {
+        Ok(self.remove_unless_used(id, accept_loss)?.is_none())
+    }
+
     fn remove(&self, id: &[u8], accept_loss: bool) -> Result<()> {
+        let obstacle = self.remove_unless_used(id, accept_loss)?;
+        obstacle.map_or(Ok(()), |reason| Err(crate::Error::Invalid { reason }))
+    }
+
+    /// Returns why the unit is still in use, if it is.
+    fn remove_unless_used(&self, id: &[u8], accept_loss: bool) -> Result<Option<String>> {
         let request = v1::RemoveUnitRequest {
             unit: id.to_vec(),
             accept_loss,
         };
-        let removed = self.call_units(move |mut client| {
+        self.call_units(move |mut client| {
             let request = request.clone();
-            async move { client.remove_unit(request).await }
-        });
-        removed.map(drop)
+            async move {
+                let Err(status) = client.remove_unit(request).await else {
+                    return Ok(Response::new(None));
+                };
+                match status.control_error() {
+                    Some(why) if why.code == v1::ErrorCode::UnitInUse => Ok(Response::new(Some(why.message))),
+                    _ => Err(status),
+                }
+            }
+        })
     }
 
     /// Gives a checkpoint region two or three full `copies`, on different hosts. The region may be

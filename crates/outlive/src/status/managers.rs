@@ -45,6 +45,8 @@ pub struct StandbyView {
     pub lacks_etcd: bool,
     /// Why it could not serve clients. Empty if it could.
     pub obstacle: String,
+    /// It has a list of managers, and expects the active one to probe it.
+    pub has_list: bool,
     /// One unit that it does not reach, and why. Empty if there is none.
     pub missed: String,
     /// Names the running kernel of its machine. Empty if it is not known.
@@ -77,6 +79,7 @@ impl From<v1::ManagerProcess> for ManagerView {
 impl From<v1::StandbyManager> for StandbyView {
     fn from(standby: v1::StandbyManager) -> Self {
         Self {
+            has_list: standby.is_listed(),
             manager: standby.process.unwrap_or_default().into(),
             units: standby.units,
             build: standby.build.map(BuildView::from),

@@ -340,6 +340,7 @@ impl DirectoryStore for Etcd {
             away: away.or_else(|| known.roll.mixture()).unwrap_or_default(),
             silent: [&silent[..], &unnamed].concat(),
             unlinked: known.unlinked.clone(),
+            has_unnamed: Some(!unnamed.is_empty()),
         })
     }
 }

@@ -41,7 +41,7 @@ impl Ledger {
             outcome.is_mirrored |= before.is_mirrored;
             outcome
                 .damage
-                .extend(before.damage.iter().take(MOST_FINDINGS).cloned());
+                .extend(before.damage.clone().into_iter().take(MOST_FINDINGS));
         }
         // The text of the same finding changes with each commit, so only the number is compared.
         let counts = |outcome: &Outcome| (outcome.damage.len(), outcome.superseded.len());
@@ -81,14 +81,17 @@ impl Ledger {
     /// Adds the findings to the figures of the rounds.
     pub(super) fn report(&self, rounds: ScrubState) -> ScrubState {
         let damage = self.open.values().flat_map(|outcome| &outcome.damage);
+        let listed = damage.clone().take(MOST_FINDINGS);
+        let (findings, places) = listed.map(|(text, place)| (text.clone(), place.clone())).unzip();
         let mut unread = self.open.values().filter_map(|outcome| outcome.unread.as_ref());
         let named = |is_one: fn(&Outcome) -> bool| {
             let regions = self.regions().filter(|(_, outcome)| is_one(outcome));
             regions.take(MOST_REGIONS).map(|(id, _)| id.0.to_vec()).collect()
         };
         ScrubState {
-            found: damage.clone().count() as u64,
-            findings: damage.take(MOST_FINDINGS).cloned().collect(),
+            found: damage.count() as u64,
+            findings,
+            places,
             superseded: self
                 .open
                 .values()
@@ -117,13 +120,21 @@ fn may_improve(outcome: &Outcome) -> bool {
 }
 
 fn log_difference(before: &Outcome, outcome: &Outcome) {
-    for finding in outcome.damage.difference(&before.damage) {
+    for finding in outcome
+        .damage
+        .keys()
+        .filter(|it| !before.damage.contains_key(*it))
+    {
         tracing::error!(finding, "scrubbing found damage");
     }
     for finding in outcome.superseded.difference(&before.superseded) {
         tracing::warn!(finding, "scrubbing found damage in an earlier state");
     }
-    for finding in before.damage.difference(&outcome.damage) {
+    for finding in before
+        .damage
+        .keys()
+        .filter(|it| !outcome.damage.contains_key(*it))
+    {
         tracing::info!(finding, "scrubbing found damage before, and not any more");
     }
 }

@@ -1,6 +1,6 @@
 //! Verifies one region, or the catalog, on the unit's medium while clients write to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,7 @@ use outlive_layout::{
     Finding, MetadataPage, ReadError, ReadOptions, Reader, RegionId, RegionKind, Source, unread,
 };
 use outlive_media::MediaError;
+use outlive_proto::v1::{DamagePlace, DamagedPart};
 use outlive_proto::with_causes;
 use outlive_unit::Unit;
 
@@ -44,13 +45,18 @@ pub(super) enum Broken {
     Unread(String),
 }
 
+/// A part of a region, and the region's name.
+type Place<'a> = (DamagedPart, &'a str);
+const CATALOG: Place<'static> = (DamagedPart::Catalog, "");
+
 /// What one pass over a region or the catalog has found.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outcome {
     pub(super) sets: u64,
     pub(super) is_outrun: bool,
     pub(super) is_mirrored: bool,
-    pub(super) damage: BTreeSet<String>,
+    /// Each finding, with its place.
+    pub(super) damage: BTreeMap<String, DamagePlace>,
     /// Damage in sets that a newer, intact snapshot has replaced.
     pub(super) superseded: BTreeSet<String>,
     /// Why a part was not read.
@@ -64,6 +70,12 @@ impl Outcome {
 
     pub(super) fn has_damage(&self) -> bool {
         !self.damage.is_empty() || !self.superseded.is_empty()
+    }
+
+    fn find(&mut self, (part, region): Place<'_>, what: impl std::fmt::Display) {
+        let finding = format!("{}: {what}", name_of((part, region)));
+        let (part, region) = (part.into(), region.to_owned());
+        self.damage.insert(finding, DamagePlace { part, region });
     }
 
     fn has_same_findings(&self, other: &Self) -> bool {
@@ -160,7 +172,9 @@ impl Verifier {
         let mut outcome = Outcome::default();
         let (id, extent) = self.catalog_extent();
         self.distrust_cache(&[extent]);
-        outcome.damage.extend(self.unit.volume().superblock_problems());
+        for problem in self.unit.volume().superblock_problems() {
+            outcome.damage.insert(problem, DamagePlace::default());
+        }
         let scrubbed = self.unpaced(vec![extent], |source| {
             let mut scrubbed = Reader::open(source, id, extent.len)?.scrub(source, &mut |_| {})?;
             scrubbed.forget_history();
@@ -170,12 +184,10 @@ impl Verifier {
             Ok(scrubbed) => {
                 outcome.sets = scrubbed.sets;
                 let damage = scrubbed.findings.iter().filter(|finding| !finding.is_harmless());
-                outcome
-                    .damage
-                    .extend(damage.map(|finding| format!("catalog: {finding}")));
+                damage.for_each(|finding| outcome.find(CATALOG, finding));
                 Ok(())
             }
-            Err(error) => note("catalog", error, &mut outcome),
+            Err(error) => note(CATALOG, error, &mut outcome),
         };
         outcome.skip_unread(noted)?;
         match self.read_catalog(&mut outcome) {
@@ -214,7 +226,7 @@ impl Verifier {
                 }
                 Err(error) => problem_of("catalog", error)?,
             };
-            outcome.damage.insert(format!("catalog: {problem}"));
+            outcome.find(CATALOG, &problem);
             let reason = format!("no region was read, since the catalog cannot be: {problem}");
             return Err(Broken::Unread(reason));
         }
@@ -261,12 +273,11 @@ impl Verifier {
         if let Err(source) = self.unpaced(entry.extents.clone(), |source| source.read_at(0, &mut page)) {
             let (offset, len) = (0, PAGE);
             let error = ReadError::Source { offset, len, source };
-            return note(&format!("{name}: metadata page"), error, outcome);
+            return note((DamagedPart::MetadataPage, name), error, outcome);
         }
-        let error = MetadataPage::decode(&page).err();
-        outcome
-            .damage
-            .extend(error.map(|error| format!("{name}: metadata page: {error}")));
+        if let Err(error) = MetadataPage::decode(&page) {
+            outcome.find((DamagedPart::MetadataPage, name), error);
+        }
         Ok(())
     }
 
@@ -283,7 +294,7 @@ impl Verifier {
         });
         let (scrubbed, raw_part) = match scrubbed {
             Ok(both) => both,
-            Err(error) => return note(name, error, outcome),
+            Err(error) => return note((DamagedPart::Unspecified, name), error, outcome),
         };
         let mut chunks = raw_part
             .lost
@@ -291,16 +302,16 @@ impl Verifier {
             .filter(|piece| piece.kind == PieceKind::Chunk);
         if let Some(first) = chunks.next() {
             let (count, offset) = (count(1 + chunks.count() as u64, "chunk"), first.offset);
-            let finding = format!("{name}: contents of files: damage in {count}, first at offset {offset}");
-            outcome.damage.insert(finding);
+            let finding = format!("damage in {count}, first at offset {offset}");
+            outcome.find((DamagedPart::Files, name), finding);
         }
         (outcome.sets, outcome.is_outrun) = (scrubbed.sets, scrubbed.outrun);
         for finding in scrubbed.findings.iter().filter(|finding| !finding.is_harmless()) {
-            let findings = match is_superseded(finding, scrubbed.snapshot) {
-                true => &mut outcome.superseded,
-                false => &mut outcome.damage,
-            };
-            findings.insert(format!("{name}: {finding}"));
+            if is_superseded(finding, scrubbed.snapshot) {
+                outcome.superseded.insert(format!("{name}: {finding}"));
+            } else {
+                outcome.find((DamagedPart::Unspecified, name), finding);
+            }
         }
         Ok(())
     }
@@ -314,12 +325,11 @@ impl Verifier {
         let name = &entry.name;
         let unread = match self.paced(entry, progress, |source| unread::scan(source, 0..entry.size)) {
             Ok(unread) => unread,
-            Err(error) => return note(name, error, outcome),
+            Err(error) => return note((DamagedPart::Unspecified, name), error, outcome),
         };
-        let messages = unread.messages();
-        outcome
-            .damage
-            .extend(messages.iter().map(|(_, message)| format!("{name}: {message}")));
+        for (_, message) in unread.messages() {
+            outcome.find((DamagedPart::Unspecified, name), message);
+        }
         match unread.gave_up_at {
             Some(offset) => Err(Broken::Unread(format!(
                 "{name}: given up at offset {offset}, since the device fails"
@@ -392,10 +402,22 @@ fn is_superseded(finding: &Finding, snapshot: Option<(u64, u64)>) -> bool {
 }
 
 /// Records the error as damage if the region's bytes caused it.
-fn note(name: &str, error: ReadError<PacedError<MediaError>>, outcome: &mut Outcome) -> Result<(), Broken> {
-    let problem = problem_of(name, error)?;
-    outcome.damage.insert(format!("{name}: {problem}"));
+fn note(
+    place: Place<'_>,
+    error: ReadError<PacedError<MediaError>>,
+    outcome: &mut Outcome,
+) -> Result<(), Broken> {
+    outcome.find(place, problem_of(&name_of(place), error)?);
     Ok(())
+}
+
+fn name_of((part, region): Place<'_>) -> String {
+    match part {
+        DamagedPart::Unspecified => region.to_owned(),
+        DamagedPart::Catalog => "catalog".to_owned(),
+        DamagedPart::MetadataPage => format!("{region}: metadata page"),
+        DamagedPart::Files => format!("{region}: contents of files"),
+    }
 }
 
 /// Describes the error if the region's bytes caused it. Any other error is returned as [`Broken`].
@@ -452,7 +474,7 @@ mod tests {
             round.unread.as_ref().unwrap().starts_with("orders: "),
             "{round:?}"
         );
-        assert_eq!(round.damage, BTreeSet::new(), "that is no damage");
+        assert_eq!(round.damage, BTreeMap::new(), "that is no damage");
         let refuses = MediaError::Poisoned {
             reason: "gone".to_owned(),
         };

@@ -50,11 +50,7 @@ pub(super) fn problem(etcd: &EtcdView) -> Option<Problem> {
             etcd.silent.join(", ")
         );
         let problem = Problem::new(Kind::EtcdNoSpare, &[], text);
-        match etcd
-            .silent
-            .iter()
-            .any(|member| member.ends_with("(not in --etcd)"))
-        {
+        match etcd.has_unnamed {
             true => problem.with_remedy("Restart each manager with all members in --etcd", None),
             false => problem,
         }
