@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::usage;
 
 /// Settings that every service of ours must have, with their required values.
-const HARDENED: [(&str, &str); 32] = [
+const HARDENED: [(&str, &str); 31] = [
     ("StateDirectoryMode", "0700"),
     ("UMask", "0077"),
     ("NoNewPrivileges", "yes"),
@@ -23,7 +23,6 @@ const HARDENED: [(&str, &str); 32] = [
     ("DevicePolicy", "closed"),
     ("PrivateUsers", "yes"),
     ("ProtectProc", "invisible"),
-    ("ProcSubset", "pid"),
     ("ProtectClock", "yes"),
     ("ProtectControlGroups", "yes"),
     ("ProtectHostname", "yes"),
@@ -89,6 +88,12 @@ fn check(name: &str, text: &str) {
             "{name}: {key}"
         );
     }
+    let reports_boot_id = [MEMBER, "outlive-manager.service", "outlive-serve.service"].contains(&name);
+    assert_eq!(
+        settings["ProcSubset"],
+        if reports_boot_id { "all" } else { "pid" },
+        "{name}"
+    );
     for key in BOUNDED {
         assert!(settings.contains_key(key), "{name}: {key}");
     }

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive::RegionId;
+use outlive::membership::{boot_id, is_same_boot};
 use rustix::fs::{AtFlags, Mode, OFlags, Timestamps, fstat, futimens, openat, renameat, unlinkat};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
@@ -71,7 +72,7 @@ pub(crate) struct State {
 impl State {
     /// Whether the host has started again since, without an orderly end.
     pub(crate) fn has_lost_power(&self) -> bool {
-        !self.is_clean && self.boot != boot()
+        !self.is_clean && is_same_boot(&self.boot, boot_id()) != Some(true)
     }
 }
 
@@ -219,7 +220,7 @@ impl Marker {
                 reached,
                 pause,
                 made_us: birth(&file).unwrap_or(0),
-                boot: boot(),
+                boot: boot_id().to_owned(),
                 ..State::default()
             };
             let marker = Self {
@@ -356,13 +357,6 @@ impl Marker {
 
 fn first_line(region: RegionId) -> String {
     format!("region {region}")
-}
-
-fn boot() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-        .unwrap_or_default()
-        .trim()
-        .to_owned()
 }
 
 /// A time that no earlier change of a file exceeds, and every later one does. Files get their times

@@ -4,6 +4,7 @@
 //! The definitions are in `proto/`. `cargo run -p outlive-codegen` generates [`v1`] from them.
 //! [`error`] carries a typed reason in a gRPC status.
 
+mod boot;
 #[cfg(feature = "server")]
 mod causes;
 #[cfg(feature = "server")]
@@ -29,6 +30,7 @@ pub mod v1 {
     include!("generated/outlive.v1.rs");
 }
 
+pub use boot::{boot_id, is_same_boot};
 #[cfg(feature = "server")]
 pub use causes::with_causes;
 #[cfg(feature = "server")]

@@ -13,8 +13,8 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError, Validity};
@@ -41,12 +41,6 @@ type Obstacle = Arc<dyn Fn(Duration) -> Option<String> + Send + Sync>;
 const HEARD_WITHIN_MS: u64 = 1_000;
 /// Units ignore a standby with a longer text.
 const TEXT_BYTES: usize = 300;
-
-/// Differs between machines. Empty where the kernel does not show it.
-static BOOT_ID: LazyLock<String> = LazyLock::new(|| {
-    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    id.unwrap_or_default().trim().to_owned()
-});
 
 /// A standby manager.
 pub struct Standby {
@@ -405,7 +399,7 @@ fn introduction(
         reached_units: number(answers.iter().filter(|it| it.doubt().is_none()).count()),
         obstacle: plain(obstacle(vacancy(answers))),
         missed: plain(missed),
-        boot_id: BOOT_ID.clone(),
+        boot_id: outlive_proto::boot_id().to_owned(),
         build: Some(Build::current()),
         ..StandbyManager::default()
     }

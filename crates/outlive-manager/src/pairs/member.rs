@@ -98,7 +98,8 @@ impl Member {
     pub(super) fn succeeds(&self, old: &Self) -> bool {
         let (mine, other) = (&self.status, &old.status);
         let is_same_host = !mine.host_name.is_empty() && mine.host_name == other.host_name;
-        is_same_host && self.first_heard > old.heard && (old.is_cut_off() || mine.boot_id != other.boot_id)
+        let has_rebooted = outlive_proto::is_same_boot(&mine.boot_id, &other.boot_id) == Some(false);
+        is_same_host && self.first_heard > old.heard && (old.is_cut_off() || has_rebooted)
     }
 
     /// Whether it is still shown. Members that left on request are shown for a short time only, and

@@ -537,6 +537,8 @@ async fn a_member_whose_host_has_started_another_one_is_not_called_silent() {
     tokio::time::advance(PRESENT.max(limits::MEMBERS_REPORT)).await;
     on(3, "rebooted", "second").await.unwrap();
     on(4, "busy", "only").await.unwrap();
+    // A hidden boot id shows no reboot.
+    on(5, "busy", "").await.unwrap();
     let directed = pairs.direct("p", PairOrder::Resume, Duration::ZERO).await;
     assert_eq!(directed.unwrap().silent, ["member-2"]);
 }

@@ -163,6 +163,22 @@ fn a_pair_on_one_host_is_named_where_regions_can_be_mirrored() {
 }
 
 #[test]
+fn names_tell_hosts_apart_where_a_boot_id_is_hidden() {
+    for boot_id in ["", "1"] {
+        for (host, name, is_shared) in [("a", "one", true), ("a", "two", false), ("b", "one", false)] {
+            let mut status = site(&[("a", boot_id, "abc"), (host, "", "abc")]);
+            status.pairs[0].members[0].host_name = "one".to_owned();
+            status.pairs[0].members[1].host_name = name.to_owned();
+            assert_eq!(
+                said(status).starts_with("ONE HOST"),
+                is_shared,
+                "{boot_id} {host} {name}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_pair_is_ready_only_if_a_backup_on_another_host_reaches_every_unit() {
     let (primary, cut_off) = (("a", "1", ""), ("b", "2", "ab"));
     let unready = said(site(&[primary, ("c", "3", "ac"), cut_off]));

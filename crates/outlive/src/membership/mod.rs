@@ -12,5 +12,6 @@ mod reporter;
 mod standing;
 
 pub use handle::Membership;
+pub use outlive_proto::{boot_id, is_same_boot};
 pub use reporter::Reporter;
 pub use standing::{Member, Profile, Standing};

@@ -17,12 +17,6 @@ use crate::status::{MemberReport, MemberState, SwitchoverView};
 /// How much longer than its own timeout a request to a pair may take before the call gives up.
 const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
 
-/// Differs between machines. Empty where the kernel does not show it.
-static BOOT_ID: LazyLock<String> = LazyLock::new(|| {
-    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    id.unwrap_or_default().trim().to_owned()
-});
-
 /// Differs between the containers of a machine, unless they share its addresses.
 static NETWORK: LazyLock<u64> =
     LazyLock::new(|| rustix::fs::stat("/proc/thread-self/ns/net").map_or(0, |it| it.st_ino));
@@ -242,7 +236,7 @@ impl Session {
     fn report(&self, mut request: v1::ReportMemberRequest) -> Result<MemberOrders> {
         let pair = request.pair.clone();
         if let Some(member) = &mut request.member {
-            member.boot_id.clone_from(&BOOT_ID);
+            member.boot_id = outlive_proto::boot_id().to_owned();
             member.network = *NETWORK;
             member.host_name.clone_from(&HOST_NAME);
             let login = self.next_login.warning(self.control.transport(), &pair);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use outlive_proto::v1;
+use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
 use super::{BuildView, ClientAccess, Condition, json};
@@ -169,16 +169,20 @@ impl MemberView {
     /// Whether both members are known to run under one kernel, if only in different containers.
     #[must_use]
     pub fn shares_kernel_with(&self, other: &Self) -> bool {
-        !self.boot_id.is_empty() && self.boot_id == other.boot_id
+        is_same_boot(&self.boot_id, &other.boot_id) == Some(true)
     }
 
     /// Whether both members are known to run on one host: under the same kernel, they call from
-    /// the same address or have the same network interfaces.
+    /// the same address or have the same network interfaces. If a member cannot identify its
+    /// kernel, the address counts unless the machines' names differ.
     #[must_use]
     pub fn shares_host_with(&self, other: &Self) -> bool {
         let shares_network =
             self.shares_kernel_with(other) && self.network != 0 && self.network == other.network;
-        let shares_address = (&self.host, &self.boot_id) == (&other.host, &other.boot_id);
+        let names = [&self.host_name, &other.host_name];
+        let may_share_name = names[0] == names[1] || names.iter().any(|name| name.is_empty());
+        let shares_address =
+            self.host == other.host && is_same_boot(&self.boot_id, &other.boot_id).unwrap_or(may_share_name);
         !self.host.is_empty() && (shares_network || shares_address)
     }
 
