@@ -111,6 +111,7 @@ pub struct MemberNotes {
     /// `None` lets the manager translate the sentences, as for a member of release 0.1.0.
     pub(crate) conditions: Option<Vec<Condition>>,
     pub(crate) served_ago: Option<Duration>,
+    pub(crate) has_never_served: bool,
     stays_back: bool,
     pause: u64,
 }
@@ -153,6 +154,7 @@ impl MemberNotes {
             held: held.iter().map(|it| it.to_proto().into()).collect(),
         });
         member.served_ago_ms = self.served_ago.and_then(|ago| ago.as_millis().try_into().ok());
+        member.has_never_served = self.has_never_served;
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }

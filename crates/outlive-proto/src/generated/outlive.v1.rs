@@ -1803,6 +1803,9 @@ pub struct MemberStatus {
     /// Milliseconds since this process was last the primary. Absent if it never was, or does not say.
     #[prost(uint64, optional, tag = "42")]
     pub served_ago_ms: ::core::option::Option<u64>,
+    /// This process says that it has not been the primary since its start.
+    #[prost(bool, tag = "50")]
+    pub has_never_served: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Conditions {

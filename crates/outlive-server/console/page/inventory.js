@@ -47,12 +47,13 @@ function pair(it) {
 /** @param {Member} it */
 function member(it) {
   const where = [it.kind, `process ${it.process_id}`, it.host && `on ${it.host}`];
+  const served = it.last_served ? `, last served: ${it.last_served}` : "";
   return h(
     "li.member",
     { "data-key": it.id },
     h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
     h("bdi", {}, it.address),
-    h("span.muted", {}, withBuild(it.why || where.filter(Boolean).join(" "), it.build)),
+    h("span.muted", {}, withBuild(it.why || where.filter(Boolean).join(" "), it.build) + served),
   );
 }
 

@@ -81,6 +81,7 @@ interface Member {
   address: string;
   role: string;
   why: string;
+  last_served: string | null;
   process_id: number;
   host: string;
   kind: string | null;

@@ -128,6 +128,7 @@ fn pair(pair: &PairView, status: &StatusView) -> Value {
             "address": member.address,
             "role": member.state.to_string(),
             "why": member.why,
+            "last_served": views::last_served(member),
             "process_id": member.process_id,
             "host": views::host_of(member),
             "kind": member.kind,

@@ -540,3 +540,21 @@ fn a_check_is_not_ok_before_members_can_have_reported() {
         assert_eq!(health.is_ok(), is_ok);
     }
 }
+
+#[test]
+fn the_last_service_is_shown_only_for_a_member_that_reports_it() {
+    let shown = |served_ago_ms, has_never_served| {
+        let mut member = v1::MemberStatus {
+            served_ago_ms,
+            has_never_served,
+            silent_ms: 500,
+            ..Default::default()
+        };
+        member.set_state(v1::MemberState::Backup);
+        super::views::last_served(&member.into())
+    };
+    assert_eq!(shown(Some(4_500), false).as_deref(), Some("5 s ago"));
+    assert_eq!(shown(Some(7_200_000), false).as_deref(), Some("2 h ago"));
+    assert_eq!(shown(None, true).as_deref(), Some("not yet"));
+    assert_eq!(shown(None, false), None);
+}

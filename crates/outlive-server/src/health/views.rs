@@ -1,8 +1,9 @@
 //! What follows directly from the views of a status: names, owners and lag.
 
-use outlive::{MemberView, PairView, RegionView, Role, UnitView};
+use outlive::{MemberState, MemberView, PairView, RegionView, Role, UnitView};
 
 use super::problem::NAMED;
+use crate::text::age_text;
 
 /// Start of the owner name of copying processes. A unit's metrics recognise copies by it.
 pub const COPY_OWNER: &str = "outlive copy process";
@@ -47,6 +48,16 @@ pub fn host_of(member: &MemberView) -> &str {
     match member.host_name.as_str() {
         "" => &member.host,
         name => name,
+    }
+}
+
+/// When a member that does not serve was last the primary, if it says so.
+pub fn last_served(member: &MemberView) -> Option<String> {
+    match member.served_ago.map(|ago| ago + member.silent) {
+        Some(ago) if ago.as_secs() < 120 => Some(format!("{} s ago", ago.as_secs())),
+        Some(ago) => Some(format!("{} ago", age_text(ago))),
+        // A member that is gone may have taken over after its last report.
+        None => (member.has_never_served && member.state != MemberState::Gone).then(|| "not yet".to_owned()),
     }
 }
 

@@ -92,6 +92,10 @@ impl Reporting {
         if is_last {
             standing.state = MemberState::Stopped;
         }
+        // The process may have served only between two reports.
+        if report.takeover.is_some() {
+            self.served.get_or_insert_with(Instant::now);
+        }
         let (state, held) = (standing.state, standing.held);
         let notes = self.notes(standing);
         match self.session.report_notes(&report, state, held, &notes) {
@@ -157,6 +161,7 @@ impl Reporting {
             MemberState::Primary => self.served = Some(Instant::now()),
             _ => notes.served_ago = self.served.map(|at| at.elapsed()),
         }
+        notes.has_never_served = self.served.is_none();
         let permission = &mut self.membership.lock().permission;
         // The wait for the first orders begins with the first report.
         permission.doubt(Instant::now());

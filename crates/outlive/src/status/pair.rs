@@ -136,6 +136,10 @@ pub struct MemberView {
         skip_serializing_if = "Option::is_none"
     )]
     pub served_ago: Option<Duration>,
+    /// It says that it has not been the primary since its start. Members of release 0.1.0 do not
+    /// say that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_never_served: bool,
     /// The settings on which its clients depend. `None` if it does not say.
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
@@ -287,6 +291,7 @@ impl From<v1::MemberStatus> for MemberView {
                 .into_iter()
                 .filter_map(Condition::from_proto)
                 .collect(),
+            has_never_served: member.has_never_served,
             served_ago: member.served_ago_ms.map(Duration::from_millis),
             state,
             why: match state {

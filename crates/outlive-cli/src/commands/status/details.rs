@@ -3,7 +3,7 @@
 use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, StatusView, UnitView};
 use outlive_server::health::managers;
 use outlive_server::health::pairs::{Service, is_full, why_idle};
-use outlive_server::health::views::{LABEL, host_of};
+use outlive_server::health::views::{LABEL, host_of, last_served};
 
 use crate::commands::region::describe;
 use crate::output::{count, size, table, time};
@@ -160,6 +160,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
             "host",
             "kind",
             "build",
+            "last served",
         ],
         views::members(pair).map(|member| {
             [
@@ -178,6 +179,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
                     .kind
                     .map_or_else(|| "-".to_owned(), |kind| kind.to_string()),
                 version(member.build.as_ref()),
+                last_served(member).unwrap_or_else(|| "-".to_owned()),
             ]
         }),
     );
