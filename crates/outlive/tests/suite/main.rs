@@ -30,6 +30,7 @@ mod earlier_sets_are_kept;
 mod everybody_can_die;
 mod failure_is_noticed;
 mod many_threads_append;
+mod members_report_and_obey;
 mod memory_is_shared_on_one_host;
 mod order_of_writes;
 mod pins_outlive_their_owner;

@@ -1,0 +1,99 @@
+//! The membership client against a real manager.
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
+use outlive::{Condition, MemberKind, MemberOrders, MemberState, MemberView, PairOrder, Session};
+
+use crate::support::{Server, eventually, primary_of};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Reports what the test sets, and keeps the last orders.
+#[derive(Clone)]
+struct Scripted {
+    standing: Arc<Mutex<Standing>>,
+    orders: Arc<Mutex<MemberOrders>>,
+}
+
+impl Member for Scripted {
+    fn standing(&mut self, _is_last: bool) -> Option<Standing> {
+        Some(self.standing.lock().unwrap().clone())
+    }
+
+    fn obey(&mut self, orders: &MemberOrders) {
+        self.orders.lock().unwrap().clone_from(orders);
+    }
+}
+
+fn join(session: &Session) -> (Scripted, Membership, Reporter) {
+    let member = Scripted {
+        standing: Arc::new(Mutex::new(Standing::new(MemberState::Backup, 1))),
+        orders: Arc::default(),
+    };
+    let (profile, membership) = (
+        Profile::new("r", "a:1", MemberKind::Service),
+        Membership::new(LONG),
+    );
+    let reporter = Reporter::start(session, profile, &membership, member.clone()).unwrap();
+    (member, membership, reporter)
+}
+
+fn shown_as(session: &Session, state: MemberState) -> MemberView {
+    eventually(|| {
+        let pair = session.status().unwrap().pairs.pop()?;
+        pair.members
+            .into_iter()
+            .chain(pair.others)
+            .find(|it| it.state == state)
+    })
+}
+
+#[test]
+fn conditions_and_the_last_service_reach_the_status() {
+    let server = Server::in_memory("16MiB");
+    let (session, _primary) = primary_of(&server, "r");
+    let (member, _, reporter) = join(&session);
+    assert!(shown_as(&session, MemberState::Backup).has_never_served);
+    member.standing.lock().unwrap().state = MemberState::Primary;
+    assert_eq!(shown_as(&session, MemberState::Primary).served_ago, None);
+
+    let mut failed = Standing::new(MemberState::Backup, 1);
+    failed.conditions.push(Condition::HookFailed);
+    failed.warning = Condition::ProgramFailed.words().to_owned();
+    *member.standing.lock().unwrap() = failed;
+    let shown = shown_as(&session, MemberState::Backup);
+    assert_eq!(shown.conditions, [Condition::HookFailed], "words do not count");
+    assert!(shown.served_ago.is_some() && !shown.has_never_served);
+
+    reporter.leave(Some("it broke"));
+    let shown = shown_as(&session, MemberState::Stopped);
+    assert_eq!((&*shown.why, shown.has(Condition::Left)), ("it broke", false));
+}
+
+#[test]
+fn orders_arrive_and_a_pause_outlives_the_manager() {
+    let mut server = Server::on_file("16MiB");
+    let (session, _primary) = primary_of(&server, "r");
+    let (member, membership, reporter) = join(&session);
+    let direct = |order| assert_eq!(session.direct("r", order, LONG).unwrap().obeyed, ["a:1"]);
+    shown_as(&session, MemberState::Backup);
+    direct(PairOrder::Pause);
+    assert!(membership.is_paused() && !membership.may_take_over(LONG));
+    server.restart();
+    *member.orders.lock().unwrap() = MemberOrders::default();
+    shown_as(&session, MemberState::Backup);
+    eventually(|| member.orders.lock().unwrap().is_paused().then_some(()));
+    direct(PairOrder::Resume);
+    eventually(|| membership.may_take_over(LONG).then_some(()));
+
+    thread::scope(|scope| {
+        scope.spawn(|| direct(PairOrder::Stop));
+        eventually(|| member.orders.lock().unwrap().stop.then_some(()));
+        reporter.leave(None);
+    });
+    assert!(shown_as(&session, MemberState::Stopped).has(Condition::Left));
+}
