@@ -1,4 +1,4 @@
-"""Tells what a region holds, so that nothing of others is overwritten."""
+"""Finds the states and steps of torch in a region, and refuses other plain checkpoints."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 # How often to look again when a running job overwrites the snapshot that is being read.
 ATTEMPTS = 16
+RUN = "training_run"
+"""The content that a run declares."""
 # What each owner adds to the journal when it opens a region. An update is longer.
 _MARK_BYTES = 112
 
@@ -53,20 +55,8 @@ def compare(
 
 
 def holds_run(reader: outlive.Reader) -> bool:
-    """Tell whether a run has saved the newest readable snapshot that is labelled as a step."""
-    for _ in range(ATTEMPTS):
-        try:
-            for snapshot in reversed(reader.snapshots()):
-                try:
-                    if _steps.parse(snapshot.label):
-                        return run_state(reader, snapshot) is not None
-                except outlive.Corrupt:
-                    continue
-        except outlive.NotFound:
-            continue
-        return False
-    # Only a run replaces its steps as fast as that.
-    return True
+    """Tell whether the region belongs to a run."""
+    return reader.content() == RUN
 
 
 def steps_in(snapshots: Iterable[outlive.SnapshotInfo]) -> list[_steps.Kept]:

@@ -61,6 +61,8 @@ class Session:
         owner: str = "",
         level: _Level | None = None,
         since: RegionInfo | None = None,
+        content: str = "checkpoints",
+        parent: str = "",
     ) -> Region: ...
     def create(
         self,
@@ -80,6 +82,8 @@ class Session:
         owner: str = "",
         level: _Level | None = None,
         suspect_after: float | None = None,
+        content: str = "checkpoints",
+        parent: str = "",
     ) -> Reader: ...
     def join(
         self,
@@ -320,6 +324,7 @@ class Reader:
     def snapshots(self) -> list[SnapshotInfo]: ...
     def log(self) -> list[SetInfo]: ...
     def await_failure(self, timeout: float | None = None) -> str | None: ...
+    def content(self) -> str | None: ...
     def take_over(self, *, accept_loss: bool = False) -> TakenOver: ...
 
 @final

@@ -198,7 +198,7 @@ def _stop_if_silent(session: outlive.Session, name: str) -> bool:
 def _stop_owner(session: outlive.Session, region: outlive.RegionInfo) -> None:
     # If that fails, the next call on the region says why.
     with contextlib.suppress(outlive.Error):
-        session.open(region.name, take_over=True, since=region).close()
+        session.open(region.name, take_over=True, since=region, content="any").close()
 
 
 def _room(size: int) -> int:

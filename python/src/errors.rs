@@ -36,9 +36,11 @@ fn class(error: &Error) -> &'static str {
         Error::Unreachable { .. } => "Unreachable",
         Error::Corrupt { .. } | Error::Lost { .. } | Error::Unreadable { .. } => "Corrupt",
         Error::TimedOut { .. } => "TimedOut",
-        Error::Invalid { .. } | Error::Range { .. } | Error::Level { .. } | Error::NotCheckpoint { .. } => {
-            "Invalid"
-        }
+        Error::Invalid { .. }
+        | Error::Range { .. }
+        | Error::Level { .. }
+        | Error::NotCheckpoint { .. }
+        | Error::OtherContent { .. } => "Invalid",
         Error::Closed => "Closed",
         Error::Withdrawn { .. } => "Changed",
         _ => "Error",

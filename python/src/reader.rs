@@ -141,6 +141,12 @@ impl Reader {
         }))
     }
 
+    /// What the region holds: "checkpoints", "pair", "directory", "heap", "training_run" or
+    /// "group". None if it is empty.
+    fn content(&self, py: Python<'_>) -> PyResult<Option<&'static str>> {
+        Ok(self.with(py, Backup::content)?.map(outlive::Content::name))
+    }
+
     /// Makes this process the region's owner. The former owner is stopped first, and not a byte
     /// that it still sends arrives. Then what this reader had not read is read.
     ///

@@ -4,7 +4,8 @@ use std::path::{self, PathBuf};
 use std::sync::Mutex;
 
 use outlive::{
-    BackupOptions, Context, Error, OpenOptions, RegionSpec, RegionView, SessionOptions, TakeoverOptions,
+    BackupOptions, Content, Context, Declaration, Error, OpenOptions, RegionSpec, RegionView, SessionOptions,
+    TakeoverOptions,
 };
 use outlive_pair::PairConfig;
 use pyo3::prelude::*;
@@ -129,9 +130,12 @@ impl Session {
     ///
     /// With `since`, a result of `describe`, it raises `Fenced` and stops no owner if another
     /// process has opened or replaced the region since then.
+    ///
+    /// A region that holds another `content`, such as a pair, a heap or a training run, raises
+    /// `Invalid`. "any" opens it all the same. `parent` names the region that it is a part of.
     #[pyo3(signature = (
         name, *, size=None, slots=0, max_snapshot=None, copies=0, min_copies=0, take_over=false, owner="",
-        level=None, since=None
+        level=None, since=None, content="checkpoints", parent=""
     ))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn open(
@@ -147,6 +151,8 @@ impl Session {
         owner: &str,
         level: Option<LevelName>,
         since: Option<&RegionInfo>,
+        content: &str,
+        parent: &str,
     ) -> PyResult<Region> {
         let options = OpenOptions {
             take_over,
@@ -157,7 +163,7 @@ impl Session {
         self.warn_of_other_copies(py, name, copies, min_copies)?;
         let spec = size.map(|size| spec(&size, slots, max_snapshot, copies).min_copies(min_copies));
         let primary = self.with(py, |session| {
-            outlive_heap::refuse_heap(session, name)?;
+            let session = session.declaring(declaration(content, parent)?);
             if let Some(RegionInfo(seen)) = since {
                 if seen.name != name {
                     let reason = format!("`since` describes region {}, not {name}", seen.name);
@@ -205,9 +211,10 @@ impl Session {
     }
 
     /// Reads a region, ready to take it over within milliseconds, also while no manager is there.
-    /// `owner` and `level` are as for `open`. An owner that has been silent for `suspect_after`
-    /// seconds counts as failed.
-    #[pyo3(signature = (name, *, owner="", level=None, suspect_after=None))]
+    /// An owner that has been silent for `suspect_after` seconds counts as failed. The rest is as
+    /// for `open`.
+    #[pyo3(signature = (name, *, owner="", level=None, suspect_after=None, content="checkpoints", parent=""))]
+    #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn stand_by(
         &self,
         py: Python<'_>,
@@ -215,6 +222,8 @@ impl Session {
         owner: &str,
         level: Option<LevelName>,
         suspect_after: Option<f64>,
+        content: &str,
+        parent: &str,
     ) -> PyResult<Reader> {
         let mut takeover = TakeoverOptions::owner(owner);
         takeover.open.level = level.map(|level| level.0);
@@ -225,8 +234,12 @@ impl Session {
         if let Some(time) = suspect_after {
             options.suspect_after = duration(time)?;
         }
-        self.with(py, |session| outlive_heap::refuse_heap(session, name))?;
-        let backup = self.with(py, |session| session.backup_with(name, &options))?;
+
+        let backup = self.with(py, |session| {
+            session
+                .declaring(declaration(content, parent)?)
+                .backup_with(name, &options)
+        })?;
         Ok(Reader::new(&self.connected(py)?, name, backup, Some(takeover)))
     }
 
@@ -347,6 +360,18 @@ impl Session {
             py.get_type::<Self>().getattr("_restore")?,
             (self.arguments.clone(),),
         ))
+    }
+}
+
+fn declaration(content: &str, parent: &str) -> outlive::Result<Declaration> {
+    match Content::from_name(content) {
+        Some(content) => Ok(Declaration::of(content).part_of(parent)),
+        None if content == "any" => Ok(Declaration::maintenance()),
+        None => Err(Error::Invalid {
+            reason: format!(
+                "{content:?} is no content: use \"checkpoints\", \"any\", or what `Reader.content` returns"
+            ),
+        }),
     }
 }
 

@@ -10,10 +10,7 @@ pub(crate) struct Member<'a> {
     pub(crate) snapshots: Vec<(u64, &'a str)>,
 }
 
-/// How the list of a Lightning run's files begins.
-pub(crate) const FILE_LIST: &[u8] = b"outlive.lightning 1\n";
-
-/// Whether the members have every save that such a list names. A region is missing without any
+/// Whether the members have each save of Lightning's list. A region is missing without any
 /// error if this identity may not see it.
 pub(crate) fn has_files(members: &[Member<'_>], list: &[u8]) -> bool {
     let list: serde_json::Value = serde_json::from_slice(list).unwrap_or_default();

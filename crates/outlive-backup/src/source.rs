@@ -3,9 +3,9 @@
 use outlive::{Backup, DirectRead, Lineage, RawRegion};
 use outlive_directory::continued_from;
 use outlive_layout::lineage::Records;
+use outlive_layout::recognise::is_pair_beginning;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::{Annex, Cursor, Fresh, Geometry, ReadError, Reader, Seal, SetHeader, SetKind, Source};
-use outlive_pair::recognise::is_pair_beginning;
 
 use crate::format::layer::{STRIPE_BYTES, Sums, sum};
 use crate::format::{Content, Mark, NS_PER_MS, Set, Shape, frame};

@@ -298,10 +298,9 @@ impl Options {
         };
         match found {
             // Another process may have created it first.
-            Ok(_) | Err(Error::RegionExists { .. }) => outlive_heap::refuse_heap(session, name)?,
-            Err(error) => return Err(error.into()),
+            Ok(_) | Err(Error::RegionExists { .. }) => Ok(open),
+            Err(error) => Err(error.into()),
         }
-        Ok(open)
     }
 }
 

@@ -3,8 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use outlive::{Backup, Error, Level, OpenOptions, Primary, RegionKind, RegionView, Session};
-pub(crate) use outlive_server::health::views::COPY_OWNER;
+use outlive::{
+    Backup, Declaration, Duty, Error, Level, OpenOptions, Primary, PurposeView, RegionKind, RegionView,
+    Session,
+};
+use outlive_proto::sentences::COPY_OWNER;
 
 use crate::failure::Failure;
 use crate::quantity::parse_time;
@@ -106,8 +109,8 @@ pub(crate) struct OpenArgs {
     /// A label for this process, which others see as the region's owner
     #[arg(long, value_name = "LABEL")]
     owner: Option<String>,
-    /// Write even though this destroys a pair's state, a directory, a heap or a group's
-    /// checkpoints. To confirm, repeat the region's name as NAME
+    /// Write even though this destroys a pair's state, a directory, a heap, a training run or a
+    /// group's checkpoints. To confirm, repeat the region's name as NAME
     #[arg(long, visible_alias = "overwrite", value_name = "NAME")]
     replace_pair: Option<String>,
 }
@@ -145,7 +148,7 @@ impl OpenArgs {
         refuse(&session.describe(&region.name)?)
     }
 
-    /// The same options for an owner that copies. `renewed` names a pair's copy that it may
+    /// The same options for an owner that copies. `renewed` names an earlier copy that it may
     /// replace.
     pub(crate) fn of_copy(&self, renewed: Option<String>) -> Self {
         let owner = self.owner.clone();
@@ -159,6 +162,30 @@ impl OpenArgs {
     /// Opens a region for writing. If it has an owner, waits for its end as long as the options
     /// allow.
     pub(crate) fn open(&self, session: &Session, name: &str) -> Result<Primary, Failure> {
+        let declaration = match self.replace_pair {
+            Some(_) => Declaration::replacing(None),
+            None => Declaration::default(),
+        };
+        let duty = if self.owner.is_some() {
+            Duty::Service
+        } else {
+            Duty::Job
+        };
+        self.open_declared(&session.declaring(declaration.duty(duty)), name)
+    }
+
+    /// The same for a copy that was [checked](Self::check), and gets the purpose of its `original`.
+    pub(crate) fn open_copy(
+        &self,
+        session: &Session,
+        name: &str,
+        original: PurposeView,
+    ) -> Result<Primary, Failure> {
+        let declaration = Declaration::replacing(original.content).part_of(original.parent);
+        self.open_declared(&session.declaring(declaration.duty(Duty::Copy)), name)
+    }
+
+    fn open_declared(&self, session: &Session, name: &str) -> Result<Primary, Failure> {
         let began = Instant::now();
         loop {
             match session.primary(name, &self.options()) {
@@ -194,6 +221,7 @@ fn refused(name: &str, error: Error) -> Failure {
             format!("`outlive log {name}` shows what is there; --accept-loss goes on without what is damaged")
         }
         Error::Level { .. } => "leave out --level to get the strongest that it can".to_owned(),
+        Error::OtherContent { holds, .. } => return contents::unconfirmed(name, *holds),
         _ => return error.into(),
     };
     Failure::from(error).and(&advice)

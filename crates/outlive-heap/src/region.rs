@@ -1,10 +1,8 @@
 //! The checkpoint region that holds a heap.
 
-use std::time::Duration;
+use outlive::{Content, Error, Growth, Primary, RegionSpec, RegionView, Result, Session};
 
-use outlive::{BackupOptions, Error, Growth, Primary, RegionSpec, RegionView, Result, Session};
-
-use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
+use crate::format::HEADER_BYTES;
 
 /// A smaller journal would be folded many times a second.
 const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
@@ -65,13 +63,13 @@ pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usiz
     primary.try_grow(&growth)
 }
 
-/// For an owner of plain sets, which would ruin a heap. Opening the region reports other problems.
+/// Refuses a heap. Every open for another content does that by itself.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the region holds a heap; [`Error::Unreachable`] without a manager.
 pub fn refuse_heap(session: &Session, name: &str) -> Result<()> {
-    match holds_heap(session, name) {
-        Ok(true) => Err(Error::Invalid {
+    match session.describe(name).and_then(|region| session.content(&region)) {
+        Ok(Some(Content::Heap)) => Err(Error::Invalid {
             reason: format!("region {name} holds a heap: open it as one, choose another name, or delete it"),
         }),
         Err(
@@ -79,22 +77,6 @@ pub fn refuse_heap(session: &Session, name: &str) -> Result<()> {
                 what: "the manager", ..
             },
         ) => Err(error),
-        Ok(false) | Err(_) => Ok(()),
+        _ => Ok(()),
     }
-}
-
-fn holds_heap(session: &Session, name: &str) -> Result<bool> {
-    let options = BackupOptions {
-        retry_for: Some(Duration::ZERO),
-        ..BackupOptions::default()
-    };
-    let mut backup = session.backup_with(name, &options)?;
-    // The length rules out nearly every other snapshot without a read.
-    let newest = backup.snapshots()?.pop();
-    let Some(newest) = newest.filter(|found| found.bytes % GRAIN_BYTES as u64 == HEADER_BYTES as u64) else {
-        return Ok(false);
-    };
-    let mut magic = [0; MAGIC.len()];
-    backup.read_range(newest.sequence, 0, &mut magic)?;
-    Ok(magic == MAGIC)
 }

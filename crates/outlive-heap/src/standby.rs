@@ -4,7 +4,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{BackupOptions, Certificate, Follow, MemberState, Session, TakeoverOptions};
+use outlive::{
+    BackupOptions, Certificate, Content, Declaration, Duty, Follow, MemberState, Session, TakeoverOptions,
+};
 
 use crate::arena::{Arena, EDITION, used_in};
 use crate::finder::Method;
@@ -58,6 +60,12 @@ impl Heap {
 
 impl Standby {
     fn open(session: &Session, name: &str, options: &Options) -> Result<Self> {
+        let duty = if options.owner.is_empty() {
+            Duty::Job
+        } else {
+            Duty::Service
+        };
+        let session = &session.declaring(Declaration::of(Content::Heap).duty(duty));
         let method = Method::choose(options.finder)?;
         let region = region::provide(session, name, options.shape()?.size, options.copies)?;
         region::check_may_own(session, &region)?;
@@ -71,7 +79,10 @@ impl Standby {
             batch_bytes: BATCH_BYTES,
             ..BackupOptions::default()
         };
-        let mut backup = session.backup_with(name, &following)?;
+        let mut backup = match session.backup_with(name, &following) {
+            Err(outlive::Error::OtherContent { region, .. }) => return Err(Error::NotAHeap { region }),
+            opened => opened?,
+        };
         if backup.raw_part_bytes()? > 0 {
             return Err(Error::NotAHeap { region: region.name });
         }

@@ -5,7 +5,7 @@ use outlive_layout::{ReadOptions, Reader, Reading};
 
 use crate::control::Backoff;
 use crate::link::{Link, LinkError, describe};
-use crate::{Error, RegionKind, RegionView, Result, Session};
+use crate::{Error, PurposeView, RegionKind, RegionView, Result, Session};
 
 /// Accepts extents anywhere on the medium. Only the unit and the manager check where regions may
 /// lie.
@@ -140,6 +140,11 @@ fn view(catalog: &Catalog, entry: &RegionEntry) -> RegionView {
         copies: rule.map_or(1, |rule| rule.copies()),
         min_copies: rule.map_or(1, |rule| rule.min_copies()),
         single_copy: None,
+        purpose: catalog
+            .purposes()
+            .get(&entry.region)
+            .map(PurposeView::stored)
+            .unwrap_or_default(),
         owner_awaited: false,
         owner_unheard: false,
         rival_owner: String::new(),

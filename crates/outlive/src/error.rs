@@ -9,7 +9,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use thiserror::Error as ThisError;
 
-use crate::{Level, Relation};
+use crate::{Content, Level, Relation};
 
 /// Every error of the library. Cheap to clone, because one failure may end many commits.
 #[derive(Clone, Debug, ThisError)]
@@ -193,6 +193,15 @@ pub enum Error {
         /// What was found.
         reason: String,
     },
+    /// The region belongs to another kind of owner. Nothing was changed, and no owner was fenced.
+    /// See [`Declaration`](crate::Declaration).
+    #[error("region {region} holds {holds}, which this would destroy: choose another name, or delete it")]
+    OtherContent {
+        /// The region's name.
+        region: String,
+        /// What it holds.
+        holds: Content,
+    },
     /// The region is not raw, or the range is not inside it.
     #[error("region {region}: {reason}")]
     Range {
@@ -299,7 +308,11 @@ impl Error {
             Self::Corrupt { .. } | Self::Lost { .. } | Self::WentBack { .. } => 11,
             Self::MediaFailed { .. } | Self::Unreadable { .. } => 12,
             Self::NoSuchSet { .. } => 15,
-            Self::Invalid { .. } | Self::Range { .. } | Self::NotCheckpoint { .. } | Self::Level { .. } => 2,
+            Self::Invalid { .. }
+            | Self::Range { .. }
+            | Self::NotCheckpoint { .. }
+            | Self::Level { .. }
+            | Self::OtherContent { .. } => 2,
             _ => 1,
         }
     }

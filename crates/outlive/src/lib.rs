@@ -67,6 +67,7 @@ mod clock;
 mod context;
 mod control;
 mod damage;
+mod declaration;
 mod error;
 mod forking;
 pub mod group;
@@ -98,6 +99,7 @@ pub use backup::{
 pub use catalog::CatalogView;
 pub use certificate::{Ahead, Certificate};
 pub use context::Context;
+pub use declaration::Declaration;
 pub use error::Error;
 pub use forking::each_inherited_connection;
 pub use holding::{HISTORIES_PART, HeldState, MemberNotes, MemberOrders, Place, RehomeView};
@@ -117,9 +119,9 @@ pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
     AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
     Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, ManagerView,
-    ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, RdmaBinding, RegionMember,
-    RegionMetadata, RegionView, Role, SecretMark, SingleCopy, StandbyView, StatusView, SwitchoverView,
-    TakeoverView, TrustFault, UnitView,
+    ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, PurposeView, RdmaBinding,
+    RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy, StandbyView, StatusView,
+    SwitchoverView, TakeoverView, TrustFault, UnitView,
 };
 
 pub use primary::{Approval, Saving};
@@ -136,6 +138,7 @@ pub use outlive_identity::Credentials;
 // Only the tests of this workspace switch deliberate bugs on.
 #[doc(hidden)]
 pub use outlive_layout::bugs;
+pub use outlive_layout::catalog::{Content, Duty};
 pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
 pub use outlive_layout::survey::{RawChunk, RawFormat};
 

@@ -5,6 +5,7 @@ mod next_login;
 mod pairs;
 mod probes;
 mod promotion;
+mod purpose;
 mod units;
 mod unreported;
 mod upgrade;
@@ -23,13 +24,14 @@ use crate::raw;
 use crate::status::{AddressContext, RegionView, StatusView};
 use crate::transport::Transport;
 use crate::{
-    Backup, BackupOptions, CatalogView, Context, Error, OpenOptions, Primary, RawOptions, RawRegion,
-    RegionId, RegionSpec, Result,
+    Backup, BackupOptions, CatalogView, Context, Declaration, Error, OpenOptions, Primary, RawOptions,
+    RawRegion, RegionId, RegionSpec, Result,
 };
 
 pub(crate) use self::grants::label;
 pub use self::pairs::{Directed, PairOrder};
 pub use self::promotion::Promotion;
+pub(crate) use self::purpose::content;
 pub use self::units::UnitSpec;
 
 /// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.
@@ -66,6 +68,7 @@ pub struct Session {
     probes: probes::Probes,
     /// See [`counting_grants`](Self::counting_grants).
     grants: Option<Arc<AtomicU64>>,
+    declaration: Arc<Declaration>,
 }
 
 impl Session {
@@ -104,6 +107,7 @@ impl Session {
             next_login: Arc::default(),
             probes: probes::Probes::default(),
             grants: None,
+            declaration: Arc::default(),
         };
         // Checks that the manager is reachable and accepts this client.
         let introduction = session.introduce()?;
@@ -290,7 +294,7 @@ impl Session {
     /// # Errors
     /// [`Error::Owned`] while another primary is alive and `take_over` is not set;
     /// [`Error::NoSuchRegion`]; [`Error::NotCheckpoint`]; [`Error::Corrupt`]; [`Error::Level`] if
-    /// the medium cannot promise the level.
+    /// the medium cannot promise the level; [`Error::OtherContent`].
     pub fn primary(&self, name: &str, options: &OpenOptions) -> Result<Primary> {
         Primary::open(self, name, options).inspect_err(|error| self.report_if_damage(name, error))
     }

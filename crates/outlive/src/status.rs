@@ -22,6 +22,7 @@ mod json;
 mod managers;
 mod members;
 mod pair;
+mod purpose;
 
 pub use archives::{ArchiveReport, ArchiveView};
 pub use build::BuildView;
@@ -34,6 +35,7 @@ pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
 pub use pair::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
 };
+pub use purpose::PurposeView;
 
 /// A region as the manager knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -84,6 +86,9 @@ pub struct RegionView {
     /// Set for a region on one unit, if the manager's units are enough to mirror regions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub single_copy: Option<SingleCopy>,
+    /// What it is for.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub purpose: PurposeView,
     /// The owner counts as alive only because it may still connect.
     #[serde(skip)]
     pub owner_awaited: bool,
@@ -404,6 +409,7 @@ impl From<v1::Region> for RegionView {
             copies: region.copies.max(if region.members.is_empty() { 1 } else { 2 }),
             min_copies: region.min_copies.max(1),
             single_copy: region.single_copy.map(SingleCopy::from),
+            purpose: region.purpose.unwrap_or_default().into(),
             id: region_id(&region.id),
             name: region.name,
             size: region.size,

@@ -104,11 +104,16 @@ def open_region(  # noqa: PLR0913
 ) -> outlive.Region:
     """Open the region if it is still as it was `found`, or make one for snapshots of this size."""
     if found is not None:
-        return session.open(name, owner=owner, take_over=take_over, since=found)
+        return session.open(name, take_over=take_over, since=found, **_declared(name, owner))
     room, total = _sizes(slots, size)
     return session.open(
-        name, size=total, slots=slots, max_snapshot=room, copies=copies, owner=owner
+        name, size=total, slots=slots, max_snapshot=room, copies=copies, **_declared(name, owner)
     )
+
+
+def _declared(name: str, owner: str) -> dict[str, Any]:
+    annex = re.fullmatch(r"(.+)\+(?:shard\d+|file-\w+)", name)
+    return {"owner": owner, "content": "group", "parent": annex[1] if annex else ""}
 
 
 def create_all(session: outlive.Session, sizes: Mapping[str, int], slots: int, copies: int) -> None:
@@ -166,7 +171,7 @@ def open_annex(  # noqa: PLR0913
         return open_region(session, name, found, owner=owner, copies=copies, slots=slots, size=size)
     except outlive.Corrupt as error:
         warnings.warn(f"region {name} goes on past a damaged snapshot: {error}", stacklevel=2)
-    return session.stand_by(name, owner=owner).take_over(accept_loss=True).region
+    return session.stand_by(name, **_declared(name, owner)).take_over(accept_loss=True).region
 
 
 def set_copies(session: outlive.Session, found: outlive.RegionInfo | None, copies: int) -> None:

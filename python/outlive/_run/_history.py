@@ -362,20 +362,25 @@ class History:
             if damage:
                 return Found([], {}, info.owner_alive, damage)
         refusal = _contents.foreign(self.name, "a run")
-        if _contents.holds_run(reader):
-            steps = [kept.save.step for kept in _steps.complete([self.kept()])]
-            refusal.add_note(f"Before that, a run saved the steps {steps}: Run(step=) resumes one.")
+        if steps := [kept.save.step for kept in _steps.complete([self.kept()])]:
+            refusal.add_note(f"If a run saved its steps {steps}, Run(step=) resumes one.")
         raise refusal
 
     def _open(self, info: outlive.RegionInfo | None, *, accept_loss: bool) -> outlive.Region:
         if info is None:
             info = self._session.create(self.name, _EMPTY_BYTES, copies=self._copies)
+        run = _steps.run_of(self.name)
+        declared: dict[str, Any] = {
+            "owner": self.owner,
+            "content": _contents.RUN,
+            "parent": "" if run == self.name else run,
+        }
         try:
-            return self._session.open(self.name, take_over=True, owner=self.owner, since=info)
+            return self._session.open(self.name, take_over=True, since=info, **declared)
         except outlive.Corrupt:
             if not accept_loss:
                 raise
-        standby = self._session.stand_by(self.name, owner=self.owner)
+        standby = self._session.stand_by(self.name, **declared)
         if (now := self._session.describe(self.name)).owner:
             self._refuse_unless(now, self.owner)
         return standby.take_over(accept_loss=True).region

@@ -49,7 +49,7 @@ pub fn copy_directory(
             copied: Copied::default(),
         };
         let (_, _, shape) = copy.look()?;
-        let mut staging = Staging::new(there, vec![name.to_owned()])?;
+        let mut staging = Staging::new(there, vec![name.to_owned()], Some(outlive::Content::Directory))?;
         let primary = staging.create(0, &adjust(shape.spec()), (0, 0))?;
         if let Some((cursor, base)) = copy.snapshot(&primary, shape)?
             && copy.journal(&primary, cursor, base)?

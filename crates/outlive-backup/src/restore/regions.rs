@@ -35,7 +35,14 @@ impl Restore {
             .parts
             .iter()
             .map(|(part, _)| format!("{name}{}", part.suffix));
-        let mut staging = Staging::new(session, names.collect())?;
+        let content = match self.content {
+            Content::Directory => Some(outlive::Content::Directory),
+            Content::Pair => Some(outlive::Content::Pair),
+            Content::Group => Some(outlive::Content::Group),
+            // A heap or a training run is recognised, until its next owner declares it.
+            Content::Sets => None,
+        };
+        let mut staging = Staging::new(session, names.collect(), content)?;
         let (mut primaries, mut sequences, mut commit_ms) = (Vec::new(), Sequences::new(), 0);
         // The named region comes last, since a manifest has the sequences of the others.
         for (at, part) in self.parts.iter().enumerate().rev() {

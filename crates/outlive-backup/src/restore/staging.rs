@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{OpenOptions, Place, Primary, RegionSpec, Session};
+use outlive::{Content, Declaration, OpenOptions, Place, Primary, RegionSpec, Session};
 use outlive_layout::catalog::{RESTORING, valid_name};
 
 use crate::format::Shape;
@@ -20,11 +20,12 @@ pub(crate) struct Staging<'a> {
     /// The final names. The first one makes the others count.
     names: Vec<String>,
     made: Vec<String>,
+    content: Option<Content>,
 }
 
 impl<'a> Staging<'a> {
     /// Checks that the names are free, and removes what an interrupted attempt has left.
-    pub(crate) fn new(session: &'a Session, names: Vec<String>) -> Result<Self> {
+    pub(crate) fn new(session: &'a Session, names: Vec<String>, content: Option<Content>) -> Result<Self> {
         if let Some(name) = names
             .iter()
             .find(|name| !valid_name(&format!("{name}{RESTORING}")))
@@ -55,6 +56,7 @@ impl<'a> Staging<'a> {
             session,
             names,
             made: Vec::new(),
+            content,
         })
     }
 
@@ -74,8 +76,10 @@ impl<'a> Staging<'a> {
             generation,
             sequence,
         };
+        let parent = if at == 0 { "" } else { self.names[0].as_str() };
         Ok(self
             .session
+            .declaring(Declaration::replacing(self.content).part_of(parent))
             .primary_beyond(&name, &OpenOptions::default(), &place)?)
     }
 

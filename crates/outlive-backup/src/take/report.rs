@@ -34,6 +34,7 @@ pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
     if known.is_empty() {
         session.describe(name)?;
     }
+    session.expect_backups(name, Duration::ZERO)?;
     let forget = |ArchiveView { target, host, .. }: ArchiveView| {
         session.report_backup(ArchiveReport::new(name, &target, &host))?;
         Ok(target)

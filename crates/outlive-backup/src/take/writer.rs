@@ -4,8 +4,7 @@
 use std::time::{Duration, Instant};
 
 use outlive::group::Manifest;
-use outlive_layout::group::MANIFEST_MAGIC;
-use outlive_pair::recognise::{SNAPSHOT_HEAD_BYTES, is_pair_snapshot};
+use outlive_layout::recognise::{self, FILE_LIST, SNAPSHOT_HEAD_BYTES};
 
 use super::capture::{Capture, Images, State};
 use super::clock::Clock;
@@ -364,7 +363,7 @@ impl<'a> Writer<'a> {
                 Ok(None)
             };
         }
-        let Some((content, manifest)) = recognise(&mut self.tails[0])? else {
+        let Some((content, manifest)) = stored_as(&mut self.tails[0])? else {
             return self.fail(Error::Outpaced).map(|()| None);
         };
         let Some(files) = file_list(&mut self.tails[0])? else {
@@ -497,22 +496,26 @@ fn file_list(tail: &mut Tail) -> Result<Option<Vec<u8>>> {
     let Some(newest) = tail.look.kept.last().cloned() else {
         return Ok(Some(Vec::new()));
     };
-    match newest.read(tail.region()?, 0, family::FILE_LIST.len())? {
-        Some(head) if head == family::FILE_LIST => newest.read(tail.region()?, head.len(), usize::MAX),
+    match newest.read(tail.region()?, 0, FILE_LIST.len())? {
+        Some(head) if head == FILE_LIST => newest.read(tail.region()?, head.len(), usize::MAX),
         head => Ok(head.map(|_| Vec::new())),
     }
 }
 
-/// What a region holds, and a group's manifest. `None` if its snapshot was just overwritten.
-fn recognise(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
+/// How a region is stored, and a group's manifest. `None` if its snapshot was just overwritten.
+fn stored_as(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
     let Some(newest) = tail.look.kept.last().cloned() else {
         return Ok(tail.track.began.map(|content| (content, None)));
     };
     if tail.shape.raw_bytes > 0 {
         return Ok(Some((Content::Directory, None)));
     }
-    Ok(match newest.read(tail.region()?, 0, SNAPSHOT_HEAD_BYTES)? {
-        Some(head) if head.starts_with(&MANIFEST_MAGIC) => {
+    let Some(head) = newest.read(tail.region()?, 0, SNAPSHOT_HEAD_BYTES)? else {
+        return Ok(None);
+    };
+    // Without the label, because a part of a group is stored as plain sets.
+    Ok(match recognise::snapshot(&head, newest.length(), "") {
+        outlive::Content::Group if !head.starts_with(FILE_LIST) => {
             let decoded = newest
                 .read(tail.region()?, 0, usize::MAX)?
                 .map(|bytes| Manifest::decode(&bytes));
@@ -527,7 +530,7 @@ fn recognise(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
                 .map_err(unknown)?
                 .map(|manifest| (Content::Group, Some(manifest)))
         }
-        Some(head) if is_pair_snapshot(&head, newest.length()) => Some((Content::Pair, None)),
-        head => head.map(|_| (Content::Sets, None)),
+        outlive::Content::Pair => Some((Content::Pair, None)),
+        _ => Some((Content::Sets, None)),
     })
 }

@@ -51,6 +51,10 @@ pub(crate) struct Backup {
     /// state; default: keep everything
     #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
     keep_for: Option<Duration>,
+    /// From now on, `outlive status` warns when the region's newest backup is older than this, such
+    /// as 25h for a daily job. `outlive backup forget` ends that
+    #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
+    max_age: Option<Duration>,
     /// End the warning WENT BACK of `outlive status`; the commits that the region has lost stay in
     /// the backup
     #[arg(long, conflicts_with = "follow")]
@@ -99,6 +103,9 @@ impl Backup {
             crate::spool::start();
         }
         let session = &invocation.session()?;
+        if let Some(age) = self.max_age {
+            session.expect_backups(name, age)?;
+        }
         let printer = Printer {
             output: invocation.output,
             bar: progress::bytes("backing up", None),

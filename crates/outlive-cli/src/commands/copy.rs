@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{AccessRight, Backup, Error, RegionKind, RegionSpec, RegionView, Relation, Session};
+use outlive::{
+    AccessRight, Backup, Content, Duty, Error, RegionKind, RegionSpec, RegionView, Relation, Session,
+};
 use serde_json::json;
 
 use crate::copier::{Copier, CopyError};
@@ -199,14 +201,16 @@ impl Copy {
                 ));
             }
             Ok(existing) => {
-                // A newer copy may replace that of a pair or a heap, unless it is in use.
-                let renews = match contents::special(here, region)? {
-                    Some(contents::Special::Pair) => !contents::has_members(there, name)?,
-                    heap @ Some(contents::Special::Heap) => {
-                        !existing.owner_alive && contents::special(there, &existing)? == heap
-                    }
-                    _ => false,
-                };
+                // A newer copy may replace the same content, unless that is in use.
+                let content = here.content(region)?;
+                let renews = content == there.content(&existing)?
+                    && match content {
+                        Some(Content::Pair) => !contents::has_members(there, name)?,
+                        Some(Content::Heap) => !existing.owner_alive,
+                        Some(Content::TrainingRun) => true,
+                        Some(Content::Group) => existing.purpose.duty == Some(Duty::Copy),
+                        _ => false,
+                    };
                 if renews {
                     renewed = Some(name.clone());
                 } else {
@@ -227,7 +231,10 @@ impl Copy {
             }
             Err(error) => return Err(error.into()),
         };
-        let primary = self.opening.of_copy(renewed).open(there, name)?;
+        let primary = self
+            .opening
+            .of_copy(renewed)
+            .open_copy(there, name, region.purpose.clone())?;
         let copier = Copier::new(&self.name, primary);
         Ok(if existing.generation > 0 {
             copier.over_other(self.allow_empty)

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{Directed, MemberState, PairOrder, Session};
-use outlive_server::health::is_service;
 use outlive_server::health::views::members;
 use serde_json::json;
 
@@ -20,8 +19,8 @@ const OBEYS_WITHIN: Duration = Duration::from_secs(10);
 /// Turn automatic takeovers off, for maintenance
 ///
 /// During the pause, a program under `outlive run` is neither killed by --check nor moved. A
-/// switchover still works if the primary is alive. The pause ends with `outlive resume`. A pair's
-/// pause also ends when all its members have exited, whereas a program's hosts remember it.
+/// switchover still works if the primary is alive. The pause ends with `outlive resume`, and
+/// outlasts restarts of members and managers.
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
     /// The name of the pair or program
@@ -123,8 +122,12 @@ impl Stop {
         let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
         if !has_ended && directed.silent.is_empty() && !directed.obeyed.is_empty() {
             // A new manager has never heard of a primary that is cut off, but its region names it.
-            let owner = session.describe(name).ok().map(|region| region.owner);
-            let untold = owner.filter(|owner| is_service(owner) && !directed.obeyed.contains(owner));
+            let owner = session
+                .describe(name)
+                .ok()
+                .filter(|it| it.purpose.is_service(&it.owner))
+                .map(|it| it.owner);
+            let untold = owner.filter(|owner| !directed.obeyed.contains(owner));
             directed.silent.extend(untold);
         }
         if !directed.silent.is_empty() && !has_ended {

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use outlive::{
-    AccessRight, BackupOptions, Error, OpenOptions, RegionMember, RegionSpec, RegionView, Session,
+    AccessRight, BackupOptions, Declaration, Duty, Error, OpenOptions, PurposeView, RegionMember, RegionSpec,
+    RegionView, Session,
 };
 use outlive_layout::geometry::MIN_SPREAD_SLOTS;
 use serde_json::{Value, json};
@@ -445,6 +446,7 @@ impl Rename {
                     ..OpenOptions::default()
                 };
                 session
+                    .declaring(Declaration::maintenance())
                     .primary(&self.new_name, &options)?
                     .replace_with(&self.name)?
             }
@@ -552,6 +554,7 @@ pub(super) fn describe(region: &RegionView) -> String {
     if region.copies > 1 || region.single_copy.is_some() {
         lines.push(format!("copies      {}", mirrors::text(region)));
     }
+    lines.extend(purpose(&region.purpose));
     lines.extend([
         format!("generation  {}", region.generation),
         format!("owner       {}", views::owner(region)),
@@ -560,4 +563,19 @@ pub(super) fn describe(region: &RegionView) -> String {
         format!("created     {}", time(region.created_unix_ms)),
     ]);
     lines.join("\n")
+}
+
+fn purpose(purpose: &PurposeView) -> Option<String> {
+    let facts = [
+        purpose.content.map(|content| content.to_string()),
+        (!purpose.parent.is_empty()).then(|| format!("part of {}", purpose.parent)),
+        (purpose.duty == Some(Duty::Copy)).then(|| "copied from another region".to_owned()),
+        (purpose.members > 0).then(|| format!("{} expected", count(purpose.members, "member"))),
+        purpose.is_paused.then(|| "paused".to_owned()),
+        purpose
+            .max_backup_age
+            .map(|age| format!("a backup every {}", whole_units(age))),
+    ];
+    let facts: Vec<_> = facts.into_iter().flatten().collect();
+    (!facts.is_empty()).then(|| format!("purpose     {}", facts.join(", ")))
 }

@@ -4,7 +4,7 @@
 //! needs a different layout; see [`Primary::reshape`].
 
 use clap::Args;
-use outlive::{Error, OpenOptions, Primary, RegionView, Reshape, Session};
+use outlive::{Declaration, Error, OpenOptions, Primary, RegionView, Reshape, Session};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -47,7 +47,7 @@ impl Resize {
         if let Some(kept) = self.wanted.keep_for {
             kept.warn_if_bare(invocation.output);
         }
-        let session = invocation.session()?;
+        let session = invocation.session()?.declaring(Declaration::maintenance());
         let region = contents::described(&session, &self.name)?;
         let options = OpenOptions {
             take_over: self.owned.take_over,

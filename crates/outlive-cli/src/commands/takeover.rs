@@ -1,7 +1,7 @@
 //! `outlive takeover`: fences the old primary and reads the sets that were still unread.
 
 use clap::Args;
-use outlive::{Set, SetKind, TakeoverOptions};
+use outlive::{Declaration, Duty, Set, SetKind, TakeoverOptions};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
@@ -39,7 +39,9 @@ fn one_by_one<S: Serializer>(sets: &[Set], serializer: S) -> Result<S::Ok, S::Er
 
 impl Takeover {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
+        let session = invocation
+            .session()?
+            .declaring(Declaration::maintenance().duty(Duty::Job));
         let mut backup = session.backup(&self.name)?;
         let mut options = TakeoverOptions::owner(format!("outlive process {}", std::process::id()));
         options.accept_loss = self.accept_loss;

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use outlive::membership::Membership;
-use outlive::{RegionId, Session};
+use outlive::{Content, Declaration, RegionId, Session};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -92,6 +92,7 @@ impl Member {
         clients: Option<Handle>,
     ) -> Result<Self, StartError> {
         config.check()?;
+        let session = session.declaring(Declaration::of(Content::Pair));
         let (calls, queue) = mpsc::channel(config.flow.queued_requests);
         let (input_sender, inputs) = mpsc::unbounded_channel();
         let (view, _) = watch::channel(RoleView {

@@ -65,6 +65,7 @@ pub(super) fn is_fatal(error: &Error) -> bool {
             | Error::NoAccess { .. }
             | Error::NoSpace { .. }
             | Error::Invalid { .. }
+            | Error::OtherContent { .. }
     )
 }
 

@@ -49,7 +49,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use outlive::{RegionId, RegionSpec, Session};
+use outlive::{Content, Declaration, RegionId, RegionSpec, Session};
 use outlive_directory::{Choice, Instructions, Owned, died_as_owner, pause_count, refuse_nested};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -119,6 +119,7 @@ pub fn supervise_with(
     orders: Receiver<Order>,
     tell: &dyn Fn(Notice),
 ) -> Result<Outcome, SupervisorError> {
+    let session = &session.declaring(Declaration::of(Content::Directory));
     outlive::register_raw_format(outlive_directory::RAW_FORMAT);
     let remark = |text| tell(Notice::Warning { text });
     refuse_nested(&options.program.directory)?;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{ArchiveView, StatusView};
+use outlive::{ArchiveView, RegionView, StatusView};
 use outlive_identity::date;
 
 use super::kind::BACKUP_OLD;
@@ -14,6 +14,25 @@ use crate::text::age_text;
 pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
     let old = status.archives.iter().filter(|it| is_problem(it));
     old.map(|it| Problem::new(Kind::BackupOld, &[&it.region], text(it)))
+        .chain(status.regions.iter().filter_map(|region| overdue(status, region)))
+}
+
+/// A region whose newest backup is older than it has declared, unless a backup says why.
+fn overdue(status: &StatusView, region: &RegionView) -> Option<Problem> {
+    let (name, allowed) = (&region.name, region.purpose.max_backup_age?);
+    let own = || status.archives.iter().filter(|it| it.region == *name);
+    let state = match own()
+        .filter_map(|it| it.age)
+        .chain(region.purpose.backup_age)
+        .min()
+    {
+        _ if own().any(|it| is_problem(it)) => return None,
+        Some(age) if age < allowed => return None,
+        Some(age) => format!("the newest backup of {name} is {} old", age_text(age)),
+        None => format!("no backup of {name} is known"),
+    };
+    let text = format!("{state}, and one is due every {}", age_text(allowed));
+    Some(Problem::new(Kind::BackupOld, &[name], text))
 }
 
 /// The regions that have lost commits, according to their backups.

@@ -26,10 +26,10 @@ pub mod views;
 use std::time::Duration;
 
 use outlive::StatusView;
+pub use outlive_proto::sentences::is_service;
 
 pub use self::clients::fails_clients;
 pub use self::kind::{Kind, Severity, Threshold};
-pub use self::owners::is_service;
 pub use self::problem::{Problem, Remedy};
 
 const EARLY: &str = "the manager has just begun: members of pairs may not have reported yet";
@@ -74,6 +74,7 @@ impl Health {
         notes.extend(mirrors::notes(status));
         notes.extend(pairs::notes(status));
         notes.extend(owners::note(status));
+        notes.extend(owners::missing_members(status));
         notes.extend(managers::notes(status));
         notes.extend(trust::notes(status));
         notes.extend(archives::notes(status));

@@ -1,30 +1,35 @@
-//! Regions whose owner is missing, and that no pair reports for.
+//! Compares what regions declare with the owners and members that the manager hears of.
 //!
-//! A manager keeps the reports of pairs in memory only. After a power cut, the only trace of a pair
-//! is the owner's label in the catalog: the region was never closed.
+//! A manager keeps reports in memory only. After a restart, a region's purpose says what is missed.
 
 use std::collections::HashSet;
 
-use outlive::{RegionKind, RegionView, StatusView};
+use outlive::{Duty, RegionKind, RegionView, StatusView};
 
 use super::kind::MEMBERS_FIND_MANAGER;
-use super::views::{COPY_OWNER, named};
+use super::views::named;
 use super::{Kind, Problem};
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let reported: HashSet<_> = status.pairs.iter().map(|pair| &pair.name).collect();
     let regions = status.regions.iter();
-    let is_copy = |region: &RegionView| region.lost_owner().is_some_and(|it| it.starts_with(COPY_OWNER));
+    let is_copy = |region: &RegionView| {
+        region
+            .lost_owner()
+            .is_some_and(|it| region.purpose.duty_of(it) == Duty::Copy)
+    };
     let regions = regions.filter(|region| is_copy(region) || !reported.contains(&region.name));
     // The first manager of a site has seen every member start.
     let is_early = is_manager_new(status) && status.manager_generation != 1;
     let (mut problems, mut awaited, mut unheard) = (Vec::new(), Vec::new(), Vec::new());
     for region in regions {
         let is_mirrored = !region.members.is_empty();
-        let may_have_pair = is_service(&region.owner) || is_mirrored && !region.owner.is_empty();
-        if is_early && may_have_pair || region.owner_awaited && is_service(&region.owner) {
+        let has_members = region.purpose.members > 0;
+        let is_service = has_members || region.purpose.is_service(&region.owner);
+        let may_have_pair = is_service || is_mirrored && !region.owner.is_empty();
+        if is_early && may_have_pair || region.owner_awaited && is_service {
             awaited.push(region.name.as_str());
-        } else if region.owner_unheard {
+        } else if region.owner_unheard || has_members && region.owner_alive {
             unheard.push(region.name.as_str());
         } else {
             problems.extend(abandoned(region));
@@ -51,8 +56,9 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
 /// Services with mirrors, but without a pair.
 pub(super) fn note(status: &StatusView) -> Option<String> {
     let reported: HashSet<_> = status.pairs.iter().map(|pair| &pair.name).collect();
-    let is_served =
-        |it: &&RegionView| it.owner_alive && is_service(&it.owner) && !it.owner.starts_with(COPY_OWNER);
+    let is_served = |it: &&RegionView| {
+        it.owner_alive && it.purpose.members == 0 && it.purpose.duty_of(&it.owner) == Duty::Service
+    };
     let served = status.regions.iter().filter(is_served);
     let alone =
         served.filter(|it| !it.members.is_empty() && !it.owner_unheard && !reported.contains(&it.name));
@@ -68,29 +74,40 @@ pub(super) fn is_manager_new(status: &StatusView) -> bool {
     status.listening.is_some_and(|age| age < MEMBERS_FIND_MANAGER)
 }
 
-/// Whether an owner with this label is expected to keep running: a member of a pair, a program, a
-/// copy, or any owner that has named itself. Commands and scripts have the default label, which
-/// ends in `process` and a number.
-pub fn is_service(owner: &str) -> bool {
-    let process = owner.rsplit_once("process ");
-    let is_default = process.is_some_and(|(_, id)| id.parse::<u32>().is_ok());
-    owner.starts_with(COPY_OWNER) || !owner.is_empty() && !is_default
+/// Pairs that have a backup, but fewer members than they had. Without one they are a problem.
+pub(super) fn missing_members(status: &StatusView) -> impl Iterator<Item = String> {
+    let large = status.regions.iter().filter(|region| region.purpose.members > 2);
+    large.filter_map(|region| {
+        let (name, expected) = (&region.name, region.purpose.members);
+        let present = status.pairs.iter().find(|pair| pair.name == *name)?.members.len() as u64;
+        (2..expected).contains(&present).then(|| {
+            format!(
+                "pair {name} has {present} of its {expected} members; `outlive resume {name}` accepts that"
+            )
+        })
+    })
 }
 
 fn abandoned(region: &RegionView) -> Option<Problem> {
-    let (name, owner) = (
-        &region.name,
-        region.lost_owner().filter(|owner| is_service(owner))?,
-    );
-    let problem = if owner.starts_with(COPY_OWNER) {
-        let text = format!("nothing copies into region {name} any more");
-        Problem::new(Kind::CopyStopped, &[name], text)
-    } else {
-        let text = format!(
-            "region {name}: its owner {owner} is gone, and nothing has taken its place, so nobody serves its clients"
-        );
-        Problem::new(Kind::NoOwner, &[name], text)
+    let (name, owner) = (&region.name, region.lost_owner().unwrap_or_default());
+    let (kind, text) = match region.purpose.duty_of(owner) {
+        Duty::Job if region.purpose.members == 0 => return None,
+        Duty::Job => (
+            Kind::NoOwner,
+            format!("region {name}: its members have ended, so nobody serves its clients"),
+        ),
+        Duty::Copy => (
+            Kind::CopyStopped,
+            format!("nothing copies into region {name} any more"),
+        ),
+        _ => (
+            Kind::NoOwner,
+            format!(
+                "region {name}: its owner {owner} is gone, and nothing has taken its place, so nobody serves its clients"
+            ),
+        ),
     };
+    let problem = Problem::new(kind, &[name], text);
     Some(match region.kind {
         // Only a checkpoint region can be taken over.
         RegionKind::Raw => problem.with_remedy("Start it again, or delete the region", None),

@@ -10,7 +10,7 @@ use outlive::{
 };
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
-use super::{Kind, Problem, clients, expiry, is_service, managers, mirrors, views};
+use super::{Kind, Problem, clients, expiry, managers, mirrors, views};
 use crate::text::{age_text, size};
 
 /// A member's clock may differ from the manager's by less than this.
@@ -49,7 +49,7 @@ fn unheard_owner<'a>(pair: &PairView, region: &'a RegionView) -> Option<&'a str>
     };
     let owner = region.owner_alive.then_some(region.owner.as_str());
     let mut connected = owner.into_iter().chain([region.rival_owner.as_str()]);
-    connected.find(|owner| is_service(owner) && !denies(owner))
+    connected.find(|owner| region.purpose.is_service(owner) && !denies(owner))
 }
 
 /// A silent member that may have taken over with a mirror that the manager misses, too. It needs no

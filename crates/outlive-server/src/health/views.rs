@@ -1,12 +1,10 @@
 //! What follows directly from the views of a status: names, owners and lag.
 
 use outlive::{MemberState, MemberView, PairView, RegionView, Role, UnitView};
+pub use outlive_proto::sentences::COPY_OWNER;
 
 use super::problem::NAMED;
 use crate::text::age_text;
-
-/// Start of the owner name of copying processes. A unit's metrics recognise copies by it.
-pub const COPY_OWNER: &str = "outlive copy process";
 
 /// Width of the label at the start of a problem's line.
 pub const LABEL: usize = 12;

@@ -2,12 +2,12 @@
 //! since when not.
 //!
 //! The copying process runs elsewhere and may end without notice. The unit can still tell: the
-//! copy's region has an owner whose name marks it as a copying process, and the region contains
+//! copy's region has an owner that has declared itself a copying process, and the region contains
 //! that owner's heartbeats with their times.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outlive::RegionView;
+use outlive::{Duty, RegionView};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::{ReadOptions, Reader, RegionId};
@@ -15,7 +15,6 @@ use outlive_media::Volume;
 
 use crate::check::Extents;
 use crate::check::fsck::replay;
-use crate::health::views::COPY_OWNER;
 
 /// One copy.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,7 +32,7 @@ pub(super) struct CopyState {
 pub(super) fn of(regions: &[RegionView]) -> Vec<CopyState> {
     let copies = regions
         .iter()
-        .filter(|region| region.owner.starts_with(COPY_OWNER));
+        .filter(|region| region.purpose.duty_of(&region.owner) == Duty::Copy);
     let state = |region: &RegionView| CopyState {
         region: region.name.clone(),
         is_running: region.owner_alive,

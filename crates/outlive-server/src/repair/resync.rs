@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use outlive::{CopyState, Error, OpenOptions, Primary, RegionMember};
+use outlive::{CopyState, Declaration, Error, OpenOptions, Primary, RegionMember};
 use outlive_manager::{Manager, Unattended};
 
 use super::Connect;
@@ -158,10 +158,10 @@ impl Resync {
     /// Returns whether all mirrors are in sync, and the region's last generation.
     fn resync(&self, region: &Unattended, pause: &impl Fn(Duration) -> bool) -> outlive::Result<(bool, u64)> {
         // A session that was kept would outlast its certificate, or the authority.
-        let session = (self.connect)()?;
+        let session = (self.connect)()?.declaring(Declaration::maintenance());
         // The status must keep missing a service that has left the region open.
         let options = OpenOptions {
-            owner: match crate::health::is_service(&region.lost_owner) {
+            owner: match region.has_lost_service {
                 true => region.label_in_place_of_owner(),
                 false => OWNER.to_owned(),
             },

@@ -11,7 +11,7 @@ use super::reach::Reach;
 use crate::control::{Backoff, StandbyReader};
 use crate::link::{FirstReads, Link, LinkError};
 use crate::mirror::{self, Detached, ViewCheck, read_around_damage};
-use crate::{Error, RegionView, Result, Session};
+use crate::{Content, Error, RegionView, Result, Session};
 
 /// How often one read switches to another mirror without a pause, before that counts as a retry.
 const TURNS: u32 = 4;
@@ -119,6 +119,14 @@ impl Connection {
     pub(super) fn connect_once(&mut self) -> Result<()> {
         self.link = Some(self.connect(Duration::ZERO)?);
         Ok(())
+    }
+
+    /// What the region's bytes say about its content.
+    pub(super) fn recognise(&mut self) -> Result<Option<Content>> {
+        self.with(|reader, link| {
+            let id = link.layout_id();
+            outlive_layout::recognise::region(reader, link, id)
+        })
     }
 
     pub(super) fn region(&self) -> RegionView {

@@ -34,7 +34,7 @@ use crate::control::{Watch, Watched};
 use crate::link::{Link, LinkError};
 use crate::set::findings;
 use crate::{
-    Error, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind, Sets, raw,
+    Content, Error, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind, Sets, raw,
 };
 
 /// Why the primary is suspected.
@@ -87,6 +87,10 @@ impl Backup {
     pub(crate) fn open(session: &Session, name: &str, options: &BackupOptions) -> Result<Self> {
         let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
         let mut connection = Connection::open(session, name, retry_for)?;
+        let session = &match options.stand_by {
+            Some(_) => session.admitted(&connection.region(), || connection.recognise())?,
+            None => session.clone(),
+        };
         let successor = options.stand_by.as_ref().map(takeover::successor);
         let watch = session.control().watch(name, successor);
         connection.stand_by(watch.standby_reader());
@@ -251,6 +255,18 @@ impl Backup {
             .now()
             .region
             .map_or_else(|| self.connection.region(), RegionView::from)
+    }
+
+    /// What the region holds; see [`Session::content`].
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn content(&mut self) -> Result<Option<Content>> {
+        crate::session::content(&self.region(), || self.recognise())
+    }
+
+    pub(crate) fn recognise(&mut self) -> Result<Option<Content>> {
+        self.connection.recognise()
     }
 
     /// Whether the manager has reported that this region no longer has the name that it was opened

@@ -85,6 +85,9 @@ impl Backup {
     /// # Errors
     /// As for [`takeover`](Self::takeover).
     pub fn takeover_from(&mut self, expected: u64, options: &TakeoverOptions) -> Result<TakenOver> {
+        self.session = self
+            .session
+            .admitted(&self.region(), || self.connection.recognise())?;
         let mut open = options.open.clone();
         open.accept_loss |= options.accept_loss;
         let retry_for = open.retry_for.unwrap_or(self.session.options().retry_for);
@@ -228,6 +231,10 @@ impl Backup {
     fn obtain_region(&mut self, expected: u64, open: &OpenOptions, retry_for: Duration) -> Result<Granted> {
         let tried_at_unit = self.take_over_at_unit(expected, open);
         if let Some(Ok(granted)) = tried_at_unit {
+            let declaration = self.session.declaration_of(&open.owner);
+            self.session
+                .control()
+                .declare(&self.name, granted.link.data.generation, declaration);
             return Ok(granted);
         }
         if tried_at_unit.is_some() || self.generation_read() > expected {

@@ -1,15 +1,15 @@
-//! Tells a manager's console about a takeover, after it is over.
+//! Tells the manager about a takeover, after it is over.
 
 use std::time::Duration;
 
-use outlive_proto::v1::{ReportTakeoverRequest, TakeoverCause};
+use outlive_proto::v1::{Declaration, ReportTakeoverRequest, TakeoverCause};
 
 use super::Control;
 use crate::{Certificate, TakeoverView};
 
 /// The report waits this long, so that the new primary's first commits have the processor.
 const DELAY: Duration = Duration::from_millis(20);
-/// The report is for display only, so it gets one attempt of this length.
+/// A report gets one attempt of this length. Without it, the region keeps its purpose.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 /// The owner that a backup is about to replace.
@@ -33,12 +33,26 @@ impl Control {
             member: to,
             ..certificate.into()
         };
-        let request = ReportTakeoverRequest {
+        self.send_report(ReportTakeoverRequest {
             name: region.to_owned(),
             takeover: Some(takeover.into()),
             fenced_owner: from.owner,
             cause: from.cause.into(),
-        };
+            ..ReportTakeoverRequest::default()
+        });
+    }
+
+    /// Sends, in the background, the declaration of an owner that the manager has not admitted.
+    pub(crate) fn declare(&self, region: &str, generation: u64, declaration: Declaration) {
+        self.send_report(ReportTakeoverRequest {
+            name: region.to_owned(),
+            declaration: Some(declaration),
+            generation,
+            ..ReportTakeoverRequest::default()
+        });
+    }
+
+    fn send_report(&self, request: ReportTakeoverRequest) {
         let mut client = self.takeovers.clone();
         self.handle().spawn(async move {
             tokio::time::sleep(DELAY).await;

@@ -35,7 +35,7 @@ pub use coordinator::Coordinator;
 pub use member::Member;
 pub use outlive_layout::group::{Manifest, Shard};
 
-use crate::{Backup, Error, OpenOptions, Primary, RegionSpec, Result, Session};
+use crate::{Backup, Content, Declaration, Error, OpenOptions, Primary, RegionSpec, Result, Session};
 
 /// Room in each region beside its snapshots: the head, and a journal for takeovers.
 const BESIDE_SLOTS_BYTES: u64 = 1 << 20;
@@ -143,12 +143,20 @@ impl Group {
         if let Some(warning) = self.session.other_copies(region, &spec) {
             tracing::warn!("{warning}");
         }
-        match self.session.primary(region, &options) {
+        let parent = if region == self.name {
+            ""
+        } else {
+            self.name.as_str()
+        };
+        let session = self
+            .session
+            .declaring(Declaration::of(Content::Group).part_of(parent));
+        match session.primary(region, &options) {
             Err(Error::NoSuchRegion { .. }) => {}
             opened => return opened,
         }
         match self.session.create_and_wait(region, &spec) {
-            Ok(_) | Err(Error::RegionExists { .. }) => self.session.primary(region, &options),
+            Ok(_) | Err(Error::RegionExists { .. }) => session.primary(region, &options),
             Err(error) => Err(error),
         }
     }

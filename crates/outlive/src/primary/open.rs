@@ -77,6 +77,7 @@ pub(crate) struct Owned {
 impl Primary {
     pub(crate) fn open(session: &Session, name: &str, options: &OpenOptions) -> Result<Self> {
         let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
+        let session = &session.admitted_by_name(name, options)?;
         let granted = session.open_primary(name, options.take_over, &options.owner, retry_for)?;
         Self::begin(session, name, options, granted.link, Brought::default())
     }
@@ -102,6 +103,7 @@ impl Primary {
                 generation: found.generation,
             });
         }
+        let session = &session.admitted_to(&found, options)?;
         let generations = (found.generation, place.generation);
         let owner = &options.owner;
         let granted = session.take_over(name, found.id, generations, owner, retry_for, &mut None)?;

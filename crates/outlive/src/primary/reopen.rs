@@ -120,6 +120,7 @@ fn open_at(
         });
     }
     let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
+    let session = &session.admitted_to(&found, options)?;
     let brought = Brought {
         sequence: place.sequence,
         lineage,

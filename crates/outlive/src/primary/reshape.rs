@@ -10,7 +10,7 @@ use outlive_layout::{Geometry, View};
 
 use super::reopen::Claim;
 use super::{OpenOptions, Primary, SaveOptions};
-use crate::{Backup, Error, Place, RegionSpec, RegionView, Result, Session, Set, SnapshotInfo};
+use crate::{Backup, Declaration, Error, Place, RegionSpec, RegionView, Result, Session, Set, SnapshotInfo};
 
 /// Suffix of the new region's name until it replaces the old one. The owner's generation may
 /// follow.
@@ -219,8 +219,13 @@ impl Primary {
             level: None,
             ..options.clone()
         };
-        let to = session.primary_beyond(&new.name, &options, &place)?;
         let mut from = session.backup(self.name())?;
+        let purpose = from.region().purpose;
+        let alike = Declaration::replacing(purpose.content).part_of(purpose.parent);
+        let alike = purpose.duty.into_iter().fold(alike, Declaration::duty);
+        let to = session
+            .declaring(alike)
+            .primary_beyond(&new.name, &options, &place)?;
         let (first, is_cleared) = from.outline_of(View::Cleared)?;
         let mut held = Vec::new();
         for snapshot in from.snapshots()? {

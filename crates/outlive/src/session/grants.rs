@@ -48,6 +48,7 @@ impl Session {
             owner: label(owner),
             mirrors: true,
             scrubs: false,
+            declaration: Some(self.declaration_of(owner)),
         };
         let mut granted: Option<(Vec<u8>, u64)> = None;
         link::connect(self.control.transport(), name, retry_for, |left| {
@@ -161,6 +162,7 @@ impl Session {
         let request = v1::TakeoverRegionRequest {
             name: name.to_owned(),
             expected_generation: expected,
+            declaration: Some(self.declaration_of(owner)),
             above,
             owner: label(owner),
             region_id: id.0.to_vec(),

@@ -6,7 +6,7 @@ use outlive_proto::v1;
 
 use super::{Session, label};
 use crate::link::LinkError;
-use crate::{Error, Level, RegionId, Result, mirror};
+use crate::{Declaration, Error, Level, RegionId, Result, mirror};
 
 /// How long to try to give the region up afterwards.
 const CLOSING: Duration = Duration::from_secs(5);
@@ -43,6 +43,7 @@ impl Session {
             owner: label(""),
             mirrors: true,
             scrubs: false,
+            declaration: Some(Declaration::maintenance().to_proto(false)),
         };
         let opened = self.open(name, self.options.retry_for, request)?;
         if opened.members.is_empty() {

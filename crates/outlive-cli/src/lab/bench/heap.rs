@@ -119,7 +119,10 @@ fn takeover(rig: &Rig<'_>, bytes: usize) -> Result<Vec<Row>, Failure> {
         take_over: true,
         ..Default::default()
     };
-    unit.session.primary(region.name(), &release)?.close()?;
+    unit.session
+        .declaring(outlive::Declaration::maintenance())
+        .primary(region.name(), &release)?
+        .close()?;
     rows.extend(resident.summary(false).map(|ours| Row {
         group: GROUP,
         case: case("memory of a standby", bytes, Unit::Bytes).name,

@@ -1,0 +1,135 @@
+//! Checks a region's content before it is opened for writing. Every owner passes through here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outlive_proto::{formats, v1};
+
+use super::{Session, label};
+use crate::{BackupOptions, Content, Declaration, Error, OpenOptions, RegionKind, RegionView, Result};
+
+impl Session {
+    /// The same session, for owners and standbys with this declaration.
+    #[must_use]
+    pub fn declaring(&self, declaration: Declaration) -> Self {
+        Self {
+            declaration: Arc::new(declaration),
+            ..self.clone()
+        }
+    }
+
+    /// What a region holds, as declared or else as its bytes show. `None` if it is raw, or if it
+    /// is empty and so free for any content.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn content(&self, region: &RegionView) -> Result<Option<Content>> {
+        content(region, || self.backup(&region.name)?.recognise())
+    }
+
+    /// Declares how old a region's newest stored backup may be before the status reports it. Zero
+    /// withdraws that. Needs the right to read the region.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchRegion`]; [`Error::Invalid`] while the site's upgrade is not finished.
+    pub fn expect_backups(&self, name: &str, max_age: Duration) -> Result<()> {
+        if !max_age.is_zero() {
+            self.describe(name)?;
+            let allowed = formats::require(
+                self.format_level()?,
+                formats::PURPOSES,
+                "a longest age for backups",
+            );
+            allowed.map_err(|error| Error::from_control(error, name))?;
+        }
+        let report = v1::ArchiveStatus {
+            region: name.to_owned(),
+            max_age_s: Some(super::seconds(max_age).into()),
+            ..v1::ArchiveStatus::default()
+        };
+        let client = self.control.archives.clone();
+        let answer = self.call(name, move |_| {
+            let (mut client, report) = (client.clone(), report.clone());
+            async move { client.report_archive(report).await }
+        });
+        answer.result.map(drop)
+    }
+
+    /// The session with which an owner may open the region of this name.
+    pub(crate) fn admitted_by_name(&self, name: &str, options: &OpenOptions) -> Result<Self> {
+        if !self.declaration.is_unchecked() {
+            return Ok(self.clone());
+        }
+        let mut asking = self.clone();
+        asking.options.retry_for = options.retry_for.unwrap_or(self.options.retry_for);
+        self.admitted_to(&asking.describe(name)?, options)
+    }
+
+    /// The session with which an owner may open this region.
+    pub(crate) fn admitted_to(&self, region: &RegionView, options: &OpenOptions) -> Result<Self> {
+        let reading = BackupOptions {
+            retry_for: options.retry_for,
+            ..BackupOptions::default()
+        };
+        match self.admitted(region, || self.backup_with(&region.name, &reading)?.recognise()) {
+            // Release 0.1.0 names a living owner first, except that of a heap.
+            Err(Error::OtherContent { holds, .. })
+                if region.owner_alive && !options.take_over && holds != Content::Heap =>
+            {
+                Err(Error::Owned {
+                    region: region.name.clone(),
+                    owner: region.owner.clone(),
+                    generation: region.generation,
+                })
+            }
+            admitted => admitted,
+        }
+    }
+
+    /// The same, for a caller that can `recognise` the region's bytes. That is needed only the
+    /// first time, and only if the region has not declared the session's content.
+    pub(crate) fn admitted(
+        &self,
+        region: &RegionView,
+        recognise: impl FnOnce() -> Result<Option<Content>>,
+    ) -> Result<Self> {
+        let declared = region.purpose.content;
+        let holds = match self.declaration.agrees_with(declared) {
+            _ if region.kind != RegionKind::Checkpoint => return Ok(self.clone()),
+            true => declared,
+            false => content(region, recognise)?,
+        };
+        match self.declaration.checked(declared, holds) {
+            Ok(declaration) => Ok(self.declaring(declaration)),
+            Err(holds) => Err(Error::OtherContent {
+                region: region.name.clone(),
+                holds,
+            }),
+        }
+    }
+
+    /// What an owner with this label tells the manager.
+    pub(crate) fn declaration_of(&self, owner: &str) -> v1::Declaration {
+        self.declaration.to_proto(label(owner) != label(""))
+    }
+}
+
+/// See [`Session::content`].
+pub(crate) fn content(
+    region: &RegionView,
+    recognise: impl FnOnce() -> Result<Option<Content>>,
+) -> Result<Option<Content>> {
+    let declared = region.purpose.content.filter(|it| *it != Content::Checkpoints);
+    if region.kind != RegionKind::Checkpoint
+        || region.generation == 0
+        || region.owner_alive && declared.is_some()
+    {
+        return Ok(declared);
+    }
+    match recognise() {
+        Ok(found) => Ok(found.map(|found| declared.unwrap_or(found))),
+        Err(error @ (Error::Unreachable { .. } | Error::Limit { .. })) if declared.is_none() => Err(error),
+        // The open reports damage, or a missing right.
+        Err(_) => Ok(declared.or(Some(Content::Checkpoints))),
+    }
+}
