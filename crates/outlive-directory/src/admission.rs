@@ -7,9 +7,10 @@ use outlive::{Primary, RegionId, Set, SetKind};
 
 use crate::change::{Change, FileId, changes, note_in, note_set};
 use crate::error::RunError;
+use crate::files::names_in;
 use crate::history::{History, Point};
 use crate::marker::{self, Found, State};
-use crate::replica::{FOREIGN, Replica, names_in};
+use crate::replica::{FOREIGN, Replica};
 use crate::reserved::{HISTORY, is_reserved_name};
 use crate::tree::Tree;
 

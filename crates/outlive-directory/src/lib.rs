@@ -15,6 +15,7 @@ pub mod clock;
 mod contents;
 mod damage;
 mod error;
+mod files;
 mod follower;
 mod gate;
 mod growth;

@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunks::sum;
 use crate::error::{RunError, naming};
+use crate::files::{accessed, modified, with_access};
 use crate::history::Point;
 use crate::locks::lock;
-use crate::replica::{accessed, modified, with_access};
 use crate::reserved::{MARKER, NEW_MARKER};
 use crate::tree::Stamp;
 

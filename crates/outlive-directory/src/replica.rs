@@ -24,11 +24,9 @@ mod write_back;
 mod writers;
 
 pub(crate) use self::aside::FOREIGN;
-pub(crate) use self::create::with_access;
 pub(crate) use self::discard::Expendable;
 pub(crate) use self::links::Outward;
 pub use self::links::{NOT_KEPT, is_expendable};
-pub(crate) use self::scan::{accessed, modified, names_in};
 pub(crate) use self::stamps::{ALTERED, Sweep};
 pub(crate) use self::survey::Surveyed;
 pub(crate) use self::writers::Writers;
@@ -48,13 +46,13 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use self::checked::Checked;
-use self::create::reaching;
 use self::discard::Discard;
 use self::handles::Handles;
 use self::unswept::Slots;
 use crate::change::{Change, Entry, FileId, Permissions, Time};
 use crate::chunks::Table;
 use crate::error::RunError;
+use crate::files::reaching;
 use crate::history::Point;
 use crate::instructions::Instructions;
 use crate::locks::{lock, read, write};

@@ -53,4 +53,18 @@ pub use outlive_directory::{
     continued_from, has_changes, region, region_for,
 };
 pub use owned::Owned;
-pub use stage::run_stage_if_asked;
+
+/// Carries out a stage, if this process was started as one, and then does not return. Call it
+/// first in `main`, before the first thread and before arguments are parsed.
+pub fn run_stage_if_asked() {
+    let mut arguments = std::env::args_os().skip(1);
+    let Some(stage) = arguments.next() else { return };
+    let arguments: Vec<_> = arguments.collect();
+    let code = match stage.to_str() {
+        Some(stage::PROGRAM) => program::run_stage(&arguments),
+        Some(stage::ENTER) => enter::run_stage(&arguments),
+        Some(stage::FLUSH) => program::flush_others(&arguments),
+        _ => return,
+    };
+    std::process::exit(code)
+}

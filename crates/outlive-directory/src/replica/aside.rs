@@ -18,11 +18,11 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::create::{self, look_up, reaching};
-use super::scan::changed;
-use super::{Replica, modified, mounts, names_in, permissions};
+use super::create::{self, look_up};
+use super::{Replica, mounts, permissions};
 use crate::change::{Entry, FileId, Time};
 use crate::error::{RunError, naming};
+use crate::files::{changed, modified, names_in, reaching};
 use crate::marker::now_us;
 use crate::reserved::{ASIDE, is_reserved_name};
 use crate::tree::{Content, Tree};

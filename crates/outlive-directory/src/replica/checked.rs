@@ -9,7 +9,7 @@ use std::io;
 use rustix::fs::Stat;
 
 use super::Replica;
-use super::scan::changed;
+use crate::files::changed;
 use crate::locks::lock;
 use crate::marker::file_clock_us;
 

@@ -6,14 +6,12 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, StatxAttributes, StatxFlags, Uid, chmodat,
-    chownat, fchmod, fstat, mkdirat, mknodat, openat, openat2, statat, statx, symlinkat, unlinkat,
+    chownat, fchmod, mkdirat, mknodat, openat, openat2, statat, statx, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
 use crate::change::{Kind, Permissions};
-
-/// Permissions with which a file can be opened.
-pub(super) const OPEN: Mode = Mode::RWXU;
+use crate::files::{OPEN, reaching};
 
 /// Creates a file. Returns it open if it is a regular file or a folder.
 pub(crate) fn create(
@@ -66,28 +64,6 @@ pub(super) fn configure(folder: &File, name: &[u8], wanted: Permissions) -> io::
         chmodat(folder, name, Mode::from_raw_mode(wanted.mode), AtFlags::empty())?;
     }
     Ok(())
-}
-
-/// Runs `step` while the owner of a folder may read and change it. An ordinary user could not empty
-/// a read-only folder otherwise.
-pub(crate) fn with_access<T>(folder: &File, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let mode = Mode::from_raw_mode(fstat(folder)?.st_mode);
-    // Somebody else's folder stays as it is. `step` fails if that matters.
-    if mode.contains(OPEN) || fchmod(folder, mode | OPEN).is_err() {
-        return step();
-    }
-    let done = step();
-    fchmod(folder, mode)?;
-    done
-}
-
-/// Runs `step`, and if it lacks a right, once more [with access](with_access) to this file. The
-/// program may have closed it even to its own user.
-pub(super) fn reaching<T>(file: &File, step: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    match step() {
-        Err(error) if error.raw_os_error() == Some(Errno::ACCESS.raw_os_error()) => with_access(file, step),
-        done => done,
-    }
 }
 
 /// What the system says about a name in a folder; `None` if there is none.
@@ -145,6 +121,8 @@ fn open_here(folder: &File, name: &[u8], flags: OFlags) -> rustix::io::Result<Ow
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::fstat;
+
     use super::*;
 
     #[test]

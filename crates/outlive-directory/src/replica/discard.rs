@@ -15,11 +15,11 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FileType, Stat, unlinkat};
 
 use super::aside::Aside;
-use super::create::{self, look_up, with_access};
-use super::scan::changed;
+use super::create::{self, look_up};
 use super::stamps::stamp;
-use super::{Replica, names_in, permissions};
+use super::{Replica, permissions};
 use crate::error::{RunError, naming};
+use crate::files::{changed, names_in, with_access};
 use crate::tree::Stamp;
 
 /// The stamps of the files that may be deleted or overwritten.

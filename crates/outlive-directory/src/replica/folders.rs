@@ -11,11 +11,12 @@ use std::os::unix::ffi::OsStrExt;
 use rustix::fs::{FileType, fstat};
 
 use super::aside::and_more;
-use super::create::{self, look_up, reaching};
-use super::scan::{attributes, changed};
+use super::create::{self, look_up};
+use super::scan::attributes;
 use super::{Replica, permissions};
 use crate::change::{FileId, is_followed_attribute};
 use crate::error::RunError;
+use crate::files::{changed, reaching};
 use crate::tree::{Node, Tree};
 
 impl Replica {

@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, StatxAttributes, StatxFlags, fstat, statat, statx};
 use rustix::io::Errno;
 
-use super::create::{self, with_access};
-use super::{Replica, names_in, permissions};
+use super::create;
+use super::{Replica, permissions};
 use crate::error::{RunError, naming};
+use crate::files::{names_in, with_access};
 use crate::reserved::is_reserved_name;
 
 impl Replica {

@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, FileType, Stat, linkat, readlinkat, statat};
 use rustix::io::Errno;
 
 use super::Replica;
-use super::create::{self, OPEN, look_up, with_access};
+use super::create::{self, look_up};
 use super::discard::{Discard, Expendable};
 use super::fetch::{Fetch, Restored};
 use super::scan::attributes;
@@ -23,6 +23,7 @@ use super::survey::Surveyed;
 use crate::change::{FileId, Kind, Permissions};
 use crate::chunks::Table;
 use crate::error::{RunError, naming};
+use crate::files::{OPEN, with_access};
 use crate::locks::{lock, write};
 use crate::outcome::{Outcome, Sources};
 use crate::reserved::is_reserved_name;

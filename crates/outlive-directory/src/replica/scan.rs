@@ -7,16 +7,17 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
 use rustix::fs::{
-    Dir, FileType, FlockOperation, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query,
+    FileType, FlockOperation, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query,
     flock, fstat, readlinkat, seek,
 };
 use rustix::io::Errno;
 
 use super::aside::and_more;
-use super::create::{look_up, reaching};
+use super::create::look_up;
 use super::{Replica, mounts, permissions};
-use crate::change::{Change, Entry, FileId, Kind, Time, is_followed_attribute};
+use crate::change::{Change, Entry, FileId, Kind, is_followed_attribute};
 use crate::error::RunError;
+use crate::files::{accessed, modified, names_in, reaching};
 use crate::locks::write;
 use crate::reserved::{MARKER, is_reserved_name};
 
@@ -232,43 +233,10 @@ fn kept_attributes(file: &File, names: &[Vec<u8>]) -> io::Result<Vec<(Vec<u8>, V
     with_value.collect()
 }
 
-/// All names in a folder, read before anything changes there.
-pub(crate) fn names_in(folder: &File) -> io::Result<Vec<Vec<u8>>> {
-    let mut names = Vec::new();
-    for entry in reaching(folder, || Ok(Dir::read_from(folder)?))? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if !matches!(name, b"." | b"..") {
-            names.push(name.to_vec());
-        }
-    }
-    Ok(names)
-}
-
 fn times(file: FileId, stat: &Stat) -> Change<'static> {
     Change::Times {
         file,
         accessed: accessed(stat),
         modified: modified(stat),
-    }
-}
-
-pub(crate) fn accessed(stat: &Stat) -> Time {
-    time(stat.st_atime, stat.st_atime_nsec)
-}
-
-pub(crate) fn modified(stat: &Stat) -> Time {
-    time(stat.st_mtime, stat.st_mtime_nsec)
-}
-
-pub(super) fn changed(stat: &Stat) -> Time {
-    time(stat.st_ctime, stat.st_ctime_nsec)
-}
-
-/// The fields of `stat` have other types on other architectures.
-fn time(seconds: impl TryInto<i64>, nanoseconds: impl TryInto<u32>) -> Time {
-    Time {
-        seconds: seconds.try_into().unwrap_or(0),
-        nanoseconds: nanoseconds.try_into().unwrap_or(0),
     }
 }

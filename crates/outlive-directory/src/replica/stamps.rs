@@ -13,11 +13,12 @@ use rustix::io::Errno;
 
 use super::aside::{Aside, FOREIGN};
 use super::checked::Checked;
-use super::create::{is_immutable, look_up, reaching};
-use super::{Replica, modified, names_in, write_back};
+use super::create::{is_immutable, look_up};
+use super::{Replica, write_back};
 use crate::change::{Change, Entry, FileId};
 use crate::chunks::sum;
 use crate::error::naming;
+use crate::files::{modified, names_in, reaching};
 use crate::locks::{lock, read, write};
 use crate::reserved::is_reserved;
 use crate::tree::{Content, Stamp};

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::report::spawn;
 use super::shell::Shell;
+use super::threads::spawn;
 use super::{Forwarding, SupervisorError};
 
 /// A check that takes longer has failed.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use outlive_directory::{Instructions, lock};
 
 use super::SupervisorError;
-use super::report::spawn;
+use super::threads::spawn;
 
 /// Pause between two writes.
 const PROBE_EVERY: Duration = Duration::from_secs(2);

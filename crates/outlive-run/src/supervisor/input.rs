@@ -9,7 +9,7 @@ use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 
 use super::SupervisorError;
-use super::report::spawn;
+use super::threads::spawn;
 
 pub(super) enum Input {
     /// The program reads the supervisor's input itself.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use outlive_directory::lock;
 use socket2::{Domain, Socket, Type};
 
-use super::report::spawn;
+use super::threads::spawn;
 use super::{Forwarding, SupervisorError};
 use crate::relay::{is_local, own_addresses};
 

@@ -12,7 +12,7 @@ use std::thread;
 use outlive_directory::{NOT_KEPT, is_expendable, lock, processes};
 
 use super::SupervisorError;
-use super::report::spawn;
+use super::threads::spawn;
 use crate::program::Program;
 
 /// Folders whose files do not even survive a reboot, or are made again.

@@ -4,7 +4,6 @@
 use std::mem::discriminant;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use outlive::{
@@ -15,6 +14,7 @@ use outlive_directory::{Instructions, OwnedStatus, lock};
 use super::disk::Disk;
 use super::notice::{Topic, Warnings};
 use super::orders::{Orders, Told};
+use super::threads::spawn;
 use super::{Observer, Order, RunOptions, SupervisorError};
 
 /// Interval of the reports. It bounds how long a switchover waits to begin.
@@ -375,11 +375,6 @@ impl Reporting {
         (state.orders, state.refusal, state.returned) = (Some(orders), None, None);
         self.answered.notify_all();
     }
-}
-
-pub(super) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), SupervisorError> {
-    let thread = thread::Builder::new().name(name.to_owned());
-    thread.spawn(run).map(drop).map_err(SupervisorError::Thread)
 }
 
 #[cfg(test)]

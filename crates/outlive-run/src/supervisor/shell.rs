@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 
-use super::report::spawn;
+use super::threads::spawn;
 
 /// Interval at which a caller that waits is asked whether it still wants to.
 const SLICE: Timespec = Timespec {

@@ -9,8 +9,8 @@ use outlive::Error;
 use outlive_directory::{Owned, lock};
 
 use super::disk::HANGS_AFTER;
-use super::report::spawn;
 use super::serving::has_stand_by;
+use super::threads::spawn;
 use super::{Held, Supervisor, SupervisorError};
 
 /// Interval between two looks at the disk, and between two questions for a standby while it hangs.
