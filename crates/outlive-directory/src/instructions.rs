@@ -35,18 +35,14 @@ impl Instructions {
         Err(io::Error::other("this host was told to stop"))
     }
 
-    /// The count that was last kept.
-    pub fn pause_count(&self) -> u64 {
-        lock(&self.pause).0
-    }
-
-    /// Stores the count durably: hosts are rebooted during maintenance. A directory that is not
-    /// open now gets it with its next marker.
+    /// Stores a higher count durably: hosts are rebooted during maintenance. A directory that is
+    /// not open now gets it with its next marker.
     pub fn keep_pause_count(&self, count: u64) -> io::Result<()> {
         let mut pause = lock(&self.pause);
-        if std::mem::replace(&mut pause.0, count) == count {
+        if count <= pause.0 {
             return Ok(());
         }
+        pause.0 = count;
         let Some(marker) = pause.1.upgrade() else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::check::{Check, Checked};
 use super::floating::named_in;
-use super::notice::Topic;
+use super::state::Topic;
 use super::{Supervisor, SupervisorError};
 use crate::enter::runs_here;
 use crate::program::{FUSE_DEVICE, find_command};

@@ -5,10 +5,11 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
+use outlive::Condition;
 use outlive_directory::clock;
 
-use super::notice::Topic;
 use super::shell::Shell;
+use super::state::Topic;
 use super::{Held, Supervisor};
 use crate::relay::own_addresses;
 
@@ -47,7 +48,8 @@ impl Supervisor<'_> {
         self.floating.borrow_mut().has_engaged(&before);
         self.warn(Topic::ReleaseHook, None);
         let warning = failure.as_ref().map(|how| {
-            format!("--on-takeover failed here ({how}), so clients may not find the program on this host: repair the command, and start this host again")
+            let words = Condition::HookFailed.words();
+            format!("{words} ({how}), so clients may not find the program on this host: repair the command, and start this host again")
         });
         self.warn(Topic::TakeoverHook, warning);
         failure.map_or(Hook::Done, |_| Hook::Failed)

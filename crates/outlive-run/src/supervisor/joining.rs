@@ -10,7 +10,7 @@ use outlive_directory::{
     regions_for, was_owner,
 };
 
-use super::report::Doing;
+use super::state::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
 use crate::program::find_command;
 
@@ -99,7 +99,7 @@ impl Supervisor<'_> {
         if self.yields() {
             return Ok(None);
         }
-        let stays_back = self.reporter.stays_back() && !was_owner(&self.options.program.directory);
+        let stays_back = !self.state.membership.may_open() && !was_owner(&self.options.program.directory);
         let region = self.session.describe(&self.options.name)?;
         // The lowest, because a region that was made anew counts from the beginning.
         let first = region.generation + u64::from(!region.owner_alive);
@@ -183,7 +183,7 @@ impl Supervisor<'_> {
 
     /// Says that directory and region are being made equal.
     pub(super) fn compare(&self) {
-        self.reporter.set(Doing::Starting {
+        self.state.set(Doing::Starting {
             why: "it compares its directory with the region".to_owned(),
         });
         (self.tell)(Notice::Comparing);

@@ -26,6 +26,7 @@ mod input;
 mod joining;
 mod lease;
 mod lockout;
+mod member;
 mod mounts;
 mod note;
 mod notice;
@@ -33,12 +34,12 @@ mod observer;
 mod options;
 mod orders;
 mod outside;
-mod report;
 mod retry;
 mod serving;
 mod settings;
 mod shell;
 mod standby;
+mod state;
 mod threads;
 mod watch;
 mod watchdog;
@@ -51,7 +52,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use outlive::{Content, Declaration, RegionId, RegionSpec, Session};
+use outlive::membership::Profile;
+use outlive::{Content, Declaration, MemberKind, RegionId, RegionSpec, Session};
 use outlive_directory::{Choice, Instructions, Owned, died_as_owner, pause_count, refuse_nested};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -63,12 +65,12 @@ pub use self::observer::Observer;
 pub use self::options::{RunOptions, Supervision};
 pub use self::orders::Order;
 
+use self::disk::Disk;
 use self::floating::Floating;
 use self::input::Input;
 use self::note::Note;
-use self::notice::Topic;
 use self::orders::Orders;
-use self::report::{Doing, Reporter};
+use self::state::{Doing, State, Topic};
 use self::threads::spawn;
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
@@ -159,9 +161,15 @@ pub fn supervise_with(
         .map(|forwarding| forwarding.listen(&remark))
         .transpose()?;
     let instructions = Arc::default();
-    let (reporter, orders) = Reporter::start(session, &options, access, orders, &instructions)?;
-    reporter.show_to(&supervision.observer);
-    let mut supervisor = Supervisor {
+    let state = Arc::new(State::new(Disk::watch(
+        &options.program.directory,
+        &instructions,
+    )?));
+    let mut profile = Profile::new(&options.name, &options.address, MemberKind::Program);
+    profile.clients = Some(access);
+    let (reporter, orders) = member::join(session, profile, &state, &instructions, orders)?;
+    supervision.observer.attach(&state);
+    let supervisor = Supervisor {
         session,
         options: &options,
         supervision,
@@ -175,7 +183,7 @@ pub fn supervise_with(
         instructions,
         input: Input::new(supervision.stop_command.is_some())?,
         relay,
-        reporter,
+        state,
         is_joined: Cell::default(),
         has_run: Cell::default(),
         first_generation: Cell::new(u64::MAX),
@@ -187,7 +195,7 @@ pub fn supervise_with(
         retries: RefCell::default(),
     };
     let outcome = supervisor.run();
-    supervisor.reporter.leave(outcome.as_ref().err());
+    reporter.leave(outcome.as_ref().err().map(ToString::to_string).as_deref());
     outcome
 }
 
@@ -221,7 +229,7 @@ struct Supervisor<'a> {
     instructions: Arc<Instructions>,
     input: Input,
     relay: Option<Relay>,
-    reporter: Reporter,
+    state: Arc<State>,
     /// The directory has been equal to the region.
     is_joined: Cell<bool>,
     /// The program has been started on this host.
@@ -263,9 +271,11 @@ impl Supervisor<'_> {
             return Ok(Outcome::Stopped);
         };
         // Before the first report: the manager may have forgotten the pause.
-        self.reporter
-            .recall_pause(pause_count(&self.options.program.directory, region));
-        self.reporter.set(Doing::Starting { why: String::new() });
+        let pauses = pause_count(&self.options.program.directory, region);
+        self.state.membership.recall_pause(pauses);
+        // No marker is open yet, so nothing is written.
+        drop(self.instructions.keep_pause_count(pauses));
+        self.state.set(Doing::Starting { why: String::new() });
         Ok(self.persist(|| self.take_part())?.unwrap_or(Outcome::Stopped))
     }
 
@@ -295,7 +305,7 @@ impl Supervisor<'_> {
                     };
                     self.retries.borrow_mut().0 = failures.saturating_add(1);
                     self.say_retrying(&error);
-                    self.reporter.hinder(retry::problem(&error));
+                    self.state.hinder(retry::problem(&error));
                     pause
                 }
             };
@@ -335,7 +345,7 @@ impl Supervisor<'_> {
         observer.set_owned(None);
         // The next owner has it.
         self.warn(Topic::LostPages, None);
-        self.reporter.set(Doing::Starting { why: String::new() });
+        self.state.set(Doing::Starting { why: String::new() });
         self.release();
         served
     }

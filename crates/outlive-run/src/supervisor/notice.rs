@@ -1,12 +1,12 @@
 //! What a supervisor says while it runs.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outlive::Error;
 use outlive_directory::Finding;
 
 use super::Supervisor;
+use super::state::Topic;
 use crate::restarts::Failure;
 
 /// What a supervisor says while it runs.
@@ -63,35 +63,6 @@ pub enum Notice {
     },
 }
 
-/// What a lasting warning is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Topic {
-    Frozen,
-    LostPages,
-    Directory,
-    Mounts,
-    NotKept,
-    Workdir,
-    NestedData,
-    Check,
-    Relay,
-    Lockout,
-    Address,
-    HeldAddress,
-    TakeoverHook,
-    ReleaseHook,
-    OtherProgram,
-    Refused,
-    Unfit,
-    FailedHere,
-    OtherSettings,
-    /// What [`Observer::warn`](super::Observer::warn) has set.
-    Outside,
-}
-
-/// The warnings that hold now.
-pub(super) type Warnings = BTreeMap<Topic, String>;
-
 impl Supervisor<'_> {
     /// Says something once.
     pub(super) fn remark(&self, text: String) {
@@ -100,7 +71,7 @@ impl Supervisor<'_> {
 
     /// Says a warning when it is new, and has `status` show it until it is `None`.
     pub(super) fn warn(&self, topic: Topic, warning: Option<String>) {
-        if self.reporter.warn(topic, warning.clone())
+        if self.state.warn(topic, warning.clone())
             && let Some(text) = warning
         {
             self.remark(text);

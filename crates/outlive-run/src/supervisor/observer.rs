@@ -4,12 +4,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
-use outlive::{MemberNotes, RegionId};
+use outlive::RegionId;
 use outlive_directory::lock;
 
-use super::disk::Disk;
-use super::notice::Topic;
-use super::report::{Doing, State};
+use super::state::{Doing, State, Topic};
 
 /// Shows the state of the supervisor that has it in its [`Supervision`](super::Supervision). Clones
 /// show the same. No call waits for a unit, a manager or a disk.
@@ -18,8 +16,7 @@ pub struct Observer(Arc<Mutex<Observed>>);
 
 #[derive(Default)]
 struct Observed {
-    state: Weak<Mutex<State>>,
-    disk: Weak<Disk>,
+    state: Weak<State>,
     owned: Option<(RegionId, u64)>,
     warning: Option<String>,
 }
@@ -27,7 +24,7 @@ struct Observed {
 impl Observed {
     fn pass_warning_on(&self) {
         if let Some(state) = self.state.upgrade() {
-            lock(&state).warn(Topic::Outside, self.warning.clone());
+            state.warn(Topic::Outside, self.warning.clone());
         }
     }
 }
@@ -37,25 +34,21 @@ impl Observer {
     /// and passes its check, and for a standby that has caught up.
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
-        let observed = lock(&self.0);
-        let (Some(state), Some(disk)) = (observed.state.upgrade(), observed.disk.upgrade()) else {
+        let Some(state) = lock(&self.0).state.upgrade() else {
             return Some("the supervisor does not run".to_owned());
         };
-        let state = lock(&state);
-        let warning = |topic| state.warnings.get(&topic).cloned();
-        let obstacle = match &state.doing {
+        let warning = |topic| state.warning(topic);
+        let obstacle = match state.doing() {
             None => Some("it looks for its region".to_owned()),
             Some(Doing::Starting { why }) if why.is_empty() => Some("it opens its region".to_owned()),
-            Some(Doing::Starting { why } | Doing::Unready { why, .. }) => Some(why.clone()),
+            Some(Doing::Starting { why } | Doing::Unready { why, .. }) => Some(why),
             Some(Doing::Running { .. }) => warning(Topic::Frozen).or_else(|| warning(Topic::Check)),
             Some(Doing::Following { .. }) => {
-                let mut notes = MemberNotes::default();
-                notes.followed(state.followed.map(|at| at.elapsed()).unwrap_or_default());
-                let stuck = Some(notes.why).filter(|why| !why.is_empty());
+                let stuck = state.membership.stall();
                 stuck.or_else(|| warning(Topic::Refused).or_else(|| warning(Topic::Unfit)))
             }
         };
-        obstacle.or_else(|| disk.problem(Instant::now()))
+        obstacle.or_else(|| state.disk.problem(Instant::now()))
     }
 
     /// The region and its generation, while this host owns it and its lease holds.
@@ -63,7 +56,7 @@ impl Observer {
     pub fn owned(&self) -> Option<(RegionId, u64)> {
         let observed = lock(&self.0);
         let state = observed.state.upgrade()?;
-        let is_frozen = lock(&state).warnings.contains_key(&Topic::Frozen);
+        let is_frozen = state.warns_of(Topic::Frozen);
         observed.owned.filter(|_| !is_frozen)
     }
 
@@ -74,9 +67,9 @@ impl Observer {
         observed.pass_warning_on();
     }
 
-    pub(super) fn attach(&self, state: &Arc<Mutex<State>>, disk: &Arc<Disk>) {
+    pub(super) fn attach(&self, state: &Arc<State>) {
         let mut observed = lock(&self.0);
-        (observed.state, observed.disk) = (Arc::downgrade(state), Arc::downgrade(disk));
+        observed.state = Arc::downgrade(state);
         observed.pass_warning_on();
     }
 

@@ -5,14 +5,13 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive::{Error, MemberState, MemberView, OpenOptions, Session};
+use outlive::{Condition, Error, MemberState, MemberView, OpenOptions, Session};
 use outlive_directory::{Owned, RunError, clock, note_loss};
 
 use super::hooks::Hook;
 use super::note::Note;
-use super::notice::Topic;
 use super::orders::Told;
-use super::report::Doing;
+use super::state::{Doing, Topic};
 use super::threads::spawn;
 use super::watchdog::Watchdog;
 use super::{Held, Notice, Outcome, RunOptions, Supervisor, SupervisorError};
@@ -30,8 +29,6 @@ const DAEMON_STARTS: Duration = Duration::from_secs(5);
 const FAILS_AT_START: Duration = Duration::from_secs(5);
 /// Interval between two looks for the first lease, which takes one round trip.
 const LEASE_LOOK: Duration = Duration::from_millis(1);
-/// Begins a host's warning. Other hosts read it, so its words must stay.
-const FAILED_HERE: &str = "the program failed on this host";
 /// Pause between two starts of a program whose region is full.
 const ROOM_PAUSE: Duration = Duration::from_secs(5);
 /// How a program fails that had to be killed.
@@ -127,7 +124,7 @@ impl Supervisor<'_> {
                 Next::Restart(pause) => {
                     let why = format!("the program failed ({failure}), and starts again");
                     let generation = held.generation;
-                    self.reporter.set(Doing::Unready { generation, why });
+                    self.state.set(Doing::Unready { generation, why });
                     (self.tell)(Notice::Restarting { failure, pause });
                     if let Some(told) = self.orders.wait(pause) {
                         return self.obey(held, told);
@@ -136,9 +133,10 @@ impl Supervisor<'_> {
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
                     let warning = format!(
-                        "{FAILED_HERE} ({failure}), and may again after a takeover: fix that, and start `outlive run` here again"
+                        "{} ({failure}), and may again after a takeover: fix that, and start `outlive run` here again",
+                        Condition::ProgramFailed.words()
                     );
-                    self.reporter.warn(Topic::FailedHere, Some(warning));
+                    self.state.warn(Topic::FailedHere, Some(warning));
                     return self.give_up(held, Note::Failed(failure)).map(|()| None);
                 }
                 Next::Stop => {
@@ -158,7 +156,7 @@ impl Supervisor<'_> {
         let standbys = standbys(self.session, self.options);
         match restarts.failed(failure, ran_for, !standbys.is_empty()) {
             Next::Stop if held.directory.is_nearly_full() => Next::Restart(ROOM_PAUSE),
-            Next::Stop if standbys.iter().any(|it| !it.warning.contains(FAILED_HERE)) => Next::HandOver,
+            Next::Stop if standbys.iter().any(|it| !it.has(Condition::ProgramFailed)) => Next::HandOver,
             Next::Stop if !standbys.is_empty() && restarts.no_longer_starts(ran_for) => Next::HandOver,
             next => next,
         }
@@ -303,7 +301,7 @@ impl Supervisor<'_> {
     ) -> Result<(), SupervisorError> {
         // The hook and the last commit may take long, and nobody serves meanwhile.
         let why = "it has ended the program, and gives the region up".to_owned();
-        self.reporter.set(Doing::Starting { why });
+        self.state.set(Doing::Starting { why });
         if let Some(_mounted) = held.stage.take() {
             self.flush_others(held);
         }

@@ -1,7 +1,7 @@
 //! A command of the operator that must end in time: a hook, a check, a stop command.
 
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -28,14 +28,10 @@ impl Shell {
     }
 
     /// How it has ended. Does not wait.
-    pub(super) fn ended(&mut self) -> Option<Result<(), String>> {
+    pub(super) fn ended(&mut self) -> Option<Result<ExitStatus, String>> {
         let status = self.0.as_mut()?.try_wait().transpose()?;
         self.0 = None;
-        Some(match status {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(status.to_string()),
-            Err(error) => Err(error.to_string()),
-        })
+        Some(status.map_err(|error| error.to_string()))
     }
 
     /// Waits for its end for up to `limit`, and only while it `is_wanted`.
@@ -46,8 +42,8 @@ impl Shell {
             .as_ref()
             .and_then(|child| pidfd_open(Pid::from_child(child), PidfdFlags::empty()).ok());
         loop {
-            if let Some(ended) = self.ended() {
-                return ended;
+            if let Some(status) = self.ended().transpose()? {
+                return status.success().then_some(()).ok_or_else(|| status.to_string());
             }
             if began.elapsed() >= limit {
                 return Err(format!("it did not end within {limit:?}"));

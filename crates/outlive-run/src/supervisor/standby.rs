@@ -8,13 +8,10 @@ use outlive_directory::{Follower, LOST, Owned, RunError, clock};
 use super::fitness::Fitness;
 use super::joining::OWNER_MAY_COME;
 use super::note::Note;
-use super::notice::Topic;
-use super::report::Doing;
+use super::state::{Doing, FOLLOW_EVERY, Topic};
 use super::{Held, Notice, Outcome, Supervisor, SupervisorError, lease, settings};
 use crate::relay::Target;
 
-/// How often new sets are read, and orders are looked at.
-const FOLLOW_EVERY: Duration = Duration::from_millis(20);
 /// Sets that are read together. Larger batches leave the processor's caches, and need new pages.
 const BATCH_BYTES: u64 = 4 << 20;
 /// How often a host looks whether a damaged snapshot was replaced.
@@ -181,8 +178,8 @@ impl Standby<'_> {
             self.suspects_since = None;
             return Ok(Step::Follow);
         };
-        let since = self.suspects_since.get_or_insert_with(Instant::now);
-        if host.yields() || since.elapsed() < host.reporter.takeover_delay() {
+        let since = *self.suspects_since.get_or_insert_with(Instant::now);
+        if host.yields() {
             return Ok(Step::StayBack);
         }
         // An owner that gave the region up wrote a note before, and nothing after it.
@@ -193,11 +190,11 @@ impl Standby<'_> {
         match self.note() {
             Some(Note::Finished) => return Ok(Step::Turn(Turn::Never(Outcome::Finished))),
             // A host that was away has not had its turn.
-            Some(Note::FailedEverywhere(failure)) if host.reporter.warns_of(Topic::FailedHere) => {
+            Some(Note::FailedEverywhere(failure)) if host.state.warns_of(Topic::FailedHere) => {
                 self.follower.leave();
                 return Err(SupervisorError::Fails { failure });
             }
-            _ if self.stays_back() || self.is_behind() => return Ok(Step::StayBack),
+            _ if self.stays_back(since.elapsed()) || self.is_behind() => return Ok(Step::StayBack),
             _ => {}
         }
         Ok(Step::Turn(Turn::Due(suspicion)))
@@ -230,7 +227,7 @@ impl Standby<'_> {
         }
         more &= !sets.is_empty();
         self.apply(sets)?;
-        self.host.reporter.has_followed();
+        self.host.state.membership.has_followed();
         Ok(more)
     }
 
@@ -271,7 +268,7 @@ impl Standby<'_> {
     fn await_repair(&mut self, damaged: u64) -> Result<bool, SupervisorError> {
         let error = RunError::Outdated { sequence: damaged };
         self.host
-            .reporter
+            .state
             .hinder(format!("it waits for a repair, since {error}"));
         let (what, mut is_reported) = (error.to_string(), false);
         self.host.say_retrying(&error.into());
@@ -309,7 +306,7 @@ impl Standby<'_> {
         if self.is_behind() {
             let why = RunError::Behind.to_string();
             host.say_retrying(&RunError::Behind.into());
-            return host.reporter.set(Doing::Starting { why });
+            return host.state.set(Doing::Starting { why });
         }
         host.has_joined();
         host.unread_from.set(Some(region.generation));
@@ -318,11 +315,11 @@ impl Standby<'_> {
         host.warn(Topic::OtherSettings, difference);
         host.recall_workdir(&self.follower.history().workdir());
         self.fitness.look(host, &region.owner);
-        host.reporter.set(Doing::Following {
+        host.state.set(Doing::Following {
             generation: region.generation,
             sequence,
         });
-        let refusal = host.reporter.refusal().map(|refusal| {
+        let refusal = host.state.membership.refusal().map(|refusal| {
             format!("this host only follows, and cannot take over until its identity may own the region: {refusal}")
         });
         let may_own = refusal.is_none();
@@ -339,14 +336,14 @@ impl Standby<'_> {
 
     /// During a pause, the host that ran the program last starts it again. After a crash it is a
     /// standby first, since the unit keeps the connection of its dead process for a while.
-    fn stays_back(&self) -> bool {
+    fn stays_back(&self, suspected_for: Duration) -> bool {
         let host = self.host;
         let resumes = || {
-            host.reporter.is_paused()
+            host.state.membership.is_paused()
                 && self.follower.was_last_owner()
                 && host.orders.stop_within(Duration::ZERO).is_none()
         };
-        host.reporter.stays_back() && !resumes()
+        !host.state.membership.may_take_over(suspected_for) && !resumes()
     }
 
     fn is_behind(&self) -> bool {
@@ -362,14 +359,14 @@ impl Standby<'_> {
         taken.primary.stay_open();
         let fenced = clock::now();
         let (host, note, keeping) = (self.host, self.note(), self.host.keeping());
-        host.reporter.set(Doing::Starting {
+        host.state.set(Doing::Starting {
             why: "it takes over".to_owned(),
         });
         let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
         let directory = Owned::take_over_with(taken, self.follower, &host.owner_options(), &keeping)?;
         host.has_joined();
         let serves_from = fenced + lease::wait(directory.before(), Some((suspicion, &certificate)));
-        host.reporter.taken_over(&certificate);
+        host.state.membership.has_taken_over((&certificate).into());
         (host.tell)(Notice::TakenOver { certificate });
         Ok(Held {
             stage: None.into(),

@@ -13,12 +13,11 @@ use super::health::Health;
 use super::hooks::Hook;
 use super::lockout::Lockout;
 use super::mounts::{Mounts, OwnMount};
-use super::notice::Topic;
 use super::orders::Told;
 use super::outside::Outside;
-use super::report::Doing;
 use super::serving::Cause;
 use super::shell::Shell;
+use super::state::{Doing, Topic};
 use super::{Held, Notice, Supervisor, SupervisorError};
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted};
@@ -33,8 +32,8 @@ const NOTICE: Duration = Duration::from_millis(50);
 const SLOW_UNIT: Duration = Duration::from_secs(1);
 /// A killed program that has not ended after this time waits for its directory.
 const DIES_WITHIN: Duration = Duration::from_secs(1);
-/// Ends the words for a command that was killed beside the program.
-const KILLED: &str = ": 137";
+/// The exit code of a command that was killed beside the program.
+const KILLED: i32 = 128 + Signal::SIGKILL as i32;
 
 /// The mounted directory, and the namespaces for its program. It stays while a program that has
 /// failed starts again, since other processes of the host would write below it meanwhile.
@@ -148,12 +147,9 @@ impl Supervisor<'_> {
     }
 
     fn signal_instead(&self, program: &Program, how: &str) -> Result<(), SupervisorError> {
-        // A command that ends the program is killed with it.
-        if !how.ends_with(KILLED) {
-            self.remark(format!(
-                "--stop-command failed ({how}), so the program gets the stop signal"
-            ));
-        }
+        self.remark(format!(
+            "--stop-command failed ({how}), so the program gets the stop signal"
+        ));
         Ok(program.signal(self.options.stop_signal)?)
     }
 
@@ -213,7 +209,7 @@ impl<'a> Watch<'a> {
     }
 
     fn mind_directory(&mut self) -> Option<Cause> {
-        let problem = self.host.reporter.disk().problem(Instant::now());
+        let problem = self.host.state.disk.problem(Instant::now());
         let had_problem = std::mem::replace(&mut self.has_disk_problem, problem.is_some());
         if let Some(problem) = problem.filter(|_| !had_problem) {
             (self.host.tell)(Notice::Retrying { problem });
@@ -236,7 +232,7 @@ impl<'a> Watch<'a> {
         if is_over && !self.is_frozen {
             host.aim_at(Target::Refuse);
             let problem = "the program is frozen, and waits for the unit".to_owned();
-            host.reporter.warn(Topic::Frozen, Some(problem.clone()));
+            host.state.warn(Topic::Frozen, Some(problem.clone()));
             (host.tell)(Notice::Retrying { problem });
             host.release();
         } else if self.is_frozen && !is_over {
@@ -268,7 +264,7 @@ impl<'a> Watch<'a> {
         let (host, now, was_ready) = (self.host, Instant::now(), health.is_ready());
         if !is_leased || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
             health.excuse(now);
-        } else if host.reporter.is_paused() {
+        } else if host.state.membership.is_paused() {
             health.spare(now);
         }
         results
@@ -296,11 +292,11 @@ impl<'a> Watch<'a> {
         let relay = self.host.relay.as_ref();
         let failure = relay.and_then(Relay::failure);
         let failure = failure.map(|how| format!("the last client of --listen did not reach --port: {how}"));
-        self.host.reporter.warn(
+        self.host.state.warn(
             Topic::Relay,
             failure.or_else(|| relay?.crowding()).or_else(|| relay?.absence()),
         );
-        self.host.reporter.set(match &self.checks {
+        self.host.state.set(match &self.checks {
             _ if self.ending.is_some() => Doing::Starting {
                 why: format!(
                     "it ends the program, which may take {:?} (--stop-within)",
@@ -325,8 +321,16 @@ impl<'a> Watch<'a> {
             return Ok(None);
         };
         ending.told = told.filter(|told| *told != Told::HandOver).unwrap_or(ending.told);
-        if let Some(Err(how)) = ending.stop_command.as_mut().and_then(Shell::ended) {
-            host.signal_instead(self.program, &how)?;
+        match ending.stop_command.as_mut().and_then(Shell::ended) {
+            // A command that ends the program is killed with it.
+            Some(Ok(status)) if status.code() == Some(KILLED) => {
+                self.program.signal(host.options.stop_signal)?
+            }
+            Some(Ok(status)) if !status.success() => {
+                host.signal_instead(self.program, &status.to_string())?
+            }
+            Some(Err(how)) => host.signal_instead(self.program, &how)?,
+            _ => {}
         }
         if ending.since.elapsed() < host.options.stop_within {
             return Ok(None);
@@ -341,7 +345,7 @@ impl<'a> Watch<'a> {
     fn ask_to_end(&self, told: Told) -> Result<Ending, SupervisorError> {
         let host = self.host;
         host.aim_at(Target::Nobody);
-        if host.reporter.warns_of(Topic::LostPages) {
+        if host.state.warns_of(Topic::LostPages) {
             self.held.directory.lost_pages().acknowledge();
         }
         let started = host.supervision.stop_command.as_ref().map(|script| {

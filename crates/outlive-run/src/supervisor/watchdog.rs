@@ -25,7 +25,7 @@ impl Watchdog {
         let watched = Arc::new(Mutex::new(Some(Arc::clone(&held.directory))));
         let watchdog = Self(Arc::clone(&watched));
         let (session, options) = (host.session.clone(), host.options.clone());
-        let disk = Arc::clone(host.reporter.disk());
+        let disk = Arc::clone(&host.state.disk);
         let hangs = move |directory: &Arc<Owned>| {
             directory.stalled_for(disk.is_probed()) >= HANGS_AFTER || disk.is_broken(Instant::now())
         };

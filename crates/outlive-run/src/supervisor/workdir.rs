@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use outlive_directory::Choice;
 
-use super::notice::Topic;
+use super::state::Topic;
 use super::{Held, Supervisor};
 
 impl Supervisor<'_> {
