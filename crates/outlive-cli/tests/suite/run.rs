@@ -10,6 +10,7 @@ mod lockout;
 mod mistakes;
 mod one_host;
 mod supervision;
+mod switchover;
 mod workdir;
 
 use std::fs;

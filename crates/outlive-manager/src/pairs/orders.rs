@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
-    DirectResponse, ErrorCode, MemberState, MemberStatus, PairOrder, RehomeResponse, ReportMemberResponse,
-    Role, SwitchoverResponse,
+    Condition, DirectResponse, ErrorCode, MemberKind, MemberState, MemberStatus, PairOrder, RehomeResponse,
+    ReportMemberResponse, Role, SwitchoverResponse,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -18,6 +18,11 @@ use crate::limits;
 
 /// Interval between two looks at a pair that is waited for: silence notifies nobody.
 const POLL_OWNER: Duration = Duration::from_millis(250);
+/// A program must serve for so long before a switchover has arrived. Its host gives it back if it
+/// fails within the first 2 s.
+const PROGRAM_SETTLES: Duration = Duration::from_millis(2500);
+/// Members whose problems a failed switchover names. An error has to fit into a header.
+const NAMED_CAUSES: usize = 2;
 
 /// A request in progress. Members are named by their ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +90,7 @@ impl Pairs {
         }
         Ok(RehomeResponse {
             primary: member.address,
-            took_us: micros(begun),
+            took_us: micros(begun.elapsed()),
         })
     }
 
@@ -101,10 +106,27 @@ impl Pairs {
         let is_settled = |pair: Option<&Pair>| pair.is_none_or(|it| !it.awaits_backup(to)).then_some(());
         self.until(name, timeout.min(PRESENT), is_settled).await;
         let (_asked, old) = self.ask(name, |pair| pair.hand_over(name, to))?;
-        let Some(new_primary) = self
-            .until(name, timeout, |pair| successor(name, pair, &old))
-            .await
-        else {
+        let settles = if old.kind() == MemberKind::Program {
+            PROGRAM_SETTLES
+        } else {
+            Duration::ZERO
+        };
+        // The member that serves, and since when.
+        let mut serving: Option<(String, Instant)> = None;
+        let arrives = self.until(name, timeout, |pair| {
+            let before = serving.take();
+            let new = match successor(name, pair, &old)? {
+                Ok(new) => new,
+                Err(error) => return Some(Err(error)),
+            };
+            let since = before
+                .filter(|(it, _)| *it == new)
+                .map_or_else(Instant::now, |(_, since)| since);
+            serving = Some((new, since));
+            (since.elapsed() >= settles).then_some(Ok(()))
+        });
+        arrives.await.transpose()?;
+        let Some((new_primary, since)) = serving else {
             let starts = |pair: &Pair| {
                 pair.in_state(MemberState::Starting)
                     .find(|member| !member.status.why.is_empty())
@@ -118,9 +140,9 @@ impl Pairs {
             )));
         };
         Ok(SwitchoverResponse {
-            new_primary: new_primary?,
+            new_primary,
             old_primary: old.address,
-            took_us: micros(begun),
+            took_us: micros(since - begun),
         })
     }
 
@@ -404,41 +426,47 @@ fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Resu
             "every member of pair {name:?} left during the switchover"
         ))));
     };
-    let is_new = |member: &&Member| member.is(Role::Primary) && member.status.generation > old.generation;
-    let new = pair
-        .members
-        .iter()
-        .filter(is_new)
-        .max_by_key(|member| member.status.generation)?;
-    Some(match new.status.id == old.id {
-        true => {
-            let others = pair.living().filter(|other| other.status.id != old.id);
-            let warned = others
-                .map(|other| &other.status)
-                .find(|other| !other.warning.is_empty());
-            let why = warned.map(|other| format!("; {}: {}", other.address, other.warning));
-            Err(timed_out(format!(
-                "pair {name:?}: no backup took over and served, so {} is primary again{}: see `outlive status {name}`",
-                old.address,
-                why.unwrap_or_default()
-            )))
-        }
-        false if matches!(&pair.asked, Some(Asking::HandOver { to: Some(to), .. }) if *to != new.status.id) => {
-            Err(timed_out(format!(
-                "pair {name:?}: the chosen backup did not serve, so {} is primary: see `outlive status {name}`",
-                new.status.address
-            )))
-        }
-        false => Ok(new.status.address.clone()),
-    })
+    let primaries = pair.in_state(MemberState::Primary).map(|member| &member.status);
+    let new = primaries
+        .filter(|it| it.generation > old.generation)
+        .max_by_key(|it| it.generation)?;
+    let address = &new.address;
+    let outcome = if new.id == old.id {
+        format!("no backup took over and served, so {address} is primary again")
+    } else if matches!(&pair.asked, Some(Asking::HandOver { to: Some(to), .. }) if *to != new.id) {
+        format!("the chosen backup did not serve, so {address} is primary")
+    } else if new.known_conditions().contains(&Condition::HookFailed) {
+        format!("{address} is primary, but clients may not find it")
+    } else {
+        return Some(Ok(address.clone()));
+    };
+    let others = pair.members.iter().filter(|other| other.status.id != old.id);
+    let causes = others.filter_map(|other| {
+        let MemberStatus {
+            address,
+            why,
+            warning,
+            ..
+        } = &other.status;
+        let cause = if other.has_stopped || warning.is_empty() {
+            why
+        } else {
+            warning
+        };
+        (!cause.is_empty()).then(|| format!("; {address}: {cause}"))
+    });
+    let causes: String = causes.take(NAMED_CAUSES).collect();
+    Some(Err(timed_out(format!(
+        "pair {name:?}: {outcome}{causes}: see `outlive status {name}`"
+    ))))
 }
 
 fn addresses<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
     members.map(|member| member.status.address.clone()).collect()
 }
 
-fn micros(since: Instant) -> u64 {
-    u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 fn unknown(name: &str) -> ControlError {

@@ -3,15 +3,19 @@
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use outlive::Condition;
+use outlive::{Condition, MemberState};
 use outlive_directory::clock;
 
+use super::peers::stands_by;
 use super::shell::Shell;
 use super::state::Topic;
 use super::{Held, Supervisor};
 use crate::relay::own_addresses;
+
+/// Interval at which a host whose hook has failed asks for another one, until it knows.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// How the hook for takeovers has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,6 +57,23 @@ impl Supervisor<'_> {
         });
         self.warn(Topic::TakeoverHook, warning);
         failure.map_or(Hook::Done, |_| Hook::Failed)
+    }
+
+    /// Whether a host that has not failed can take the program, if this one seeks that. The search
+    /// goes on while the manager is silent, or such a host is still starting.
+    pub(super) fn finds_relief(&self, held: &Held, patience: Duration) -> bool {
+        if held.seeks_relief_at.get().is_none_or(|at| Instant::now() < at) {
+            return false;
+        }
+        held.seeks_relief_at.set(Some(Instant::now() + ASK_EVERY));
+        let Some(mut peers) = self.peers.within(patience) else {
+            return false;
+        };
+        peers.retain(|it| !it.has(Condition::HookFailed) && !it.has(Condition::ProgramFailed));
+        if peers.iter().all(|it| it.state != MemberState::Starting) {
+            held.seeks_relief_at.set(None);
+        }
+        peers.iter().any(stands_by)
     }
 
     /// Runs the hook for releases, unless it was the last one. A host that starts as a standby

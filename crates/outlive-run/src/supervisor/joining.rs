@@ -176,6 +176,8 @@ impl Supervisor<'_> {
             region,
             generation,
             note: None,
+            is_on_trial: false.into(),
+            seeks_relief_at: None.into(),
             lease: keeping.lease,
             serves_from,
         })

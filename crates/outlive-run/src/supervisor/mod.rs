@@ -34,6 +34,7 @@ mod observer;
 mod options;
 mod orders;
 mod outside;
+mod peers;
 mod retry;
 mod serving;
 mod settings;
@@ -70,6 +71,7 @@ use self::floating::Floating;
 use self::input::Input;
 use self::note::Note;
 use self::orders::Orders;
+use self::peers::Peers;
 use self::state::{Doing, State, Topic};
 use self::threads::spawn;
 use crate::program::{Program, ProgramOptions, make_directory};
@@ -185,7 +187,8 @@ pub fn supervise_with(
         relay,
         state,
         is_joined: Cell::default(),
-        has_run: Cell::default(),
+        is_proven: Cell::default(),
+        peers: Peers::new(session, &options),
         first_generation: Cell::new(u64::MAX),
         unread_from: Cell::default(),
         is_engaged: Cell::default(),
@@ -232,8 +235,9 @@ struct Supervisor<'a> {
     state: Arc<State>,
     /// The directory has been equal to the region.
     is_joined: Cell<bool>,
-    /// The program has been started on this host.
-    has_run: Cell<bool>,
+    /// The command is not mistyped: the program has been started here, or was taken over.
+    is_proven: Cell<bool>,
+    peers: Peers,
     /// The first generation whose [`Note`] counts. Whoever starts this process after a stop wants
     /// the program to run again.
     first_generation: Cell<u64>,
@@ -259,6 +263,11 @@ struct Held {
     generation: u64,
     /// What the host said that handed it over.
     note: Option<Note>,
+    /// A switchover has brought the program here, and it has not served for a moment yet. Any
+    /// failure gives it back.
+    is_on_trial: Cell<bool>,
+    /// When to ask again for a host whose hook may work, since that of this one has failed.
+    seeks_relief_at: Cell<Option<Instant>>,
     /// The length of this host's [lease].
     lease: Duration,
     /// When that of the last owner ends.

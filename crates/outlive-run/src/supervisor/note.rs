@@ -16,6 +16,8 @@ pub(super) enum Note {
     FailedEverywhere(Failure),
     /// The program was ended, to run elsewhere.
     HandedOver,
+    /// The program was ended by a switchover, and this host takes it back if it fails elsewhere.
+    SwitchedOver,
     /// The hook for takeovers failed, so the program was not started.
     HookFailed,
 }

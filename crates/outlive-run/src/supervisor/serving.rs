@@ -1,11 +1,13 @@
 //! Serving: running the program, again if it fails, for as long as this host owns the directory.
 
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive::{Condition, Error, MemberState, MemberView, OpenOptions, Session};
+use outlive::{Condition, Error, OpenOptions};
 use outlive_directory::{Owned, RunError, clock, note_loss};
 
 use super::hooks::Hook;
@@ -14,13 +16,17 @@ use super::orders::Told;
 use super::state::{Doing, Topic};
 use super::threads::spawn;
 use super::watchdog::Watchdog;
-use super::{Held, Notice, Outcome, RunOptions, Supervisor, SupervisorError};
+use super::{Held, Notice, Outcome, STOP_LOOK, Supervisor, SupervisorError};
 use crate::program::{Ended, ProgramError};
 use crate::relay::Target;
 use crate::restarts::{Failure, Next, Restarts};
 
 /// How long another host has to take the region over, before this one may take it back.
 const YIELDS_FOR: Duration = Duration::from_millis(1500);
+/// The same after a switchover has failed here. The last owner first compares its whole directory.
+const YIELDS_BACK_FOR: Duration = Duration::from_secs(30);
+/// After a failed hook the program starts after this time, whether or not a manager has answered.
+const RELIEF_WITHIN: Duration = Duration::from_millis(250);
 /// How long an ending host waits for a manager to release the region, once everything is committed.
 const RELEASES_WITHIN: Duration = Duration::from_secs(3);
 /// A program that starts a daemon ends within this time, and leaves the daemon running.
@@ -29,8 +35,8 @@ const DAEMON_STARTS: Duration = Duration::from_secs(5);
 const FAILS_AT_START: Duration = Duration::from_secs(5);
 /// Interval between two looks for the first lease, which takes one round trip.
 const LEASE_LOOK: Duration = Duration::from_millis(1);
-/// Pause between two starts of a program whose region is full.
-const ROOM_PAUSE: Duration = Duration::from_secs(5);
+/// Pause between two starts of a program that waits for an obstacle to pass.
+const OBSTACLE_PAUSE: Duration = Duration::from_secs(5);
 /// How a program fails that had to be killed.
 const KILLED: Failure = Failure::Signal(Signal::SIGKILL as i32);
 
@@ -41,7 +47,7 @@ pub(super) enum Cause {
     /// It could not be started.
     NotStarted(ProgramError),
     /// It was killed, since it did not pass its check.
-    Hung { well_for: Duration },
+    Hung { well_for: Duration, how: String },
     /// It was ended because of this order.
     Told(Told),
     /// The hook for takeovers failed, and another host can try.
@@ -86,6 +92,7 @@ impl Supervisor<'_> {
             let prevented = self.get_ready(held);
             let began = Instant::now();
             let cause = prevented.map_or_else(|| self.run_once(held), Ok);
+            let mut detail = String::new();
             // After a fence the program fails before this host notices why.
             let (failure, ran_for) = match held.lost().map_or(cause, Ok) {
                 Ok(Cause::Itself(ended)) => match Failure::of(ended.status) {
@@ -97,17 +104,23 @@ impl Supervisor<'_> {
                     None => return self.finish(held, ended),
                 },
                 // Most likely the command is mistyped.
-                Ok(Cause::NotStarted(error)) if !self.has_run.get() && !self.has_stand_by() => {
+                Ok(Cause::NotStarted(error))
+                    if !self.is_proven.get() && self.peers.has_standby() == Some(false) =>
+                {
                     return Err(self.fail(held, Note::HandedOver, error.into()));
                 }
                 Ok(Cause::NotStarted(error)) => {
                     self.remark(error.to_string());
+                    detail = format!(": {error}");
                     (Failure::NotStarted, Duration::ZERO)
                 }
-                Ok(Cause::Hung { well_for }) => (KILLED, well_for),
+                Ok(Cause::Hung { well_for, how }) => {
+                    detail = format!(": {how}");
+                    (KILLED, well_for)
+                }
                 Err(SupervisorError::Program(ProgramError::Lost)) => (KILLED, began.elapsed()),
                 Ok(Cause::Told(told)) => return self.obey(held, told),
-                Ok(Cause::HookFailed) => return self.give_up(held, Note::HookFailed).map(|()| None),
+                Ok(Cause::HookFailed) => return self.hand_over(held, Note::HookFailed),
                 Ok(Cause::Damaged(what)) => return Err(self.leave_damaged(held, what)),
                 Ok(Cause::Lost(reason)) => return self.leave_lost(held, reason),
                 Err(error @ SupervisorError::Astray { .. }) => {
@@ -120,7 +133,8 @@ impl Supervisor<'_> {
             if let Some(hint) = hint.take().filter(|_| has_failed_at_start) {
                 self.remark(hint);
             }
-            match self.after(&mut restarts, failure, ran_for, held) {
+            let (next, note) = self.after(&mut restarts, failure, ran_for, held);
+            match next {
                 Next::Restart(pause) => {
                     let why = format!("the program failed ({failure}), and starts again");
                     let generation = held.generation;
@@ -133,11 +147,11 @@ impl Supervisor<'_> {
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
                     let warning = format!(
-                        "{} ({failure}), and may again after a takeover: fix that, and start `outlive run` here again",
+                        "{} ({failure}{detail}), and may again after a takeover: fix that, and start `outlive run` here again",
                         Condition::ProgramFailed.words()
                     );
                     self.state.warn(Topic::FailedHere, Some(warning));
-                    return self.give_up(held, Note::Failed(failure)).map(|()| None);
+                    return self.hand_over(held, note);
                 }
                 Next::Stop => {
                     return Err(self.fail(
@@ -150,16 +164,59 @@ impl Supervisor<'_> {
         }
     }
 
-    /// What follows a failure. The hosts give up only if neither another host nor more room can
-    /// help: a region does not grow while one of its units is away.
-    fn after(&self, restarts: &mut Restarts, failure: Failure, ran_for: Duration, held: &Held) -> Next {
-        let standbys = standbys(self.session, self.options);
-        match restarts.failed(failure, ran_for, !standbys.is_empty()) {
-            Next::Stop if held.directory.is_nearly_full() => Next::Restart(ROOM_PAUSE),
-            Next::Stop if standbys.iter().any(|it| !it.has(Condition::ProgramFailed)) => Next::HandOver,
-            Next::Stop if !standbys.is_empty() && restarts.no_longer_starts(ran_for) => Next::HandOver,
-            next => next,
+    /// What follows a failure, and the note for a handover. The hosts give up only if each is known
+    /// to have failed, and neither more room nor a free port can help.
+    fn after(
+        &self,
+        restarts: &mut Restarts,
+        failure: Failure,
+        ran_for: Duration,
+        held: &Held,
+    ) -> (Next, Note) {
+        // Neither of these failures shows that the program is broken.
+        if held.is_on_trial.get() {
+            return (Next::HandOver, Note::HandedOver);
         }
+        let is_hindered = self.finds_port_taken();
+        let note = if is_hindered {
+            Note::HandedOver
+        } else {
+            Note::Failed(failure)
+        };
+        let standbys = match restarts.clone().failed(failure, ran_for, true) {
+            // The first restarts do not depend on other hosts, so they wait for no manager.
+            Next::Restart(_) => Vec::new(),
+            _ => self.peers.standbys().unwrap_or_default(),
+        };
+        let next = match restarts.failed(failure, ran_for, !standbys.is_empty()) {
+            Next::Stop if standbys.is_empty() || held.directory.is_nearly_full() => {
+                Next::Restart(OBSTACLE_PAUSE)
+            }
+            Next::Stop if standbys.iter().any(|it| !it.has(Condition::ProgramFailed)) => Next::HandOver,
+            Next::Stop if is_hindered || restarts.no_longer_starts(ran_for) => Next::HandOver,
+            next => next,
+        };
+        (next, note)
+    }
+
+    /// Whether another process has a port that the options name as the program's, and says so.
+    fn finds_port_taken(&self) -> bool {
+        let relay = self.relay.as_ref().map(|relay| relay.address().port());
+        let checked = self
+            .supervision
+            .check
+            .as_ref()
+            .and_then(|check| check.local_port());
+        let forwarded = self.options.forwarding.as_ref().map(|it| it.program_port);
+        let is_taken = |port: &u16| {
+            Some(*port) != relay
+                && TcpListener::bind((Ipv4Addr::LOCALHOST, *port))
+                    .is_err_and(|it| it.kind() == ErrorKind::AddrInUse)
+        };
+        let taken = checked.into_iter().chain(forwarded).find(is_taken);
+        taken
+            .inspect(|port| self.remark(format!("another process has the program's port {port}")))
+            .is_some()
     }
 
     /// Waits until the last owner's lease has ended and this one's has begun, and runs the hook.
@@ -171,6 +228,10 @@ impl Supervisor<'_> {
                 .map(Cause::Told)
                 .or_else(|| held.lost())
         };
+        // The program has come back, so no other host does better. It runs all the same.
+        let is_last_resort = matches!(held.note, Some(Note::HookFailed | Note::SwitchedOver))
+            && !held.is_on_trial.get()
+            && self.state.warns_of(Topic::TakeoverHook);
         let mut hook = Hook::CutShort;
         while hook == Hook::CutShort {
             if (held.serves_from..held.leased_until()).contains(&clock::now()) {
@@ -184,8 +245,11 @@ impl Supervisor<'_> {
                 return Some(cause);
             }
         }
-        // If it fails everywhere, the program runs all the same.
-        let hands_over = hook == Hook::Failed && held.note != Some(Note::HookFailed) && self.has_stand_by();
+        let mut hands_over = false;
+        if hook == Hook::Failed && !is_last_resort {
+            held.seeks_relief_at.set(Some(Instant::now()));
+            hands_over = held.is_on_trial.get() || self.finds_relief(held, RELIEF_WITHIN);
+        }
         hindrance(Duration::ZERO).or(hands_over.then_some(Cause::HookFailed))
     }
 
@@ -198,7 +262,7 @@ impl Supervisor<'_> {
     /// Nothing tells whether a program that catches SIGTERM is done, or was told to end by somebody
     /// else. So the next host runs it: one that is done ends again.
     fn finish(&self, held: &Held, ended: Ended) -> Result<Option<Outcome>, SupervisorError> {
-        if ended.catches_term && self.has_stand_by() {
+        if ended.catches_term && self.peers.has_standby() == Some(true) {
             self.remark("the program ended with code 0, perhaps because of a signal, so another host runs it and this one ends; with --check it would be started again here".to_owned());
         }
         self.give_up(
@@ -213,20 +277,17 @@ impl Supervisor<'_> {
     }
 
     fn obey(&self, held: &Held, told: Told) -> Result<Option<Outcome>, SupervisorError> {
-        self.give_up(
-            held,
-            if told == Told::StopEverywhere {
-                Note::Finished
-            } else {
-                Note::HandedOver
-            },
-        )?;
-        Ok((told != Told::HandOver).then_some(Outcome::Stopped))
+        let note = match told {
+            Told::HandOver => return self.hand_over(held, Note::SwitchedOver),
+            Told::Stop => Note::HandedOver,
+            Told::StopEverywhere => Note::Finished,
+        };
+        self.give_up(held, note).map(|()| Some(Outcome::Stopped))
     }
 
     /// The region is whole. This host fetches the files again, unless another one is faster.
     fn leave_damaged(&self, held: &Held, what: String) -> SupervisorError {
-        if let Err(error) = self.give_up(held, Note::HandedOver) {
+        if let Err(error) = self.hand_over(held, Note::HandedOver) {
             tracing::warn!(%error, "the damaged directory was not closed in good order");
         }
         self.yields_until.set(None);
@@ -284,13 +345,21 @@ impl Supervisor<'_> {
 
     /// Commits everything, and gives the region up for another host.
     fn give_up(&self, held: &Held, note: Note) -> Result<(), SupervisorError> {
-        self.leave(held, note, Owned::close_within)
+        self.leave(held, note, Owned::close_within, false)
+    }
+
+    /// The same for a host that becomes a standby. It waits for unit and manager until it is told
+    /// to stop.
+    fn hand_over(&self, held: &Held, note: Note) -> Result<Option<Outcome>, SupervisorError> {
+        self.leave(held, note, Owned::close_within, true).map(|()| None)
     }
 
     /// For a host that ends with `error`. The region stays open, so `status` misses the program
     /// until another host runs it.
     fn fail(&self, held: &Held, note: Note, error: SupervisorError) -> SupervisorError {
-        self.leave(held, note, Owned::leave_open).err().unwrap_or(error)
+        self.leave(held, note, Owned::leave_open, false)
+            .err()
+            .unwrap_or(error)
     }
 
     fn leave(
@@ -298,6 +367,7 @@ impl Supervisor<'_> {
         held: &Held,
         note: Note,
         end: fn(&Owned, &[u8], Duration) -> Result<(), Error>,
+        goes_on: bool,
     ) -> Result<(), SupervisorError> {
         // The hook and the last commit may take long, and nobody serves meanwhile.
         let why = "it has ended the program, and gives the region up".to_owned();
@@ -321,35 +391,25 @@ impl Supervisor<'_> {
             drop(directory);
             drop(closed.send(result));
         })?;
-        let closed = done.recv_timeout(self.options.stop_within);
-        self.yields_until.set(Some(Instant::now() + YIELDS_FOR));
+        let uncommitted = || SupervisorError::Uncommitted {
+            bytes: held.directory.status().uncommitted_bytes,
+        };
+        let mut closed = done.recv_timeout(self.options.stop_within);
+        while goes_on
+            && matches!(closed, Err(RecvTimeoutError::Timeout))
+            && self.orders.stop_within(Duration::ZERO).is_none()
+        {
+            self.say_retrying(&uncommitted());
+            closed = done.recv_timeout(STOP_LOOK);
+        }
+        let has_failed = held.is_on_trial.get() && note != Note::SwitchedOver;
+        let yields_for = if has_failed { YIELDS_BACK_FOR } else { YIELDS_FOR };
+        self.yields_until.set(Some(Instant::now() + yields_for));
         self.warn(Topic::LostPages, held.directory.lost_pages().warning());
         self.pass_on(held.directory.remarks());
         match closed {
             Ok(closed) => Ok(closed?),
-            Err(_) => Err(SupervisorError::Uncommitted {
-                bytes: held.directory.status().uncommitted_bytes,
-            }),
+            Err(_) => Err(uncommitted()),
         }
     }
-
-    /// Whether another host is ready to run the program, and may.
-    pub(super) fn has_stand_by(&self) -> bool {
-        has_stand_by(self.session, self.options)
-    }
-}
-
-/// See [`Supervisor::has_stand_by`].
-pub(super) fn has_stand_by(session: &Session, options: &RunOptions) -> bool {
-    !standbys(session, options).is_empty()
-}
-
-fn standbys(session: &Session, options: &RunOptions) -> Vec<MemberView> {
-    let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
-    let pair = pairs
-        .into_iter()
-        .filter(|pair| pair.name == options.name && !pair.is_paused);
-    pair.flat_map(|pair| pair.members)
-        .filter(|it| it.address != options.address && it.state == MemberState::Backup && it.why.is_empty())
-        .collect()
 }

@@ -179,7 +179,7 @@ impl Standby<'_> {
             return Ok(Step::Follow);
         };
         let since = *self.suspects_since.get_or_insert_with(Instant::now);
-        if host.yields() {
+        if host.yields() && self.follower.was_last_owner() {
             return Ok(Step::StayBack);
         }
         // An owner that gave the region up wrote a note before, and nothing after it.
@@ -363,6 +363,8 @@ impl Standby<'_> {
             why: "it takes over".to_owned(),
         });
         let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
+        let is_on_trial = note == Some(Note::SwitchedOver) && !self.follower.was_last_owner();
+        host.is_proven.set(true);
         let directory = Owned::take_over_with(taken, self.follower, &host.owner_options(), &keeping)?;
         host.has_joined();
         let serves_from = fenced + lease::wait(directory.before(), Some((suspicion, &certificate)));
@@ -374,6 +376,8 @@ impl Standby<'_> {
             region: self.backup.region().id,
             generation,
             note,
+            is_on_trial: is_on_trial.into(),
+            seeks_relief_at: None.into(),
             lease: keeping.lease,
             serves_from,
         })

@@ -32,6 +32,9 @@ const NOTICE: Duration = Duration::from_millis(50);
 const SLOW_UNIT: Duration = Duration::from_secs(1);
 /// A killed program that has not ended after this time waits for its directory.
 const DIES_WITHIN: Duration = Duration::from_secs(1);
+/// A program that has served for so long after a switchover has arrived. The manager waits a little
+/// longer before it answers the operator.
+const ARRIVES_AFTER: Duration = Duration::from_secs(2);
 /// The exit code of a command that was killed beside the program.
 const KILLED: i32 = 128 + Signal::SIGKILL as i32;
 
@@ -49,6 +52,8 @@ struct Watch<'a> {
     held: &'a Held,
     program: &'a mut Program,
     checks: Option<(Receiver<Checked>, Health)>,
+    /// When it was started, or last found not to be ready yet.
+    unready_at: Instant,
     /// Its lease has ended.
     is_frozen: bool,
     /// It was said that the disk hangs or fails.
@@ -81,7 +86,7 @@ impl Supervisor<'_> {
             }
             started => started?,
         }
-        self.has_run.set(true);
+        self.is_proven.set(true);
         let remembered = self.launch.remembered_folder(&self.choice.borrow());
         // Without it `--enter` does not find the program, and everything else works.
         let registration =
@@ -174,6 +179,7 @@ impl<'a> Watch<'a> {
             outside: Outside::watch(program)?,
             lockout: Lockout::watch(host.options.forwarding.as_ref())?,
             program,
+            unready_at: Instant::now(),
             is_frozen: false,
             has_disk_problem: false,
             ending: None,
@@ -194,6 +200,9 @@ impl<'a> Watch<'a> {
             let status = self.held.directory.status();
             if let Some(cause) = self.mind_checks(is_leased, &status) {
                 return Ok(cause);
+            }
+            if self.unready_at.elapsed() >= ARRIVES_AFTER {
+                self.held.is_on_trial.set(false);
             }
             self.report(status);
             if let Some(cause) = self.mind_orders()? {
@@ -262,9 +271,12 @@ impl<'a> Watch<'a> {
     fn mind_checks(&mut self, is_leased: bool, status: &OwnedStatus) -> Option<Cause> {
         let (results, health) = self.checks.as_mut().filter(|_| self.ending.is_none())?;
         let (host, now, was_ready) = (self.host, Instant::now(), health.is_ready());
+        if !was_ready {
+            self.unready_at = now;
+        }
         if !is_leased || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
             health.excuse(now);
-        } else if host.state.membership.is_paused() {
+        } else if host.state.membership.is_paused() && !self.held.is_on_trial.get() {
             health.spare(now);
         }
         results
@@ -277,9 +289,11 @@ impl<'a> Watch<'a> {
             .failure()
             .map(|how| format!("the program fails its check: {how}"));
         if health.hangs(now) {
-            host.remark(format!("{}; it is killed", failure.unwrap_or_default()));
+            let how = failure.unwrap_or_default();
+            host.remark(format!("{how}; it is killed"));
             return Some(Cause::Hung {
                 well_for: health.well_for(),
+                how,
             });
         }
         host.warn(Topic::Check, failure.filter(|_| health.fails()));
@@ -305,10 +319,13 @@ impl<'a> Watch<'a> {
             },
             Some((_, health)) if !health.is_ready() => {
                 let how = health.failure().unwrap_or("it is being checked");
-                Doing::Unready {
-                    generation,
-                    why: format!("the program is not ready yet: {how}"),
+                let mut why = format!("the program is not ready yet: {how}");
+                if self.held.is_on_trial.get() {
+                    let limit = self.host.supervision.ready_within;
+                    why += &format!("; it goes back after {limit:?} (--ready-within)");
+                    why += ", or with another switchover";
                 }
+                Doing::Unready { generation, why }
             }
             _ => Doing::Running { generation, status },
         });
@@ -317,6 +334,10 @@ impl<'a> Watch<'a> {
     fn mind_orders(&mut self) -> Result<Option<Cause>, SupervisorError> {
         let (host, told) = (self.host, self.host.orders.wait(Duration::ZERO));
         let Some(ending) = &mut self.ending else {
+            let told = told.or_else(|| {
+                host.finds_relief(self.held, Duration::ZERO)
+                    .then_some(Told::HandOver)
+            });
             self.ending = told.map(|told| self.ask_to_end(told)).transpose()?;
             return Ok(None);
         };

@@ -9,7 +9,7 @@ use outlive::Error;
 use outlive_directory::{Owned, lock};
 
 use super::disk::HANGS_AFTER;
-use super::serving::has_stand_by;
+use super::peers::Peers;
 use super::threads::spawn;
 use super::{Held, Supervisor, SupervisorError};
 
@@ -24,7 +24,7 @@ impl Watchdog {
     pub(super) fn start(host: &Supervisor<'_>, held: &Held) -> Result<Self, SupervisorError> {
         let watched = Arc::new(Mutex::new(Some(Arc::clone(&held.directory))));
         let watchdog = Self(Arc::clone(&watched));
-        let (session, options) = (host.session.clone(), host.options.clone());
+        let (peers, options) = (Peers::new(host.session, host.options), host.options.clone());
         let disk = Arc::clone(&host.state.disk);
         let hangs = move |directory: &Arc<Owned>| {
             directory.stalled_for(disk.is_probed()) >= HANGS_AFTER || disk.is_broken(Instant::now())
@@ -36,7 +36,7 @@ impl Watchdog {
                 };
                 // Without another host, waiting is all that can help. The answer may take long.
                 if is_hung
-                    && has_stand_by(&session, &options)
+                    && peers.has_standby() == Some(true)
                     && let Some(directory) = lock(&watched).as_ref().filter(|it| hangs(it))
                 {
                     let dir = options.program.directory.display();

@@ -1,0 +1,92 @@
+//! A switchover either arrives or comes back, and no passing obstacle ends a service.
+
+use std::net::TcpListener;
+
+use rustix::process::Signal;
+
+use super::{Host, Hosts, IDLES, eventually};
+
+/// Expects a switchover to fail with this cause, and both hosts to have their old roles again.
+fn comes_back(hosts: &Hosts, first: &Host, cause: &str) {
+    let ended = hosts.world.run(&["switchover", &hosts.name]);
+    let said = ended.stderr;
+    assert_eq!(ended.code, 1, "{said}");
+    assert!(
+        said.contains("is primary again") && said.contains(cause),
+        "{said}"
+    );
+    first.await_event("running", 2);
+    hosts.await_backups(1);
+}
+
+#[test]
+fn it_comes_back_from_a_failed_hook_also_during_a_pause_and_arrives_after_the_repair() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.write("a.works", "");
+    let (first, second) = hosts.pair(&["--on-takeover", "[ -f $OUT/$HOST.works ]"], IDLES);
+    comes_back(&hosts, &first, "--on-takeover failed");
+    hosts.world.ok(&["pause", &hosts.name]);
+    comes_back(&hosts, &first, "--on-takeover failed");
+    assert!(!second.said().contains("running"), "{}", second.said());
+    hosts.write("b.works", "");
+    assert_eq!(hosts.world.run(&["switchover", &hosts.name]).code, 0);
+    second.await_event("running", 1);
+}
+
+#[test]
+fn it_comes_back_from_a_program_that_does_not_start() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let mut command = hosts.command("b", &[], IDLES);
+    command.env("PATH", hosts.world.path("nothing"));
+    let _second = Host::of(&hosts.world, "b", command);
+    hosts.await_backups(1);
+    comes_back(&hosts, &first, "it did not start: sh was not found");
+}
+
+#[test]
+fn it_comes_back_from_a_program_that_fails_at_once() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, _second) = hosts.pair(&[], &format!("[ $HOST = a ] || exit 7; {IDLES}"));
+    comes_back(&hosts, &first, "exit code 7");
+}
+
+#[test]
+fn it_comes_back_from_a_program_that_never_passes_its_check() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&["--check", "[ $HOST = a ]", "--ready-within", "3s"], IDLES);
+    comes_back(&hosts, &first, "fails its check");
+    assert!(!second.said().contains("restarting"), "{}", second.said());
+}
+
+#[test]
+fn a_host_that_hands_over_outlasts_an_absent_server() {
+    let Some(hosts) = Hosts::new() else { return };
+    // The server stops between the end of the program and the last commit.
+    let stops_server = format!(
+        "[ $HOST = b ] || {{ kill -STOP {}; echo stopped; }}",
+        hosts.serve.process.id()
+    );
+    let options = ["--on-release", &stops_server, "--stop-within", "1s"];
+    let (first, second) = hosts.pair(&options, IDLES);
+    let _switchover = super::Process::start(hosts.world.command(["switchover", &hosts.name]));
+    assert_eq!(first.process.line(), "stopped");
+    first.await_words("did not answer within --stop-within");
+    hosts.serve.process.signal(Signal::CONT);
+    first.await_event("standing_by", 1);
+    eventually(|| (first.said() + &second.said()).matches("running").count() > 1);
+}
+
+#[test]
+fn a_port_that_is_taken_on_every_host_is_waited_for() {
+    let Some(hosts) = Hosts::new() else { return };
+    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
+    let check = format!("tcp:{}", holder.local_addr().unwrap());
+    let script = format!("[ -f $OUT/free ] || exit 1; echo up > $OUT/up; {IDLES}");
+    let (_first, second) = hosts.pair(&["--check", &check], &script);
+    second.await_event("handing_over", 1);
+    second.await_words("another process has the program's port");
+    hosts.write("free", "");
+    eventually(|| hosts.read("up") == "up\n");
+}
