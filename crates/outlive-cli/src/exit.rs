@@ -25,12 +25,13 @@ pub(crate) enum Exit {
     Missed,
     ProducerFailed,
     Changed,
+    TryAgain,
     Interrupted,
 }
 
 impl Exit {
     /// All exit codes in ascending order.
-    pub(crate) const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 21] = [
         Self::Success,
         Self::Failure,
         Self::Usage,
@@ -50,6 +51,7 @@ impl Exit {
         Self::Missed,
         Self::ProducerFailed,
         Self::Changed,
+        Self::TryAgain,
         Self::Interrupted,
     ];
 
@@ -75,6 +77,8 @@ impl Exit {
             Self::Missed => 16,
             Self::ProducerFailed => 17,
             Self::Changed => 18,
+            // `EX_TEMPFAIL` of sysexits.h.
+            Self::TryAgain => 75,
             Self::Interrupted => 130,
         }
     }
@@ -106,6 +110,7 @@ impl Exit {
             Self::Missed => "missed",
             Self::ProducerFailed => "producer_failed",
             Self::Changed => "changed",
+            Self::TryAgain => "try_again",
             Self::Interrupted => "interrupted",
         }
     }
@@ -135,6 +140,7 @@ impl Exit {
             Self::Changed => {
                 "save --if-sequence: the region has changed since it was loaded: nothing was stored"
             }
+            Self::TryAgain => "run: an obstacle that may pass, such as a busy port: start it again",
             Self::Interrupted => "ended by Ctrl-C",
         }
     }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
+use outlive_server::ServerError;
 use outlive_server::daemon::kubernetes::Service;
 use outlive_server::daemon::probes;
 
@@ -29,7 +30,7 @@ impl Probes {
     }
 
     /// Call it before anything that may wait.
-    pub(crate) fn serve(self, output: Output) -> Result<(), Failure> {
+    pub(crate) fn serve(self, output: Output) -> Result<(), ServerError> {
         let Some(asked) = self.health else {
             return Ok(());
         };

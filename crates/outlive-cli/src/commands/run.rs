@@ -1,6 +1,7 @@
 //! `outlive run`: an unmodified program that survives its host.
 
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::channel;
@@ -16,6 +17,7 @@ use outlive_run::supervisor::{
     Check, Forwarding, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError, supervise_with,
 };
 use outlive_run::{OwnerOptions, RunError};
+use outlive_server::ServerError;
 use outlive_server::daemon::kubernetes::Service;
 use outlive_server::daemon::probes;
 use serde_json::{Value, json};
@@ -165,7 +167,10 @@ impl Run {
         let kubernetes = self.service.service(advertised.as_deref())?;
         crate::reaper::split_if_first()?;
         spool::start();
-        self.probes.serve(invocation.output)?;
+        self.probes.serve(invocation.output).map_err(|error| {
+let is_forbidden = matches!(&error, ServerError::Listen { source, .. } if source.kind() == ErrorKind::PermissionDenied);
+for_service(!is_forbidden, error.into())
+})?;
         let session = member::connect(invocation, &self.name, self.probes)?;
         self.copies.warn_if_other(&session, &self.name, invocation.output);
         let options = self.options(dir.clone());
@@ -215,7 +220,7 @@ impl Run {
         let _ = watching.join();
         match outcome {
             Ok(Outcome::Finished | Outcome::Stopped) => Ok(()),
-            Err(error) => Err(failure(error, &self.name)),
+            Err(error) => Err(for_service(error.may_pass(), failure(error, &self.name))),
         }
     }
 
@@ -377,6 +382,14 @@ fn text(notice: &Notice) -> String {
         Notice::Retrying { problem } => format!("{problem}; trying again"),
         _ => String::new(),
     }
+}
+
+/// A service is not started again after exit code 1, so an obstacle that may pass gets another one.
+fn for_service(may_pass: bool, mut failure: Failure) -> Failure {
+    if may_pass && failure.exit == Exit::Failure {
+        failure.exit = Exit::TryAgain;
+    }
+    failure
 }
 
 fn failure(error: SupervisorError, name: &str) -> Failure {

@@ -1,5 +1,6 @@
 //! Tells transient failures from those that need a person.
 
+use std::error::Error as _;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
@@ -50,6 +51,38 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         _ => return None,
     };
     Some(longest.min(FIRST_PAUSE * (1 << failures.min(10))))
+}
+
+impl SupervisorError {
+    /// Whether the obstacle may pass by itself, so that a service manager should start the
+    /// supervisor again. All other errors need a person.
+    #[must_use]
+    pub fn may_pass(&self) -> bool {
+        match self {
+            // This host's disk has failed or hung.
+            Self::Lost {
+                source: Error::Invalid { .. },
+                ..
+            }
+            | Self::Directory(RunError::InUse { .. })
+            | Self::Program(ProgramError::Lost | ProgramError::User { .. }) => true,
+            Self::Region(error)
+            | Self::Directory(RunError::Region(error))
+            | Self::Lost { source: error, .. } => {
+                is_about_others(error)
+                    || matches!(
+                        error,
+                        Error::TimedOut { .. }
+                            | Error::Restarted { .. }
+                            | Error::DiskFull { .. }
+                            | Error::MediaFailed { .. }
+                    )
+            }
+            _ => std::iter::successors(self.source(), |&cause| cause.source())
+                .filter_map(|cause| cause.downcast_ref::<io::Error>())
+                .any(|cause| is_shortage(cause) || is_busy(cause)),
+        }
+    }
 }
 
 /// Says what is waited for.
@@ -104,6 +137,13 @@ fn is_interference(error: &io::Error) -> bool {
     causes.iter().any(|cause| cause.kind() == error.kind())
 }
 
+fn is_busy(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::AddrInUse | ErrorKind::ExecutableFileBusy | ErrorKind::ResourceBusy
+    )
+}
+
 fn is_shortage(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -122,6 +162,13 @@ mod tests {
         assert_eq!(pause_after(&failed(Errno::ACCESS), 0), None);
         let in_use = SupervisorError::Directory(RunError::InUse { dir: "d".into() });
         assert!(pause_after(&in_use, 0).is_some() && pause_after(&in_use, FEW).is_none());
+    }
+
+    #[test]
+    fn a_shortage_may_pass_and_a_refusal_does_not() {
+        let failed = |errno: Errno| SupervisorError::Program(ProgramError::Stage(errno.into()));
+        assert!(failed(Errno::NOMEM).may_pass() && !failed(Errno::PERM).may_pass());
+        assert!(!SupervisorError::Directory(RunError::Behind).may_pass());
     }
 
     #[test]

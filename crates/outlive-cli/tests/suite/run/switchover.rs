@@ -90,3 +90,16 @@ fn a_port_that_is_taken_on_every_host_is_waited_for() {
     hosts.write("free", "");
     eventually(|| hosts.read("up") == "up\n");
 }
+
+#[test]
+fn the_service_is_started_again_after_a_busy_port() {
+    let Some(hosts) = Hosts::new() else { return };
+    let service = include_str!("../../../../../packaging/systemd/outlive-run@.service");
+    assert!(service.contains("\nRestartPreventExitStatus=1 3\n"));
+    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
+    let busy = holder.local_addr().unwrap().to_string();
+    for options in [&["--listen", &busy, "--port", "1"][..], &["--health", &busy]] {
+        let mut host = hosts.host_with("a", options, IDLES);
+        assert_eq!(host.process.wait(), 75, "{}", host.said());
+    }
+}
