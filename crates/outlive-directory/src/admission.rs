@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use outlive::{Primary, RegionId, Set, SetKind};
 
+use crate::backlog::has_changes;
 use crate::change::{Change, FileId, changes, note_in, note_set};
 use crate::error::RunError;
 use crate::files::names_in;
@@ -136,6 +137,21 @@ impl Admission {
                 Some("since this host has missed too many takeovers to tell whether the region has them");
         }
         Ok(())
+    }
+
+    /// Whether the region, which has this history and these sets, has gone on from the directory.
+    pub(crate) fn is_left_behind(&self, history: &History, sets: &[Set]) -> bool {
+        let (Some(state), Some(last), Some(end)) = (self.state(), history.last(), sets.last()) else {
+            return false;
+        };
+        let points = state.reached.into_iter().chain(state.applied);
+        let Some(point) = points.max_by_key(|it| (it.owner, it.sequence)) else {
+            return false;
+        };
+        let is_later = |set: &Set| set.sequence > point.sequence && has_changes(&set.bytes);
+        // The last owner has every change, even if its marker lags.
+        let has_more = last.owner != point.owner || !state.was_owner && sets.iter().any(is_later);
+        has_more && history.has(point, end.sequence)
     }
 
     /// Refuses to serve from a region that is known to have lost changes.

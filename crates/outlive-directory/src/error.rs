@@ -41,6 +41,12 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// The directory is to be adopted, but is an unchanged, earlier state of the region.
+    #[error("--adopt would roll the region back, since {0} is an earlier state of it, and nothing was touched: leave --adopt out, also in the service's options. To go back to these files on purpose, remove {0}/{MARKER} first", dir.display())]
+    Rollback {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// The region has lost committed changes, which the host has that owned it then.
     #[error(
         "the region has lost committed changes, as after an older medium: start the host that ran the program last with --adopt, or any host with --replace to do without them"

@@ -392,6 +392,10 @@ fn a_directory_stays_adoptable_if_the_region_cannot_supply_what_it_lacks() {
         }
         drop(follower);
         assert_eq!(site.text("file").unwrap(), "last good copy");
+        // An adoption reads the region itself.
+        let primary = site.primary();
+        primary.save(sets[0].bytes.clone()).unwrap().wait().unwrap();
+        primary.close().unwrap();
         site.adopt("dir").close().unwrap();
     }
 }

@@ -60,7 +60,7 @@ pub enum SupervisorError {
     },
     /// A directory cannot be adopted while another host has a part in the program.
     #[error(
-        "--adopt is for one start of one host, after `outlive stop {name}`: another host runs the program, or it is paused (`outlive resume {name}` ends that)"
+        "another host runs the program, or it is paused: to follow that host, leave --adopt out, also in the service's options. --adopt is for one start of one host, after `outlive stop {name}` (`outlive resume {name}` ends a pause)"
     )]
     NotStopped {
         /// The program's name.

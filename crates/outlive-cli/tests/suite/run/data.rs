@@ -593,3 +593,27 @@ fn other_processes_keep_the_mount_while_a_program_that_failed_or_hung_starts_aga
     }
     assert_eq!(hosts.read("a/log"), "failhang");
 }
+
+#[test]
+fn a_forgotten_adopt_does_not_roll_the_region_back() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = format!("printf $HOST >> orders; sync; cat orders; echo; {IDLES}");
+    let serves = |host: &str, options: &[&str], orders: &str| {
+        let host = hosts.host_with(host, options, &script);
+        assert_eq!(host.process.line(), orders, "{}", host.said());
+        host.end();
+    };
+    let is_refused = |host: &str| {
+        let mut refused = hosts.host_with(host, &["--adopt"], &script);
+        refused.await_words("would roll the region back");
+        assert_eq!(refused.process.wait(), 1);
+    };
+    serves("a", &[], "a");
+    serves("a", &["--adopt"], "aa");
+    serves("b", &[], "aab");
+    is_refused("a");
+    serves("b", &[], "aabb");
+    fs::remove_file(hosts.world.path("a/.outlive-run")).unwrap();
+    serves("a", &["--adopt"], "aaa");
+    is_refused("b");
+}
