@@ -118,6 +118,7 @@ groups:
         # the members of the last hour count, too. Nothing is known of pairs whose manager
         # does not answer, or has no unit: other alerts are about that. A primary that still owns
         # its region may serve, although the manager misses it: that is OutliveProblem.
+        # The last line of this rule and of those below is for heaps, which have no members here.
         expr: >
           group by (job, instance, pair) (outlive_pair_members or max_over_time(outlive_member_sequence[1h]))
           unless on (pair) (
@@ -127,6 +128,7 @@ groups:
           and on (job, instance) outlive_manager_generation
           unless on (job, pair) label_replace(outlive_problem{kind="primary_unheard"}, "pair", "$1", "subject", "(.*)")
           unless on (job, instance, pair) last_over_time(outlive_pair_stopped[1h]) == 1
+          or on (job, instance, pair) label_replace(outlive_problem{kind="no_primary"}, "pair", "$1", "subject", "(.*)")
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -140,7 +142,9 @@ groups:
         annotations:
           summary: The state of pair {{ $labels.pair }} is only in its members' memory, so do not end them; `outlive status` says what they lack
       - alert: OutlivePairWithoutBackup
-        expr: outlive_member_sequence{role="primary"} unless on (pair) outlive_member_sequence{role="backup"}
+        expr: >
+          outlive_member_sequence{role="primary"} unless on (pair) outlive_member_sequence{role="backup"}
+          or on (job, instance, pair) label_replace(outlive_problem{kind="no_backup"}, "pair", "$1", "subject", "(.*)")
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -151,12 +155,16 @@ groups:
         annotations:
           summary: Pair {{ $labels.pair }} changed its primary {{ $value }} times within 15 minutes; its members' logs say why they end
       - alert: OutlivePairFull
-        expr: outlive_member_state_bytes > outlive_member_max_state_bytes
+        expr: >
+          outlive_member_state_bytes > outlive_member_max_state_bytes
+          or on (job, instance, pair) label_replace(outlive_problem{kind="pair_full"}, "pair", "$1", "subject", "(.*)")
         labels: { severity: critical }
         annotations:
           summary: The state of pair {{ $labels.pair }} has outgrown its region; it only reads and deletes
       - alert: OutlivePairNearlyFull
-        expr: outlive_member_state_bytes > 0.8 * outlive_member_max_state_bytes
+        expr: >
+          outlive_member_state_bytes > 0.8 * outlive_member_max_state_bytes
+          or on (job, instance, pair) label_replace(outlive_problem{kind="pair_nearly_full"}, "pair", "$1", "subject", "(.*)")
         for: 10m
         labels: { severity: warning }
         annotations:

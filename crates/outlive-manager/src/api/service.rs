@@ -372,7 +372,12 @@ impl Manager for Service {
             let mut answer = shared.units.while_allowed(&caller, &want, report).await?;
             if request.leaving {
                 let has_failed = request.member.as_ref().is_some_and(|it| !it.why.is_empty());
-                let occasion = if has_failed {
+                // A heap needs a backup only if it has had one, so that must not be forgotten.
+                let is_heap = request
+                    .member
+                    .as_ref()
+                    .is_some_and(|it| it.kind() == v1::MemberKind::Heap);
+                let occasion = if has_failed || is_heap && shared.pairs.attendance(&request.pair).living < 2 {
                     Occasion::Report
                 } else {
                     Occasion::Reduction

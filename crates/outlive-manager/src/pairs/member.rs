@@ -41,6 +41,10 @@ impl Member {
             && self.status.generation > 0
     }
 
+    pub(super) fn says(&self, condition: Condition) -> bool {
+        self.status.known_conditions().contains(&condition)
+    }
+
     /// Whether it reported a moment ago. It may have lost its connection since and be back soon, so
     /// its state still counts.
     pub(super) fn is_present(&self) -> bool {

@@ -21,6 +21,7 @@ use self::member::Member;
 use self::orders::Asking;
 use crate::limits;
 
+mod jobs;
 pub(crate) mod lines;
 mod member;
 mod orders;
@@ -142,7 +143,7 @@ impl Pairs {
 
     /// Whether members have reported for this pair.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.lock().contains_key(name)
+        self.lock().get(name).is_some_and(|pair| !pair.is_over())
     }
 
     pub(crate) fn attendance(&self, name: &str) -> Attendance {
@@ -150,11 +151,11 @@ impl Pairs {
         let Some(pair) = pairs.get(name) else {
             return Attendance::default();
         };
-        let count = |state| pair.in_state(state).count() as u64;
+        let count = |state| pair.in_state(state).filter(|it| !it.is_job()).count() as u64;
         Attendance {
             serving: count(MemberState::Primary).min(1) * (1 + count(MemberState::Backup)),
             living: pair.living().count() as u64,
-            is_stopped: pair.is_stopped,
+            is_stopped: pair.is_stopped || pair.has_finished(),
             pause: pair.pause,
         }
     }
@@ -176,8 +177,9 @@ impl Pairs {
         let last = pair.members.iter().max_by_key(|member| member.heard)?;
         let member = last.status.address.clone();
         let has_silent = pair.in_state(MemberState::Gone).next().is_some();
-        Some(match pair.is_stopped {
+        Some(match pair.is_stopped || pair.has_finished() {
             true => Absence::Intended,
+            false if pair.is_over() => return None,
             false => Absence::Missed { member, has_silent },
         })
     }
@@ -186,7 +188,9 @@ impl Pairs {
     pub(crate) fn status(&self, is_shown: impl Fn(&str) -> bool) -> Vec<PairStatus> {
         let mut pairs = self.lock();
         forget_ended(&mut pairs);
-        let shown = pairs.iter().filter(|(name, _)| is_shown(name));
+        let shown = pairs
+            .iter()
+            .filter(|(name, pair)| is_shown(name) && !pair.is_over());
         shown.map(|(name, pair)| pair.status(name)).collect()
     }
 
@@ -205,6 +209,11 @@ impl Pairs {
             make_room(&mut pairs)?;
         }
         let pair = pairs.entry(request.pair.clone()).or_default();
+        if pair.is_over() {
+            // The next run of a job has nothing to do with the members of the last one.
+            pair.members.retain(|member| member.status.id == status.id);
+            (pair.last_takeover, pair.last_primary) = Default::default();
+        }
         if let Some(takeover) = request.takeover {
             pair.last_takeover = Some(takeover);
         }

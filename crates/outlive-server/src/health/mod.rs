@@ -13,6 +13,7 @@ pub(crate) mod builds;
 mod clients;
 mod damage;
 mod expiry;
+pub(crate) mod heaps;
 mod kind;
 pub mod managers;
 pub mod mirrors;

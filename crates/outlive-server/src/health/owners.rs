@@ -8,10 +8,15 @@ use outlive::{Duty, RegionKind, RegionView, StatusView};
 
 use super::kind::MEMBERS_FIND_MANAGER;
 use super::views::named;
-use super::{Kind, Problem};
+use super::{Kind, Problem, heaps};
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
-    let reported: HashSet<_> = status.pairs.iter().map(|pair| &pair.name).collect();
+    let reported: HashSet<_> = status
+        .pairs
+        .iter()
+        .filter(|pair| !heaps::is_job(pair))
+        .map(|pair| &pair.name)
+        .collect();
     let regions = status.regions.iter();
     let is_copy = |region: &RegionView| {
         region

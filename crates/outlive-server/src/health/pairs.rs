@@ -10,7 +10,7 @@ use outlive::{
 };
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
-use super::{Kind, Problem, clients, expiry, managers, mirrors, views};
+use super::{Kind, Problem, clients, expiry, heaps, managers, mirrors, views};
 use crate::text::{age_text, size};
 
 /// A member's clock may differ from the manager's by less than this.
@@ -71,7 +71,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     standbys.retain(|it| !expiry::has_ended_at_standby(status, &it.manager.address));
     let of = |pair: &PairView| {
         let mut problems = of_pair(pair, regions.get(&pair.name).copied());
-        if problems.iter().all(|it| it.kind != Kind::NotReady) {
+        if !heaps::is_job(pair) && problems.iter().all(|it| it.kind != Kind::NotReady) {
             problems.extend(
                 shut_out(pair, &ports)
                     .or_else(|| wrong_clock(pair, &standbys))
@@ -86,6 +86,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
             status
                 .pairs
                 .iter()
+                .filter(|pair| !heaps::is_job(pair))
                 .filter_map(|pair| one_machine(pair, regions.get(&pair.name)?)),
         );
     }
@@ -110,7 +111,18 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
 pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
     let stopped = status.pairs.iter().filter(|pair| pair.is_stopped);
     let stopped = stopped.map(|pair| format!("pair {} was stopped by an operator", pair.name));
-    stopped.chain(status.pairs.iter().filter_map(clients::note))
+    let services = status
+        .pairs
+        .iter()
+        .filter(|pair| heaps::is_heap(pair) && !heaps::is_job(pair));
+    let alone = services.filter(|pair| {
+        let region = status.regions.iter().find(|region| region.name == pair.name);
+        primary(pair).is_some() && heaps::runs_alone(pair, region)
+    });
+    let alone = alone.map(|pair| format!("heap {} runs without a backup process", pair.name));
+    stopped
+        .chain(alone)
+        .chain(status.pairs.iter().filter_map(clients::note))
 }
 
 /// The problems of one pair. `region` is the pair's, if the status has it.
@@ -118,6 +130,15 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
     let name = &pair.name;
     let problem = |kind, text| Problem::new(kind, &[name], text);
     let mut problems = Vec::new();
+    let pause = pair.is_paused.then(|| {
+        problem(
+            Kind::Paused,
+            format!("no backup of pair {name} takes over by itself"),
+        )
+    });
+    if heaps::is_job(pair) || region.is_some_and(|region| heaps::is_retired(pair, region)) {
+        return Vec::from_iter(pause);
+    }
     match Service::of(pair, region) {
         Service::Stopped if pair.is_stopped => return problems,
         Service::Stopped => problems.push(holding(pair, region).unwrap_or_else(|| unserved(pair))),
@@ -129,6 +150,7 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
             let text = format!("it is not known whether pair {name} is served: {why}");
             problems.push(problem(Kind::PrimaryUnheard, text));
         }
+        Service::Served if heaps::runs_alone(pair, region) => {}
         Service::Served if in_state(pair, MemberState::Backup).next().is_none() => {
             problems.push(without_backup(pair));
         }
@@ -144,10 +166,7 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
         ));
     }
     problems.extend(clients::problems(pair));
-    if pair.is_paused {
-        let text = format!("no backup of pair {name} takes over by itself");
-        problems.push(problem(Kind::Paused, text));
-    }
+    problems.extend(pause);
     let living = views::members(pair).filter(|member| member.state.lives());
     for member in living.filter(|member| !member.warning.is_empty()) {
         let text = format!("pair {name} on {}: {}", member.address, member.warning);
@@ -368,12 +387,15 @@ fn doubt(backup: &MemberView, primary: &MemberView, region: &RegionView) -> Opti
 }
 
 fn lack_of_room(pair: &PairView) -> Option<Problem> {
-    let is_near = |it: &&MemberView| exceeds(it.state_bytes, PAIR_NEARLY_FULL_PERCENT, it.max_state_bytes);
+    let is_near = |it: &&MemberView| {
+        !it.has(Condition::CanGrow) && exceeds(it.state_bytes, PAIR_NEARLY_FULL_PERCENT, it.max_state_bytes)
+    };
     let full = pair.members.iter().find(|member| is_full(member));
     let member = full.or_else(|| pair.members.first().filter(is_near))?;
     let (kind, effect) = match (full, member.kind) {
         (None, _) => (Kind::PairNearlyFull, "will soon refuse to grow"),
         (Some(_), Some(MemberKind::Program)) => (Kind::DirectoryFull, "gets ENOSPC in its directory"),
+        (Some(_), Some(MemberKind::Heap)) => (Kind::PairFull, "refuses allocations in its heap"),
         (Some(_), _) => (Kind::PairFull, "takes only what makes its state smaller"),
     };
     let (name, has, of) = (&pair.name, size(member.state_bytes), size(member.max_state_bytes));
@@ -400,7 +422,7 @@ pub fn is_full(member: &MemberView) -> bool {
         Some(MemberKind::Program) => DIRECTORY_FULL_PERCENT,
         _ => 100,
     };
-    exceeds(member.state_bytes, percent, member.max_state_bytes)
+    member.has(Condition::Full) || exceeds(member.state_bytes, percent, member.max_state_bytes)
 }
 
 /// Why a member neither serves nor follows.

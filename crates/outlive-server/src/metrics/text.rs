@@ -18,7 +18,7 @@ use super::tables::{
     Metric, OF_COPIES, OF_MEMBERS, OF_PAIRS, OF_REGIONS, OF_UNITS, UNIT_HEALTHY, of_mirrored_regions,
 };
 use crate::health::views::members;
-use crate::health::{Health, builds, mirrors};
+use crate::health::{Health, builds, heaps, mirrors};
 use crate::text::hex;
 
 /// The data of one answer.
@@ -153,14 +153,15 @@ impl Page<'_> {
             OF_COPIES,
             copies.map(|copy| ([("region", copy.region.clone())], copy)),
         )?;
+        // Alert rules for pairs would take a job that has finished for an outage.
+        let pairs = status.pairs.iter().filter(|pair| !heaps::is_heap(pair));
         self.family(
             MetricType::Gauge,
             "pair_members",
             "Members by what they do now, or by what became of them",
-            status.pairs.iter().flat_map(count_members),
+            pairs.clone().flat_map(count_members),
         )?;
-        self.table(OF_MEMBERS, status.pairs.iter().flat_map(labelled_members))?;
-        let pairs = status.pairs.iter();
+        self.table(OF_MEMBERS, pairs.clone().flat_map(labelled_members))?;
         self.table(OF_PAIRS, pairs.map(|pair| ([("pair", pair.name.clone())], pair)))
     }
 
