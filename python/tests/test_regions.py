@@ -329,3 +329,15 @@ def test_a_region_with_other_copies_than_were_asked_for_is_used_with_a_warning(s
         session.open(name, size="1MiB", copies=3).close()
     with pytest.raises(outlive.Error, match="cannot be on 3 copies"):
         session.create(f"{name}-2", "1MiB", copies=2, min_copies=3)
+
+
+def test_another_content_is_opened_only_on_request(session, name):
+    with session.open(name, size="1MiB", content="pair") as region:
+        region.save(b"state")
+    for plain in session.open, session.stand_by:
+        with pytest.raises(outlive.Invalid, match="holds the state of a process pair"):
+            plain(name)
+    with pytest.raises(outlive.Invalid, match="is no content"):
+        session.open(name, content="pear")
+    session.open(name, content="any").close()
+    assert session.read(name).content() == "pair"

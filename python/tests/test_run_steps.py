@@ -25,7 +25,7 @@ OLD_RUN = Path(__file__).parent / "runs" / "627c14c0"
 
 def test_pins_are_in_the_region(session, name):
     go_on(session, name, 4, pin=[1, 4])
-    with session.open(name) as region:
+    with session.open(name, content="any") as region:
         for _ in range(10):
             region.save(b"other")
     with pytest.raises(outlive.Exists) as raised:

@@ -18,6 +18,12 @@ const FOLDER: &str = "target/previous-release";
 const INTENDED_DIFFERENCES: &[&str] = &[
     // Tied weights are exported under every name, so there is nothing to warn of.
     "tests/test_torch.py::test_weights_that_other_tools_would_miss_are_named",
+    // These open the region of a run or a group as plain checkpoints, the first after each test.
+    "tests/test_dcp_steps.py",
+    "tests/test_run_names.py::test_an_open_whose_answer_was_lost_does_not_fence_its_own_job",
+    "tests/test_run_steps.py::test_pins_are_in_the_region",
+    "tests/test_torch.py::test_a_run_that_grows_during_a_read_is_found",
+    "tests/trainer/test_resume.py::test_a_replaced_job_leaves_its_successors_files_alone",
 ];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {

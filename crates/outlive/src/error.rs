@@ -195,7 +195,7 @@ pub enum Error {
     },
     /// The region belongs to another kind of owner. Nothing was changed, and no owner was fenced.
     /// See [`Declaration`](crate::Declaration).
-    #[error("region {region} holds {holds}, which this would destroy: choose another name, or delete it")]
+    #[error("region {region} holds {holds}, which this would destroy: choose another name")]
     OtherContent {
         /// The region's name.
         region: String,

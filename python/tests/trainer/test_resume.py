@@ -347,7 +347,7 @@ def test_a_replaced_job_leaves_its_successors_files_alone(make, train, session, 
         def on_step_begin(self, args, state, control, **kwargs):
             if state.global_step == 1:
                 assert outlive.torch.steps(name, session=session) == [1]
-                with session.open(name, take_over=True) as successor:
+                with session.open(name, take_over=True, content="training_run") as successor:
                     successor.save(b"step 2")
 
     trainer = make(Hangs(), save_strategy=strategy, save_steps=2, metric_for_best_model="loss")

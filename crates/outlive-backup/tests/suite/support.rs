@@ -78,6 +78,7 @@ impl Site {
 
     pub(crate) fn own(&self, name: &str) -> Primary {
         self.session
+            .declaring(outlive::Declaration::maintenance())
             .primary(
                 name,
                 &OpenOptions {

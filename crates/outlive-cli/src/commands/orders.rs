@@ -28,6 +28,8 @@ pub(crate) struct Pause {
 }
 
 /// End a pause, and turn automatic takeovers on again
+///
+/// Without a pause, it tells `outlive status` to expect only the members that run now.
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// The name of the pair or program

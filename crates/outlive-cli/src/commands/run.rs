@@ -404,7 +404,8 @@ fn failure(error: SupervisorError, name: &str) -> Failure {
         SupervisorError::Directory(RunError::Region(Error::Corrupt { .. })) => {
             Failure::from_error(Exit::Failure, &error).and(ADOPT)
         }
-        SupervisorError::Region(error) => error.into(),
+        SupervisorError::Region(error @ Error::OtherContent { .. }) => Failure::from_error(Exit::Failure, &error),
+SupervisorError::Region(error) => error.into(),
         SupervisorError::Lost { source: Error::Lost { .. } | Error::Older { .. } | Error::Corrupt { .. }, .. } => {
             Failure::from_error(Exit::Failure, &error).and("--adopt gives the region this directory's files")
         }

@@ -52,7 +52,7 @@ fn paste(world: &World, command: &str) {
     ends_well(shell.env("PATH", folder), &[0]);
 }
 
-fn member(world: &World, role: &str) -> (Process, redis::Client) {
+pub(crate) fn member(world: &World, role: &str) -> (Process, redis::Client) {
     let member = Process::start(world.member("8MiB"));
     let address = member.member_address();
     member.await_role(role);
@@ -226,11 +226,9 @@ fn the_next_manager_misses_a_pair_that_ended_in_good_order_unless_it_was_stopped
         let (mut primary, mut client) = member(&site.world, "primary");
         eventually(|| client.set::<_, _, ()>("count", 1).is_ok());
         await_problem(&site.world, Kind::NoBackup);
-        let generation = || site.world.json(&["region", "show", "cache"])[0]["generation"].clone();
-        let served = generation();
         primary.signal(rustix::process::Signal::TERM);
         assert_eq!(primary.wait(), 0);
-        eventually(|| generation() != served);
+        eventually(|| site.world.json(&["region", "show", "cache"])[0]["purpose"]["members"] == 1);
         if is_stopped {
             site.world.ok(&["stop", "cache"]);
         }

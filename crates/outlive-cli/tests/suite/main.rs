@@ -55,6 +55,7 @@ mod pair;
 mod pair_regions;
 mod pods;
 mod producers;
+mod purposes;
 mod raw_regions;
 mod rdma;
 mod recovered_sites;

@@ -63,7 +63,10 @@ fn a_standby_does_not_build_on_a_foreign_snapshot() {
     let standby = open(&session, "b");
     heap.close().unwrap();
     assert!(refuse_heap(&session, "h").is_err());
-    let other = session.primary("h", &OpenOptions::default()).unwrap();
+    let other = session
+        .declaring(outlive::Declaration::maintenance())
+        .primary("h", &OpenOptions::default())
+        .unwrap();
     other.save("something else").unwrap().wait().unwrap();
     other.close().unwrap();
     assert!(matches!(standby.own(), Err(Error::NotAHeap { .. })));
@@ -76,7 +79,10 @@ fn a_missing_commit_is_an_error() {
     let mut heap = own(&session, &options("a"));
     (0..2).for_each(|_| commit(&mut heap));
     heap.close().unwrap();
-    let other = session.primary("h", &OpenOptions::default()).unwrap();
+    let other = session
+        .declaring(outlive::Declaration::maintenance())
+        .primary("h", &OpenOptions::default())
+        .unwrap();
     let sets = other.read_all().unwrap();
     other.save(sets.snapshot.unwrap().bytes).unwrap().wait().unwrap();
     other.append(&sets.updates[1].bytes).unwrap().wait().unwrap();

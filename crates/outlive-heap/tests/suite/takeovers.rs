@@ -38,7 +38,10 @@ fn that_fails_without_the_announcement() {
 /// Takes a large commit as far as its announcement. Returns its owner, its header, and the bytes of
 /// the snapshot before it.
 fn announce_next(session: &outlive::Session) -> (outlive::Primary, Header, Vec<u8>) {
-    let owner = session.primary("h", &OpenOptions::default()).unwrap();
+    let owner = session
+        .declaring(outlive::Declaration::maintenance())
+        .primary("h", &OpenOptions::default())
+        .unwrap();
     let snapshot = owner.read_all().unwrap().snapshot.unwrap().bytes;
     let (_, mut header, bytes) = Header::decode(&snapshot).unwrap();
     header.commit += 1;
@@ -108,6 +111,7 @@ fn a_fenced_owner_commits_nothing() {
     let session = server.session();
     let mut heap = own(&session, &options("a"));
     session
+        .declaring(outlive::Declaration::maintenance())
         .backup("h")
         .unwrap()
         .takeover(&Default::default())
@@ -193,7 +197,10 @@ fn growth_uses_the_room_of_an_interrupted_attempt() {
     let server = Server::in_memory("32MiB");
     let (session, mut options) = (server.session(), options("a"));
     own(&session, &options).close().unwrap();
-    let interrupted = session.primary("h", &Default::default()).unwrap();
+    let interrupted = session
+        .declaring(outlive::Declaration::maintenance())
+        .primary("h", &Default::default())
+        .unwrap();
     interrupted.extender().extend(16 << 20).unwrap();
     interrupted.close().unwrap();
     options.size = 4 << 20;
@@ -252,7 +259,11 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
             heartbeat: Duration::ZERO,
             ..OpenOptions::default()
         };
-        let owner = process.session().primary("h", &silent).unwrap();
+        let owner = process
+            .session()
+            .declaring(outlive::Declaration::maintenance())
+            .primary("h", &silent)
+            .unwrap();
         let [_, second] = ["the first in flight", "the second"].map(|it| owner.append(it).unwrap());
         second.wait().unwrap();
         process.kill();

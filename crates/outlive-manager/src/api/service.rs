@@ -18,7 +18,7 @@ use outlive_proto::v1::{
     CloseRegionRequest, CloseRegionResponse, CreateRegionRequest, DeleteRegionRequest, DeleteRegionResponse,
     DescribeRegionRequest, DirectRequest, DirectResponse, IssueIdentityRequest, IssueIdentityResponse,
     ListIdentitiesRequest, ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse,
-    OpenCatalogRequest, OpenRegionRequest, Opened, PairOrder, ReconnectRegionRequest, Region, RegionEvent,
+    OpenCatalogRequest, OpenRegionRequest, Opened, ReconnectRegionRequest, Region, RegionEvent,
     RehomeRequest, RehomeResponse, RenameRegionRequest, ReportMemberRequest, ReportMemberResponse,
     ReportTakeoverRequest, ReportTakeoverResponse, ResizeRegionRequest, RevokeIdentityRequest,
     RevokeIdentityResponse, StatusRequest, StatusResponse, SwitchoverRequest, SwitchoverResponse,
@@ -33,7 +33,6 @@ use crate::access::{auth, call_audit};
 use crate::api::failure_audit::CallAudit;
 use crate::api::state::ManagerState;
 use crate::label;
-use crate::ownership::expectations::Occasion;
 use crate::site::certificates::ms_between;
 use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
@@ -366,24 +365,17 @@ impl Manager for Service {
             if let Some(member) = &mut report.member {
                 member.host = host_of_caller(&shared.units, &caller);
                 member.clock_skew_ms = clock_skew_ms(member.unix_ms);
+                // A process with a mistyped name is answered, but does not become a member.
+                report.asks |= shared
+                    .units
+                    .named(&request.pair)
+                    .is_some_and(|region| region.excludes(member));
             }
             let report = shared.pairs.report(report, caller.source);
             let want = wanted(&shared, &caller, &request);
             let mut answer = shared.units.while_allowed(&caller, &want, report).await?;
-            if request.leaving {
-                let has_failed = request.member.as_ref().is_some_and(|it| !it.why.is_empty());
-                // A heap needs a backup only if it has had one, so that must not be forgotten.
-                let is_heap = request
-                    .member
-                    .as_ref()
-                    .is_some_and(|it| it.kind() == v1::MemberKind::Heap);
-                let occasion = if has_failed || is_heap && shared.pairs.attendance(&request.pair).living < 2 {
-                    Occasion::Report
-                } else {
-                    Occasion::Reduction
-                };
-                // The member ends whatever the answer is.
-                drop(shared.expectations.record(&request.pair, occasion).await);
+            if let Some(member) = request.member.as_ref().filter(|_| request.leaving) {
+                shared.expectations.note_departure(&request.pair, member).await;
             }
             let region = shared.units.named(&request.pair);
             if let Some(region) = &region {
@@ -468,7 +460,8 @@ impl Takeovers for Service {
                 label::check("the new owner", &steps.member)?;
             }
             if let Some(said) = &report.declaration {
-                let revised = |now: &KnownRegion| match now.declared(Some(said)) {
+                let living = shared.pairs.attendance(&report.name).living;
+                let revised = |now: &KnownRegion| match now.declared(Some(said), living) {
                     Ok(purpose) if now.id == region.id && now.generation <= report.generation => purpose,
                     _ => now.purpose.clone(),
                 };
@@ -489,29 +482,11 @@ impl Pairs for Service {
             let timeout = Duration::from_millis(request.timeout_ms);
             let directing = shared.pairs.direct(&request.pair, request.order(), timeout);
             let want = wanted(&shared, &caller, &request);
-            let directed = shared.units.while_allowed(&caller, &want, directing).await;
-            let is_unknown = directed
-                .as_ref()
-                .is_err_and(|error| error.code == v1::ErrorCode::NoSuchPair);
-            let done = match is_unknown
-                && request.order() == PairOrder::Stop
-                && shared.expectations.is_missed(&request.pair)
-            {
-                true => DirectResponse::default(),
-                false => directed?,
-            };
-            let occasion = match request.order() {
-                PairOrder::Stop if done.obeyed.is_empty() => Occasion::Retirement,
-                PairOrder::Stop => Occasion::Stop,
-                PairOrder::Resume => Occasion::Reduction,
-                PairOrder::Pause | PairOrder::Unspecified => Occasion::Report,
-            };
-            match shared.expectations.record(&request.pair, occasion).await {
-                Err(error) if is_unknown => return Err(error),
-                // Members obey also while their region is unreachable.
-                Err(error) => tracing::warn!(pair = request.pair, %error, "an order is not recorded yet"),
-                Ok(()) => {}
-            }
+            let directing = shared.units.while_allowed(&caller, &want, directing);
+            let done = shared
+                .expectations
+                .order(&request.pair, request.order(), directing)
+                .await?;
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
             shared.units.audit.record(&entry);
             Ok(done)

@@ -209,8 +209,12 @@ impl Membership {
             (Some(Work::Make(role)), None, Some(region)) => {
                 let data = first_view(&region);
                 let part = NewPart::prepare(Arc::clone(unit), region.entry(), role, data).await?;
-                part.commit(region.members.clone().unwrap_or_default(), region.rule)
-                    .await
+                part.commit(
+                    region.members.clone().unwrap_or_default(),
+                    region.rule,
+                    region.purpose,
+                )
+                .await
             }
             (Some(Work::Update), Some(part), Some(region)) => self.update(&part, &region).await,
             (Some(Work::Grow), Some(part), Some(region)) => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use outlive_layout::catalog::{Duty, Purpose};
 use outlive_proto::ControlError;
-use outlive_proto::v1::{ArchiveStatus, ErrorCode};
+use outlive_proto::v1::{ArchiveStatus, DirectResponse, ErrorCode, MemberKind, MemberStatus, PairOrder};
 use tokio::sync::Semaphore;
 
 use crate::catalog::now_ms;
@@ -30,7 +30,7 @@ pub(crate) struct Expectations {
 
 /// Why the members of a region are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Occasion {
+enum Occasion {
     /// The number can only rise.
     Report,
     /// A member has left on request, or an operator accepts the present number.
@@ -64,12 +64,67 @@ impl Expectations {
         }
     }
 
+    /// Records that a member ends.
+    pub(crate) async fn note_departure(&self, name: &str, member: &MemberStatus) {
+        // A heap needs a backup only if it has had one, so that must not be forgotten.
+        let leaves_heap_alone =
+            member.kind() == MemberKind::Heap && self.site.pairs.attendance(name).living < 2;
+        let occasion = match member.why.is_empty() && !leaves_heap_alone {
+            true => Occasion::Reduction,
+            false => Occasion::Report,
+        };
+        // The member ends whatever the answer is.
+        drop(self.record(name, occasion).await);
+    }
+
+    /// Records an operator's order once `directing` has given it to the members. A service that
+    /// only the catalog knows can be stopped, too.
+    ///
+    /// # Errors
+    /// Those of `directing`; for such a service, those of the region's units.
+    pub(crate) async fn order(
+        &self,
+        name: &str,
+        order: PairOrder,
+        directing: impl Future<Output = Result<DirectResponse, ControlError>>,
+    ) -> Result<DirectResponse, ControlError> {
+        let stored = self
+            .site
+            .units
+            .named(name)
+            .map_or(0, |region| region.purpose.pause);
+        let was_paused = stored.max(self.site.pairs.attendance(name).pause) % 2 == 1;
+        let done = match directing.await {
+            Err(error)
+                if error.code == ErrorCode::NoSuchPair
+                    && order == PairOrder::Stop
+                    && self.is_missed(name) =>
+            {
+                self.record(name, Occasion::Retirement).await?;
+                return Ok(DirectResponse::default());
+            }
+            directed => directed?,
+        };
+        let occasion = match order {
+            PairOrder::Stop if done.obeyed.is_empty() => Occasion::Retirement,
+            PairOrder::Stop => Occasion::Stop,
+            // A host may not be back yet when its maintenance ends.
+            PairOrder::Resume if !was_paused => Occasion::Reduction,
+            _ => Occasion::Report,
+        };
+        // Members obey also while their region is unreachable.
+        if let Err(error) = self.record(name, occasion).await {
+            tracing::warn!(pair = name, %error, "an order is not recorded yet");
+        }
+        Ok(done)
+    }
+
     /// Returns when the change is recorded, since a shutdown of the whole site ends the manager
     /// next. The work goes on if the caller does not wait.
     ///
     /// # Errors
     /// Those of the region's units; `TIMED_OUT`.
-    pub(crate) async fn record(&self, name: &str, occasion: Occasion) -> Result<(), ControlError> {
+    async fn record(&self, name: &str, occasion: Occasion) -> Result<(), ControlError> {
         let (this, pair) = (self.clone(), name.to_owned());
         let recording = tokio::spawn(async move {
             record_absence(
@@ -90,7 +145,7 @@ impl Expectations {
     }
 
     /// Whether the catalog expects a service for this region, and nothing owns it.
-    pub(crate) fn is_missed(&self, name: &str) -> bool {
+    fn is_missed(&self, name: &str) -> bool {
         self.site.units.named(name).is_some_and(|region| {
             let is_expected = region.purpose.members > 0 || region.is_service(region.lost_owner());
             is_expected
@@ -108,7 +163,7 @@ impl Expectations {
         let revised = |region: &KnownRegion| {
             region.revised(|purpose| {
                 purpose.max_backup_age_s = report.max_age_s.unwrap_or(purpose.max_backup_age_s);
-                // A follower reports every second, and is recorded ten times within the allowed age.
+                // Of the many reports of a follower, ten are recorded within the allowed age.
                 let step_ms = if report.follows {
                     purpose.max_backup_age_s.saturating_mul(100)
                 } else {

@@ -69,7 +69,8 @@ impl Grants {
         let (_lock, mut region) = self.lock(caller, &want, request.mirrors).await?;
         let granted = if is_primary {
             let owner = owner_label(&request.owner, caller)?;
-            let purpose = region.declared(request.declaration.as_ref())?;
+            let living = self.inspector.pairs.attendance(&region.name).living;
+            let purpose = region.declared(request.declaration.as_ref(), living)?;
             // Check before the standby tickets are voided: a caller that is refused must not cost
             // the region its successors.
             if !request.take_over {
@@ -136,7 +137,8 @@ impl Grants {
         let want = request.want();
         let (_lock, region) = self.lock(caller, &want, request.mirrors).await?;
         check_meant(&region, &request.region_id)?;
-        let purpose = region.declared(request.declaration.as_ref())?;
+        let living = self.inspector.pairs.attendance(&region.name).living;
+        let purpose = region.declared(request.declaration.as_ref(), living)?;
         // Check before the standby tickets are voided: a caller that is too late must not cost the
         // region its successors.
         check_expected(&region, request.expected_generation)?;

@@ -228,7 +228,17 @@ impl Regions {
             parts.for_each(NewPart::give_back);
             return Err(changed_meanwhile(&now));
         }
-        let made = every(parts.map(|part| part.commit(members.clone(), rule)).collect()).await;
+        let purpose = self
+            .units
+            .identified(id)
+            .map(|now| now.purpose)
+            .unwrap_or_default();
+        let made = every(
+            parts
+                .map(|part| part.commit(members.clone(), rule, purpose.clone()))
+                .collect(),
+        )
+        .await;
         let Some(error) = made.into_iter().find_map(Result::err) else {
             return Ok(lock);
         };

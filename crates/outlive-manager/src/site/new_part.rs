@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use outlive_layout::catalog::{CopyRule, Members, Record, RegionEntry};
+use outlive_layout::catalog::{CopyRule, Members, Purpose, Record, RegionEntry};
 use outlive_layout::view::{VIEW_OFFSETS, View, WITNESS_BYTES};
 use outlive_layout::{MemberRole, RegionKind, UnitId};
-use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
+use outlive_proto::{ControlError, formats};
 
 use crate::catalog::{RegionRecord, Reservation, unit_extents};
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
@@ -21,6 +21,8 @@ pub(crate) struct NewPart {
     attachment: Arc<Attachment>,
     reservation: Reservation,
     entry: RegionEntry,
+    /// Whether the unit has the format level for a purpose.
+    may_declare: bool,
 }
 
 impl NewPart {
@@ -52,14 +54,23 @@ impl NewPart {
             attachment,
             reservation,
             entry,
+            may_declare: unit.catalog.format_level() >= formats::PURPOSES,
         })
     }
 
-    /// Names the part, and the region's members and rule, in the unit's catalog.
-    pub(crate) async fn commit(self, members: Members, rule: CopyRule) -> Result<(), ControlError> {
+    /// Names the part, and the region's members, rule and purpose, in the unit's catalog.
+    pub(crate) async fn commit(
+        self,
+        members: Members,
+        rule: CopyRule,
+        purpose: Purpose,
+    ) -> Result<(), ControlError> {
         let region = self.entry.region;
         let mut change = vec![created(&self.entry), Record::MembersSet { region, members }];
         change.extend(rule_change(region, CopyRule::TWO, rule));
+        if self.may_declare && purpose.revision > 0 {
+            change.push(Record::PurposeSet { region, purpose });
+        }
         let outcome = self.attachment.try_commit(change).await;
         self.reservation.end(&outcome);
         outcome

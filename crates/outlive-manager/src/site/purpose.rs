@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use outlive_layout::catalog::{Content, Duty, Purpose, valid_name};
-use outlive_proto::v1::{Declaration, RegionPurpose};
+use outlive_proto::v1::{Declaration, MemberKind, MemberStatus, RegionPurpose};
 use outlive_proto::{ControlError, sentences};
 
 use crate::catalog::now_ms;
@@ -64,13 +64,19 @@ impl KnownRegion {
                 .any(|unit| unit.catalog.purpose_change(self.id, purpose).is_some())
     }
 
-    /// Its purpose under a new owner.
+    /// Its purpose under a new owner, while so many members are `living`.
     ///
     /// # Errors
     /// `INVALID`, also if the region has got another content since the owner checked it.
-    pub(crate) fn declared(&self, declaration: Option<&Declaration>) -> Result<Purpose, ControlError> {
+    pub(crate) fn declared(
+        &self,
+        declaration: Option<&Declaration>,
+        living: u64,
+    ) -> Result<Purpose, ControlError> {
+        // `outlive takeover` retires a service only if none of its members is left.
+        let remaining = if living > 0 { self.purpose.members } else { 0 };
         let Some(said) = declaration else {
-            return Ok(self.revised(|it| (it.content, it.duty, it.members) = (None, None, 0)));
+            return Ok(self.revised(|it| (it.content, it.duty, it.members) = (None, None, remaining)));
         };
         if !said.parent.is_empty() && !valid_name(&said.parent) {
             return Err(invalid("the parent is no valid name of a region".to_owned()));
@@ -92,9 +98,8 @@ impl KnownRegion {
                 }
                 (purpose.content, purpose.parent) = (content, said.parent.clone());
             }
-            // This is how `outlive takeover` retires a service.
             if duty == Some(Duty::Job) {
-                purpose.members = 0;
+                purpose.members = purpose.members.min(remaining);
             }
             purpose.duty = duty.or(purpose.duty);
         }))
@@ -122,6 +127,18 @@ impl KnownRegion {
                 .purpose
                 .duty
                 .map_or_else(|| sentences::is_service(owner), |duty| duty != Duty::Job)
+    }
+
+    /// Whether a process that has not opened it yet will be refused for its content.
+    pub(crate) fn excludes(&self, member: &MemberStatus) -> bool {
+        let wanted = match member.kind() {
+            MemberKind::Service | MemberKind::KeyValue => Content::Pair,
+            MemberKind::Program => Content::Directory,
+            MemberKind::Heap => Content::Heap,
+            MemberKind::Unspecified => return false,
+        };
+        let is_new = member.generation == 0 && member.held.is_none();
+        is_new && self.purpose.content.is_some_and(|held| held.excludes(wanted))
     }
 
     /// Its purpose, as clients see it.

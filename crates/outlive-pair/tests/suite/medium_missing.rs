@@ -274,7 +274,14 @@ async fn a_new_member_waits_for_the_only_copy(finds_owner: bool) {
     becomes(&second, Role::Holding).await;
 
     let session = server.session();
-    let open = || block_in_place(|| session.primary("pair", &Default::default()).ok());
+    let open = || {
+        block_in_place(|| {
+            session
+                .declaring(outlive::Declaration::maintenance())
+                .primary("pair", &Default::default())
+                .ok()
+        })
+    };
     let passing = match finds_owner {
         true => Some(eventually(open).await),
         false => None,

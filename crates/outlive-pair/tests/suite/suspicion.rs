@@ -42,7 +42,10 @@ async fn false_suspicion_is_harmless() {
     for _ in 0..4 {
         let session = server.session();
         let mistaken = tokio::task::spawn_blocking(move || {
-            let mut backup = session.backup("pair").expect("a backup");
+            let mut backup = session
+                .declaring(outlive::Declaration::maintenance())
+                .backup("pair")
+                .expect("a backup");
             backup.read_all().expect("read");
             // Losing the race to a member serves the test as well.
             drop(backup.takeover(&outlive::TakeoverOptions::owner("mistaken")));

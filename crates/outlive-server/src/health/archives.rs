@@ -26,7 +26,7 @@ fn overdue(status: &StatusView, region: &RegionView) -> Option<Problem> {
         .chain(region.purpose.backup_age)
         .min()
     {
-        _ if own().any(|it| is_problem(it)) => return None,
+        _ if own().any(is_problem) => return None,
         Some(age) if age < allowed => return None,
         Some(age) => format!("the newest backup of {name} is {} old", age_text(age)),
         None => format!("no backup of {name} is known"),

@@ -2,14 +2,44 @@
 
 use std::time::Duration;
 
+use outlive_proto::{formats, v1};
+
 use outlive_proto::v1::ArchiveStatus;
 
-use crate::{ArchiveReport, Result, Session};
+use crate::{ArchiveReport, Error, Result, Session};
 
 /// The next report replaces this one, so it gets one attempt of this length.
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 impl Session {
+    /// Declares how old a region's newest stored backup may be before the status reports it. Zero
+    /// withdraws that. Needs the right to read the region.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchRegion`]; [`Error::Invalid`] while the site's upgrade is not finished.
+    pub fn expect_backups(&self, name: &str, max_age: Duration) -> Result<()> {
+        if !max_age.is_zero() {
+            self.describe(name)?;
+            let allowed = formats::require(
+                self.format_level()?,
+                formats::PURPOSES,
+                "a longest age for backups",
+            );
+            allowed.map_err(|error| Error::from_control(error, name))?;
+        }
+        let report = v1::ArchiveStatus {
+            region: name.to_owned(),
+            max_age_s: Some(crate::session::seconds(max_age).into()),
+            ..v1::ArchiveStatus::default()
+        };
+        let client = self.control().archives.clone();
+        let answer = self.call(name, move |_| {
+            let (mut client, report) = (client.clone(), report.clone());
+            async move { client.report_archive(report).await }
+        });
+        answer.result.map(drop)
+    }
+
     /// Replaces what the status says about a stored backup. Returns the manager's time, in
     /// milliseconds since 1970. A report with an empty target only asks for that time.
     ///

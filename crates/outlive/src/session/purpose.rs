@@ -1,9 +1,8 @@
 //! Checks a region's content before it is opened for writing. Every owner passes through here.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use outlive_proto::{formats, v1};
+use outlive_proto::v1;
 
 use super::{Session, label};
 use crate::{BackupOptions, Content, Declaration, Error, OpenOptions, RegionKind, RegionView, Result};
@@ -25,34 +24,6 @@ impl Session {
     /// [`Error::Unreachable`].
     pub fn content(&self, region: &RegionView) -> Result<Option<Content>> {
         content(region, || self.backup(&region.name)?.recognise())
-    }
-
-    /// Declares how old a region's newest stored backup may be before the status reports it. Zero
-    /// withdraws that. Needs the right to read the region.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchRegion`]; [`Error::Invalid`] while the site's upgrade is not finished.
-    pub fn expect_backups(&self, name: &str, max_age: Duration) -> Result<()> {
-        if !max_age.is_zero() {
-            self.describe(name)?;
-            let allowed = formats::require(
-                self.format_level()?,
-                formats::PURPOSES,
-                "a longest age for backups",
-            );
-            allowed.map_err(|error| Error::from_control(error, name))?;
-        }
-        let report = v1::ArchiveStatus {
-            region: name.to_owned(),
-            max_age_s: Some(super::seconds(max_age).into()),
-            ..v1::ArchiveStatus::default()
-        };
-        let client = self.control.archives.clone();
-        let answer = self.call(name, move |_| {
-            let (mut client, report) = (client.clone(), report.clone());
-            async move { client.report_archive(report).await }
-        });
-        answer.result.map(drop)
     }
 
     /// The session with which an owner may open the region of this name.

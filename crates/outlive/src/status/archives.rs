@@ -65,6 +65,7 @@ impl ArchiveReport {
 
     pub(crate) fn into_proto(self) -> v1::ArchiveStatus {
         v1::ArchiveStatus {
+            max_age_s: None,
             region: self.region,
             target: self.target,
             host: self.host,

@@ -167,6 +167,8 @@ fn an_open_and_a_close_whose_answers_are_lost_with_their_manager_succeed() {
     let onlooker = server.session();
     onlooker.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
     let (session, deafen) = Deaf::session(&server);
+    // Without a check of the content, the open is the call whose answer is lost.
+    let session = session.declaring(outlive::Declaration::maintenance());
     let mut replace_manager_when = |owner_alive: bool| {
         eventually(|| (onlooker.describe("r").unwrap().owner_alive == owner_alive).then_some(()));
         server.stop_manager();
@@ -191,6 +193,8 @@ fn an_open_waits_for_the_end_of_its_own_lost_grant_beyond_its_time_for_retries()
     let onlooker = server.session();
     onlooker.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
     let (session, worsen) = Deaf::session(&server);
+    // Without a check of the content, the open is the call whose answer is lost.
+    let session = session.declaring(outlive::Declaration::maintenance());
     // Shorter than the validity of the lost grant's ticket.
     let options = OpenOptions {
         retry_for: Some(Duration::from_millis(4_500)),

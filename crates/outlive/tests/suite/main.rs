@@ -15,6 +15,7 @@ mod a_lent_save_waits_for_approval;
 mod a_long_flush_is_not_a_dead_primary;
 mod a_lost_unit_comes_back;
 mod a_manager_can_be_unreachable;
+mod a_region_keeps_its_content;
 mod a_save_survives_slow_disks;
 mod a_state_is_saved_while_it_is_written;
 mod a_stopped_primary_is_fenced;

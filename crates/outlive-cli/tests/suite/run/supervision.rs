@@ -466,7 +466,10 @@ fn an_earlier_stop_does_not_end_the_standby_of_a_later_owner() {
     assert_eq!((first.process.wait(), second.process.wait()), (0, 0));
     let context = Context::load(&hosts.world.path("context.json")).unwrap();
     let session = Session::connect(&context).unwrap();
-    let owner = session.primary(&hosts.name, &OpenOptions::default()).unwrap();
+    let owner = session
+        .declaring(outlive::Declaration::maintenance())
+        .primary(&hosts.name, &OpenOptions::default())
+        .unwrap();
     let second = hosts.host("b", IDLES);
     hosts.await_backups(1);
     drop(owner);
@@ -500,7 +503,10 @@ fn a_stop_ends_a_returning_standby_although_the_region_was_opened_since() {
     // As the manager does, to resync a mirror.
     let context = Context::load(&hosts.world.path("context.json")).unwrap();
     let session = Session::connect(&context).unwrap();
-    let owner = session.primary(&hosts.name, &OpenOptions::default()).unwrap();
+    let owner = session
+        .declaring(outlive::Declaration::maintenance())
+        .primary(&hosts.name, &OpenOptions::default())
+        .unwrap();
     owner.close().unwrap();
     second.process.signal(Signal::CONT);
     assert_eq!(second.process.wait(), 0);

@@ -108,3 +108,53 @@ fn a_joined_site_keeps_its_formats_until_an_administrator_finishes_the_upgrade()
     world.ok(&FINISH);
     assert_whole(NEWEST);
 }
+
+#[test]
+fn released_layers_are_recognised_until_they_declare_themselves() {
+    use outlive::{Content, Context, Declaration, Error, OpenOptions, Session};
+    let world = unpacked("0b392c33-layers.tar.xz");
+    let _server = world.serve();
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let options = OpenOptions {
+        take_over: true,
+        ..OpenOptions::default()
+    };
+    for is_finished in [false, true] {
+        let mut found = Vec::new();
+        for region in session.regions().unwrap() {
+            let name = region.name.as_str();
+            let Err(Error::OtherContent { holds, .. }) = session.primary(name, &options) else {
+                panic!("{name} was not refused");
+            };
+            world.fails_with_input(
+                &["save", name, "--take-over"],
+                b"x",
+                NOT_CONFIRMED,
+                &holds.to_string(),
+            );
+            session
+                .declaring(Declaration::of(holds))
+                .primary(name, &options)
+                .unwrap()
+                .close()
+                .unwrap();
+            assert_eq!(
+                session.describe(name).unwrap().purpose.content,
+                is_finished.then_some(holds)
+            );
+            found.push(holds);
+        }
+        found.sort();
+        found.dedup();
+        assert_eq!(
+            found,
+            [
+                Content::Pair,
+                Content::Directory,
+                Content::Heap,
+                Content::TrainingRun
+            ]
+        );
+        world.ok(&FINISH);
+    }
+}
