@@ -265,14 +265,12 @@ impl Supervisor<'_> {
         if ended.catches_term && self.peers.has_standby() == Some(true) {
             self.remark("the program ended with code 0, perhaps because of a signal, so another host runs it and this one ends; with --check it would be started again here".to_owned());
         }
-        self.give_up(
-            held,
-            if ended.catches_term {
-                Note::HandedOver
-            } else {
-                Note::Finished
-            },
-        )?;
+        if ended.catches_term {
+            self.give_up(held, Note::HandedOver)?;
+        } else {
+            self.give_up(held, Note::Finished)?;
+            self.state.finish();
+        }
         Ok(Some(Outcome::Finished))
     }
 

@@ -188,7 +188,10 @@ impl Standby<'_> {
             return Ok(Step::Follow);
         }
         match self.note() {
-            Some(Note::Finished) => return Ok(Step::Turn(Turn::Never(Outcome::Finished))),
+            Some(Note::Finished) => {
+                host.state.finish();
+                return Ok(Step::Turn(Turn::Never(Outcome::Finished)));
+            }
             // A host that was away has not had its turn.
             Some(Note::FailedEverywhere(failure)) if host.state.warns_of(Topic::FailedHere) => {
                 self.follower.leave();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,8 @@ pub(super) enum Topic {
 pub(super) struct State {
     pub(super) membership: Membership,
     pub(super) disk: Arc<Disk>,
+    /// No host is to run the program again, so none is missed.
+    is_finished: AtomicBool,
     /// `None` until there is a region to report about.
     doing: Mutex<Option<Doing>>,
     warnings: Mutex<BTreeMap<Topic, String>>,
@@ -80,6 +83,7 @@ impl State {
         Self {
             membership: Membership::new(FOLLOW_EVERY),
             disk,
+            is_finished: AtomicBool::default(),
             doing: Mutex::default(),
             warnings: Mutex::default(),
         }
@@ -102,6 +106,10 @@ impl State {
         if self.doing().is_some() {
             self.set(Doing::Starting { why });
         }
+    }
+
+    pub(super) fn finish(&self) {
+        self.is_finished.store(true, Ordering::Relaxed);
     }
 
     /// Sets or ends a warning. Returns whether that is a change.
@@ -152,6 +160,9 @@ impl State {
             .iter()
             .filter(|(topic, _)| warnings.contains_key(topic));
         standing.conditions = held.map(|(_, condition)| *condition).collect();
+        if self.is_finished.load(Ordering::Relaxed) {
+            standing.conditions.push(Condition::Finished);
+        }
         standing.warning = Vec::from_iter(problem.into_iter().chain(warnings.into_values())).join("; ");
         Some(standing)
     }
