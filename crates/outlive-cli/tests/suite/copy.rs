@@ -1,6 +1,7 @@
 //! Copies of regions on other units and with other sizes.
 
 use crate::health::await_problem;
+use crate::support::site::eventually;
 use crate::support::{Process, World, noise};
 use outlive::{Context, OpenOptions, SaveOptions, Session};
 use outlive_server::health::Kind;
@@ -316,12 +317,16 @@ fn the_status_shows_a_loss_that_only_a_copy_and_a_stored_backup_know_of() {
     let before = serve.kill();
     std::fs::write(here.medium(), older).unwrap();
     let _serve = here.serve_again(&before);
-    assert_eq!(await_problem(&here, Kind::WentBack)["subjects"][0], "orders");
+    let problem = await_problem(&here, Kind::WentBack);
+    assert_eq!(problem["subjects"][0], "orders");
+    let (_, time) = problem["text"].as_str().unwrap().rsplit_once(' ').unwrap();
+    here.ok(&["restore", &place, "--at", time, "--as", "before"]);
+    assert_eq!(here.ok(&["load", "before", "--all"]), b"oldnew");
     await_problem(&there, Kind::CopyStopped);
     assert_eq!(copying.wait(), 11);
     assert_eq!(there.ok(&["load", "orders", "--all"]), b"oldnew");
 
     here.ok(&backup("--accept-loss"));
     assert_eq!(following.json_line()["event"], "following");
-    crate::support::eventually(|| !here.run(&["status"]).text().contains("WENT BACK"));
+    eventually(|| !here.run(&["status"]).text().contains("WENT BACK"));
 }

@@ -38,10 +38,21 @@ fn overdue(status: &StatusView, region: &RegionView) -> Option<Problem> {
 /// The regions that have lost commits, according to their backups.
 pub(super) fn losses(status: &StatusView) -> impl Iterator<Item = Problem> {
     status.archives.iter().filter_map(|it| {
-let time = date(UNIX_EPOCH + Duration::from_millis(it.before_loss_unix_ms?));
-let text = format!("region {} has lost commits, as on an older medium; its backup in {} has the state before that, of {time}", it.region, it.target);
-Some(Problem::new(Kind::WentBack, &[&it.region], text))
-})
+        let time = exact_time(it.before_loss_unix_ms?);
+        let (name, target) = (&it.region, &it.target);
+        let text = format!("region {name} has lost commits; its backup in {target} has the state of {time}");
+        Some(Problem::new(Kind::WentBack, &[&it.region], text))
+    })
+}
+
+/// A time for `outlive restore --at`. Without its milliseconds, that would miss the last commits.
+fn exact_time(unix_ms: u64) -> String {
+    let date = date(UNIX_EPOCH + Duration::from_millis(unix_ms));
+    format!(
+        "{}.{:03}Z",
+        date.trim_end_matches(" UTC").replace(' ', "T"),
+        unix_ms % 1000
+    )
 }
 
 /// The ages of the other backups, the oldest first.
