@@ -29,7 +29,8 @@ pub(crate) enum Order {
 /// One process's membership. Dropping it waits briefly for the last report.
 pub(crate) struct Seat {
     pub(crate) board: Arc<Board>,
-    reporter: Reporter,
+    /// `None` under a manager that knows no heaps, and would miss each job that has finished.
+    reporter: Option<Reporter>,
 }
 
 /// See the module.
@@ -57,6 +58,17 @@ pub(crate) struct Notes {
 impl Seat {
     /// Begins to report what the `board` says, under the label with which the region is opened.
     pub(crate) fn take(board: Arc<Board>, rescue: &Rescue, is_service: bool) -> Result<Self> {
+        if rescue
+            .session
+            .ask_members(&rescue.name, &board.membership.id())?
+            .backups
+            .is_none()
+        {
+            return Ok(Self {
+                board,
+                reporter: None,
+            });
+        }
         let profile = Profile::new(&rescue.name, &rescue.open.owner, MemberKind::Heap);
         let reported = Reported {
             board: Arc::clone(&board),
@@ -67,10 +79,14 @@ impl Seat {
         };
         board.membership.report_now();
         let reporter = Reporter::start(&rescue.session, profile, &board.membership, reported);
-        let reporter = reporter.map_err(Error::system("start a thread"))?;
+        let reporter = Some(reporter.map_err(Error::system("start a thread"))?);
         // This waits for the first orders, so that an attempt without a timeout can succeed.
         let _ = board.membership.may_open();
         Ok(Self { board, reporter })
+    }
+
+    pub(crate) fn may_take_over(&self, suspected_for: Duration) -> bool {
+        self.reporter.is_none() || self.board.membership.may_take_over(suspected_for)
     }
 }
 
@@ -85,7 +101,9 @@ impl Drop for Seat {
             notes.standing.conditions.push(Condition::Finished);
         }
         drop(notes);
-        self.reporter.leave(Some(&failure));
+        if let Some(reporter) = &self.reporter {
+            reporter.leave(Some(&failure));
+        }
     }
 }
 

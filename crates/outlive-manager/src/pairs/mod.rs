@@ -255,6 +255,7 @@ impl Pairs {
         let pairs = self.lock();
         let Some(pair) = pairs.get(name) else {
             return ReportMemberResponse {
+                backups: Some(0),
                 listening_ms,
                 ..ReportMemberResponse::default()
             };
@@ -265,7 +266,10 @@ impl Pairs {
             .filter(|member| member.is_present())
             .filter_map(|member| Some((member.status.held.as_ref()?, &member.status.address)))
             .max_by_key(|(held, _)| age(held));
+        let follows = |it: &&Member| it.status.id != id && it.status.why.is_empty();
+        let backups = pair.in_state(MemberState::Backup).filter(follows).count();
         ReportMemberResponse {
+            backups: backups.try_into().ok(),
             pause: pair.pause,
             newest: newest.map(|(held, _)| held.clone()),
             newest_address: newest.map(|(_, address)| address.clone()).unwrap_or_default(),

@@ -275,10 +275,7 @@ impl Pair {
 
     /// What a member is to do now.
     pub(super) fn orders_for(&self, me: &Member) -> ReportMemberResponse {
-        let follows = |it: &&Member| it.status.id != me.status.id && it.status.why.is_empty();
-        let backups = self.in_state(MemberState::Backup).filter(follows).count();
         let mut orders = ReportMemberResponse {
-            backups: backups.try_into().ok(),
             stay_back: self.must_stay_back(me),
             takeover_delay_ms: self.takeover_delay_ms(me),
             ..ReportMemberResponse::default()
