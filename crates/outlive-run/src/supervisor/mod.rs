@@ -188,6 +188,7 @@ pub fn supervise_with(
         state,
         is_joined: Cell::default(),
         is_proven: Cell::default(),
+        awaits_port: Cell::default(),
         peers: Peers::new(session, &options),
         first_generation: Cell::new(u64::MAX),
         unread_from: Cell::default(),
@@ -238,6 +239,8 @@ struct Supervisor<'a> {
     /// The command is not mistyped: the program has been started here, or was taken over.
     is_proven: Cell<bool>,
     peers: Peers,
+    /// Another process had the program's port when it last failed here.
+    awaits_port: Cell<bool>,
     /// The first generation whose [`Note`] counts. Whoever starts this process after a stop wants
     /// the program to run again.
     first_generation: Cell<u64>,

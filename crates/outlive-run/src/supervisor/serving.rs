@@ -1,7 +1,5 @@
 //! Serving: running the program, again if it fails, for as long as this host owns the directory.
 
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -133,10 +131,17 @@ impl Supervisor<'_> {
             if let Some(hint) = hint.take().filter(|_| has_failed_at_start) {
                 self.remark(hint);
             }
+            let port = self.taken_port();
+            self.awaits_port.set(port.is_some());
+            if let Some(port) = port {
+                let obstacle = format!("another process has the program's port {port}");
+                detail = format!(": {obstacle}");
+                self.remark(obstacle);
+            }
             let (next, note) = self.after(&mut restarts, failure, ran_for, held);
             match next {
                 Next::Restart(pause) => {
-                    let why = format!("the program failed ({failure}), and starts again");
+                    let why = format!("the program failed ({failure}{detail}), and starts again");
                     let generation = held.generation;
                     self.state.set(Doing::Unready { generation, why });
                     (self.tell)(Notice::Restarting { failure, pause });
@@ -146,10 +151,13 @@ impl Supervisor<'_> {
                 }
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
-                    let warning = format!(
-                        "{} ({failure}{detail}), and may again after a takeover: fix that, and start `outlive run` here again",
-                        Condition::ProgramFailed.words()
-                    );
+                    let words = Condition::ProgramFailed.words();
+                    let advice = match port {
+                        Some(_) => "end that process",
+                        None => "fix that, and start `outlive run` here again",
+                    };
+                    let warning =
+                        format!("{words} ({failure}{detail}), and may again after a takeover: {advice}");
                     self.state.warn(Topic::FailedHere, Some(warning));
                     return self.hand_over(held, note);
                 }
@@ -177,7 +185,7 @@ impl Supervisor<'_> {
         if held.is_on_trial.get() {
             return (Next::HandOver, Note::HandedOver);
         }
-        let is_hindered = self.finds_port_taken();
+        let is_hindered = self.awaits_port.get();
         let note = if is_hindered {
             Note::HandedOver
         } else {
@@ -197,26 +205,6 @@ impl Supervisor<'_> {
             next => next,
         };
         (next, note)
-    }
-
-    /// Whether another process has a port that the options name as the program's, and says so.
-    fn finds_port_taken(&self) -> bool {
-        let relay = self.relay.as_ref().map(|relay| relay.address().port());
-        let checked = self
-            .supervision
-            .check
-            .as_ref()
-            .and_then(|check| check.local_port());
-        let forwarded = self.options.forwarding.as_ref().map(|it| it.program_port);
-        let is_taken = |port: &u16| {
-            Some(*port) != relay
-                && TcpListener::bind((Ipv4Addr::LOCALHOST, *port))
-                    .is_err_and(|it| it.kind() == ErrorKind::AddrInUse)
-        };
-        let taken = checked.into_iter().chain(forwarded).find(is_taken);
-        taken
-            .inspect(|port| self.remark(format!("another process has the program's port {port}")))
-            .is_some()
     }
 
     /// Waits until the last owner's lease has ended and this one's has begun, and runs the hook.

@@ -89,6 +89,9 @@ fn a_port_that_is_taken_on_every_host_is_waited_for() {
     second.await_words("another process has the program's port");
     hosts.write("free", "");
     eventually(|| hosts.read("up") == "up\n");
+    drop(holder);
+    hosts.await_backups(1);
+    eventually(|| !hosts.status().contains("failed on this host"));
 }
 
 #[test]
