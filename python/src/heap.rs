@@ -86,10 +86,11 @@ impl Heap {
     }
 
     /// Closes the heap, and returns whether that has discarded changes.
-    fn end(&self, py: Python<'_>) -> PyResult<bool> {
+    fn end(&self, py: Python<'_>, has_failed: bool) -> PyResult<bool> {
         let close = |mut heap: outlive_heap::Heap| {
             let had_changes = heap.has_changes()?;
-            heap.close().map(|()| had_changes)
+            let closed = if has_failed { heap.abandon() } else { heap.close() };
+            closed.map(|()| had_changes)
         };
         let heap = self.0.here();
         py.detach(|| heap.and_then(|heap| lock(heap).take()).map_or(Ok(false), close))
@@ -202,7 +203,7 @@ impl Heap {
     /// Waits for all commits, and lets a standby take over. Warns of uncommitted changes. Arrays
     /// stay usable, as ordinary memory.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
-        match self.end(py)? {
+        match self.end(py, false)? {
             true => warn(py, "the heap was closed without a commit of its last changes"),
             false => Ok(()),
         }
@@ -222,7 +223,9 @@ impl Heap {
         if kind.is_none() {
             return self.close(kind.py());
         }
-        after_block(self.end(kind.py()).map(drop), error)
+        let closing = kind.py().import("outlive._closing")?;
+        let has_failed = !closing.call_method1("is_normal_end", (error,))?.is_truthy()?;
+        after_block(self.end(kind.py(), has_failed).map(drop), error)
     }
 }
 

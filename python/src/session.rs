@@ -275,7 +275,7 @@ impl Session {
     /// each commit, and raises if the finder has missed a change. An owner that has been silent for
     /// `suspect_after` seconds within one call is replaced, so a standby needs a longer `timeout`.
     /// The heap grows for new arrays, up to `max_size`. Without that, it grows only for an array
-    /// that is no larger than the heap or twice its data, and not if release 0.1.0 created it.
+    /// that is at most four times as large as the heap, and not if release 0.1.0 created it.
     /// The rest is as for `open`.
     #[pyo3(signature = (
         name, *, size=None, layout=0, timeout=None, finder=None, check=false, suspect_after=3.0, copies=0,

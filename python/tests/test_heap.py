@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 import outlive
+from outlive import _command
 
 OWNER = """
 import sys, outlive
@@ -134,3 +135,12 @@ def test_arrays_stay_valid_while_the_heap_grows(session, name):
     with session.heap(name) as heap:
         assert heap.array("first", 1000).sum() == 1000
         assert (heap.array("second", 2 << 20, "uint8") == 2).all()
+
+
+def test_a_service_that_ends_by_an_exception_is_missed(server, session, name):
+    status = [_command.find(), "status", name, "--context", server.context]
+    with pytest.raises(KeyError), session.heap(name, size="1MiB", owner="grid"):
+        raise KeyError
+    assert b"NO PRIMARY" in subprocess.check_output(status)
+    session.heap(name, owner="grid").close()
+    assert b"NO PRIMARY" not in subprocess.check_output(status)

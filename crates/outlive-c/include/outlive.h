@@ -179,7 +179,7 @@ typedef struct outlive_heap_options {
     uint32_t finder;
     uint32_t flags;
     /* The heap grows up to this size when a block does not fit. Default: while its units have room,
-     * but not for a block that exceeds both the heap and twice its used bytes. A heap that release
+     * but not for a block that is more than four times as large as the heap. A heap that release
      * 0.1.0 created grows in use only if this is set. */
     size_t max_size;
 } outlive_heap_options;
@@ -239,6 +239,8 @@ int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);
 /* Waits for all commits, unmaps the heap, and lets a standby take over. Does not commit.
  * In an outage it gives up after retry_for_ms, by default 10,000. */
 int outlive_heap_close(outlive_heap *heap);
+/* As close, for a program that has failed: `outlive status` reports a service without an owner. */
+int outlive_heap_abandon(outlive_heap *heap);
 
 #ifdef __cplusplus
 }

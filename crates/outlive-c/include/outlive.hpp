@@ -10,6 +10,7 @@
 
 #include <cstdio>
 #include <cstdlib>
+#include <exception>
 #include <memory>
 #include <memory_resource>
 #include <new>
@@ -49,7 +50,9 @@ inline bool report(int code) noexcept {
 
 struct Close {
     void operator()(outlive_session *session) const noexcept { outlive_session_close(session); }
-    void operator()(outlive_heap *heap) const noexcept { report(outlive_heap_close(heap)); }
+    void operator()(outlive_heap *heap) const noexcept {
+        report(std::uncaught_exceptions() ? outlive_heap_abandon(heap) : outlive_heap_close(heap));
+    }
 };
 
 // Containers point to their resource, and it points to a vtable. So each owner constructs it anew,
@@ -119,7 +122,8 @@ struct Commit {
     }
 };
 
-// Its destructor closes the heap. It neither commits nor destroys the objects in it.
+// Its destructor closes the heap, or abandons it during an exception. It neither commits nor
+// destroys the objects in it.
 class Heap {
 public:
     // Opens the heap, and follows its owner until this process owns it.
@@ -192,6 +196,7 @@ public:
     void confirm() { throw_if(outlive_heap_confirm(get())); }
     void set_layout(uint64_t layout) { throw_if(outlive_heap_set_layout(get(), layout)); }
     void close() { throw_if(outlive_heap_close(heap_.release())); }
+    void abandon() { throw_if(outlive_heap_abandon(heap_.release())); }
 
     // Only for objects in the heap. The blocks of others leak if the process dies after a commit.
     std::pmr::memory_resource *resource() const noexcept { return resource_; }

@@ -212,6 +212,14 @@ extern "C" fn outlive_heap_close(heap: Owned<Heap>) -> c_int {
     })
 }
 
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_abandon(heap: Owned<Heap>) -> c_int {
+    handle::close(heap, |heap| match heap.role.into_inner().map_err(poisoned)? {
+        Role::Standby(_) => Ok(()),
+        Role::Owner(heap) => Ok(heap.abandon()?),
+    })
+}
+
 impl Options {
     fn convert(&self) -> Result<outlive_heap::Options> {
         if self.flags & !(CHECKS | NO_KEEPER) != 0 {

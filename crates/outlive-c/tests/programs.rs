@@ -265,3 +265,16 @@ fn a_service_in_fortran_grows_its_heap() {
         );
     }
 }
+
+#[test]
+fn a_service_that_ends_by_an_exception_is_missed() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        bench.run("c++ -std=c++20 -Icrate/include crate/tests/programs/unwinds.cpp liboutlive.so.0; ./a.out");
+        let pairs = bench.server.session().status().unwrap().pairs;
+        assert!(
+            pairs.len() == 1 && pairs[0].others[0].why.contains("has failed"),
+            "{pairs:?}"
+        );
+    }
+}

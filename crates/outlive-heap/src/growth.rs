@@ -16,13 +16,14 @@ use crate::{Options, region};
 
 /// After the region could not grow, allocations that need as much fail immediately for this long.
 const REST: Duration = Duration::from_secs(1);
+/// Without a `max_size`, one block may be so many times as large as the heap. A miscalculated
+/// length must not fill a unit.
+const LARGEST_BLOCK_HEAPS: usize = 4;
 
 /// An allocation that does not fit.
 pub(crate) struct Shortage {
     /// Bytes of the block.
     pub(crate) wanted: usize,
-    /// Bytes of all other blocks.
-    pub(crate) used: usize,
     /// The block fits into no smaller heap.
     pub(crate) least_size: usize,
 }
@@ -59,10 +60,9 @@ impl Grower {
         if shortage.least_size > self.limit {
             return Err("open it with a larger max_size".to_owned());
         }
-        // A vector that doubles stays below this. A miscalculated length must not take a unit.
-        if self.options.max_size.is_none() && shortage.wanted > view.shape.size.max(2 * shortage.used) {
+        if self.options.max_size.is_none() && shortage.wanted > LARGEST_BLOCK_HEAPS * view.shape.size {
             return Err(
-                "one block that is larger than the heap needs a larger size, or a max_size".to_owned(),
+                "one block that is far larger than the heap needs a larger size, or a max_size".to_owned(),
             );
         }
         let least = shortage.least_size.next_multiple_of(GRAIN_BYTES);

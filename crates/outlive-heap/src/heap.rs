@@ -295,6 +295,23 @@ impl Heap {
     /// # Errors
     /// The error that has ended the heap.
     pub fn close(mut self) -> Result<()> {
+        self.give_up()
+    }
+
+    /// Like [`close`](Self::close), for a program that has failed. `outlive status` then reports a
+    /// service as down until it has another owner. A drop during a panic has that effect, too.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn abandon(mut self) -> Result<()> {
+        let closed = self.give_up();
+        self.seat
+            .board
+            .leave(Some(&Error::invalid("its program has failed")));
+        closed
+    }
+
+    fn give_up(&mut self) -> Result<()> {
         self.view
             .mapping
             .allow_forks()
@@ -382,11 +399,7 @@ impl Heap {
                 return allocated;
             };
             let least_size = arena.end()?.saturating_add(wanted).max(size + 1);
-            let shortage = Shortage {
-                wanted,
-                used,
-                least_size,
-            };
+            let shortage = Shortage { wanted, least_size };
             let mut owner = lock(&self.owner);
             owner.check()?;
             if let Err(obstacle) = self.grower.grow(&mut self.view, &mut owner, &shortage) {

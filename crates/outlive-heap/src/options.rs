@@ -16,7 +16,7 @@ pub struct Options {
     /// process becomes its owner; a standby that cannot grow it warns. 0: the heap must exist.
     pub size: usize,
     /// The heap grows up to this size when an allocation does not fit. `None`: as far as its units
-    /// have room, but not for a block that exceeds both the heap and twice its used bytes. A heap
+    /// have room, but not for a block that is more than four times as large as the heap. A heap
     /// that release 0.1.0 created grows in use only if this is set.
     pub max_size: Option<usize>,
     /// The version of the program's data structures. A heap with another number is refused.

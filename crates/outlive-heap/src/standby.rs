@@ -41,6 +41,8 @@ pub struct Standby {
     suspected: Option<Instant>,
     /// A wait for the end of a pause is logged once.
     is_held_back: bool,
+    /// A pause holds back only a process that has met an owner, so a service can start again.
+    has_met_owner: bool,
     board: Arc<Board>,
     /// `None` once this process has become the owner.
     seat: Option<Arc<Seat>>,
@@ -101,6 +103,7 @@ impl Standby {
             is_failing: false,
             suspected: None,
             is_held_back: false,
+            has_met_owner: region.owner_alive && !region.owner_awaited,
             board: Arc::new(Board::new(LONGEST_PAUSE)),
             seat: None,
         };
@@ -214,6 +217,7 @@ impl Standby {
             .seat
             .as_ref()
             .is_some_and(|seat| seat.may_take_over(suspected_for));
+        let may = may || !self.has_met_owner && membership.is_paused();
         let was_held_back = std::mem::replace(&mut self.is_held_back, !may && membership.is_paused());
         if self.is_held_back && !was_held_back {
             tracing::warn!("heap {heap} needs an owner, and is paused until `outlive resume {heap}`");
@@ -222,13 +226,14 @@ impl Standby {
     }
 
     /// Says that this process has just read the region.
-    fn post(&self) {
+    fn post(&mut self) {
         self.board.membership.has_followed();
         if let Some(image) = self.follower.image() {
             self.board.post_size(image.header.shape.size);
             self.board.post_used(used_in(image.bytes()));
         }
         let region = self.follower.backup.region();
+        self.has_met_owner |= region.owner_alive && !region.owner_awaited;
         let state = match self.vacant {
             Some(_) => MemberState::Starting,
             None => MemberState::Backup,

@@ -91,3 +91,12 @@ fn a_heap_does_not_grow_into_another_one() {
     heap.allocate(DATA, 8).unwrap();
     commit(&mut heap);
 }
+
+#[test]
+fn a_first_block_may_be_larger_than_the_heap_but_not_by_far() {
+    let server = Server::in_memory("64MiB");
+    let mut heap = own(&server.session(), &options("a"));
+    assert!(matches!(heap.allocate(3 << 20, 8), Err(Error::Full { .. })));
+    heap.allocate(2 << 20, 8).unwrap();
+    commit(&mut heap);
+}

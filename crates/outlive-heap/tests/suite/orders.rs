@@ -144,3 +144,29 @@ fn an_owner_outlasts_an_absent_server_unless_it_has_a_retry_time() {
     commit(&mut growing.join().unwrap());
     assert_eq!(data(&mut own(&session, &options("d")))[0], 1);
 }
+
+#[test]
+fn a_paused_service_starts_again_after_a_restart_of_everything() {
+    let mut server = Server::on_file("16MiB");
+    let process = server.process();
+    let _members = service(&process.session());
+    server.session().direct("h", PairOrder::Pause, PATIENCE).unwrap();
+    process.kill();
+    server.restart();
+    let mut heap = open(&server.session(), "same").own_within(PATIENCE).unwrap();
+    assert!(*count(&mut heap) == 1 && heap.status().unwrap().is_paused);
+}
+
+#[test]
+fn a_switchover_to_a_program_that_fails_at_once_is_an_error() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let (_heap, standby) = service(&session);
+    let operator = session.clone();
+    let operator = thread::spawn(move || operator.switchover("h", PATIENCE));
+    let successor = standby.own().unwrap();
+    let serves = |it: &outlive::MemberView| it.role == outlive::Role::Primary && it.generation == 2;
+    eventually(|| session.status().unwrap().pairs[0].members.iter().any(serves));
+    successor.abandon().unwrap();
+    assert!(operator.join().unwrap().is_err());
+}

@@ -146,7 +146,7 @@ fn a_standby_waits_through_an_outage() {
 fn a_larger_size_grows_the_heap_for_all() {
     let server = Server::in_memory("128MiB");
     let (session, mut options) = (server.session(), options("a"));
-    options.size = 8 << 20;
+    (options.size, options.max_size) = (8 << 20, Some(8 << 20));
     let mut heap = own(&session, &options);
     let small = open(&session, "small");
     data(&mut heap)[0] = 1;
@@ -157,7 +157,7 @@ fn a_larger_size_grows_the_heap_for_all() {
     commit(&mut heap);
     heap.close().unwrap();
 
-    options.size = 1 << 30;
+    (options.size, options.max_size) = (1 << 30, None);
     let error = Heap::open(&session, "h", &options)
         .and_then(Standby::own)
         .err()
@@ -186,7 +186,7 @@ fn a_standby_that_cannot_grow_the_heap_takes_over_all_the_same() {
     let mut heap = standby.own().unwrap();
     assert_eq!(data(&mut heap)[0], 1);
     assert!(matches!(
-        heap.slice::<u8>("more", 1 << 20),
+        heap.slice::<u8>("more", 16 << 20),
         Err(Error::Full { .. })
     ));
     commit(&mut heap);

@@ -27,7 +27,9 @@ impl Pair {
         let last = self.members.iter().max_by_key(|member| member.heard);
         last.is_some_and(|last| {
             let has_left = last.has_stopped && last.status.why.is_empty();
-            last.says(Condition::Finished) || is_done && (has_left || last.is_job())
+            // A standby cannot tell whether the owner that closed the region had failed.
+            let was_never_served = self.last_primary.id.is_empty();
+            was_never_served && last.says(Condition::Finished) || is_done && (has_left || last.is_job())
         })
     }
 }

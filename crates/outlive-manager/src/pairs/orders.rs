@@ -106,7 +106,7 @@ impl Pairs {
         let is_settled = |pair: Option<&Pair>| pair.is_none_or(|it| !it.awaits_backup(to)).then_some(());
         self.until(name, timeout.min(PRESENT), is_settled).await;
         let (_asked, old) = self.ask(name, |pair| pair.hand_over(name, to))?;
-        let settles = if old.kind() == MemberKind::Program {
+        let settles = if matches!(old.kind(), MemberKind::Program | MemberKind::Heap) {
             PROGRAM_SETTLES
         } else {
             Duration::ZERO
@@ -114,6 +114,11 @@ impl Pairs {
         // The member that serves, and since when.
         let mut serving: Option<(String, Instant)> = None;
         let arrives = self.until(name, timeout, |pair| {
+            if serving.is_some()
+                && pair.is_some_and(|it| it.last_primary.known_conditions().contains(&Condition::Finished))
+            {
+                return Some(Ok(()));
+            }
             let before = serving.take();
             let new = match successor(name, pair, &old)? {
                 Ok(new) => new,
@@ -418,7 +423,9 @@ impl Pair {
 
 /// The address of the member that became primary after `old`, or `None` while there is none.
 fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Result<String, ControlError>> {
-    let Some(pair) = pair.filter(|pair| pair.members.iter().any(|member| !member.has_stopped)) else {
+    // A heap's former owner does not follow its successor, so it cannot come back.
+    let may_serve = |it: &Member| !it.has_stopped && (old.kind() != MemberKind::Heap || it.is_present());
+    let Some(pair) = pair.filter(|pair| pair.members.iter().any(may_serve)) else {
         return Some(Err(no_pair(format!(
             "every member of pair {name:?} left during the switchover"
         ))));
