@@ -86,7 +86,12 @@ impl Heap {
         seat.board.post_used(Arena(&mut view).used());
         Ok(Self {
             view,
-            owner: Owner::start(recorder, &seat.board, has_new_defaults && !has_retry_time)?,
+            owner: Owner::start(
+                recorder,
+                &seat.board,
+                has_new_defaults && !has_retry_time,
+                !options.owner.is_empty(),
+            )?,
             seat,
             grower,
             obstacle: None,

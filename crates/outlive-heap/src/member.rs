@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
 use outlive::{Condition, MemberKind, MemberOrders, MemberState, Obstacle};
 
+use crate::format::GRAIN_BYTES;
 use crate::recorder::lock;
 use crate::rescue::Rescue;
 use crate::{Error, Result};
@@ -47,7 +48,8 @@ pub(crate) struct Notes {
     pub(crate) standing: Standing,
     /// If the program closed the heap now, no owner would be missing.
     pub(crate) may_finish: bool,
-    /// The size that the region needs for the heap's next growth, if the heap may grow.
+    /// The size that the region needs for the heap's next growth, if the heap may grow. It is 0
+    /// once the region has grown ahead.
     pub(crate) next_region_bytes: Option<u64>,
     /// Why the last allocation was refused.
     obstacle: String,
@@ -159,6 +161,14 @@ impl Board {
             obstacle.clone_into(&mut self.notes().obstacle);
             self.full_above.store(used - wanted.max(1).min(used / 2), Relaxed);
         }
+    }
+
+    /// The least size after the next growth, if the heap is half full and may grow.
+    pub(crate) fn next_size(&self) -> Option<usize> {
+        let notes = self.notes();
+        let size = usize::try_from(notes.standing.max_state_bytes).ok()?;
+        (notes.next_region_bytes.is_some() && self.used.load(Relaxed) > size / 2)
+            .then_some(size + GRAIN_BYTES)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -1,7 +1,7 @@
-//! Does an owner's duties, also while the program commits nothing: it reports, obeys orders, and
-//! saves the heap again when its region is damaged.
+//! Does an owner's duties, also while the program commits nothing: it reports, obeys orders, keeps
+//! room for the heap's growth, and saves the heap again when its region is damaged.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,14 @@ use outlive::{Commit, MemberState};
 use crate::member::{Board, Order};
 use crate::memory::View;
 use crate::recorder::{Recorder, lock};
-use crate::{Error, Result};
+use crate::{Error, Result, region};
 
 const DUTIES_EVERY: Duration = Duration::from_millis(100);
 /// How long a switchover leaves the region to the standbys, before the owner takes it back.
 const SUCCESSOR_WITHIN: Duration = Duration::from_secs(5);
 const LOOKS_FOR_SUCCESSOR: Duration = Duration::from_millis(20);
+/// Pause between two attempts to grow the region ahead of the heap.
+const GROWS_AHEAD_EVERY: Duration = Duration::from_secs(10);
 
 /// A recorder that the program shares with a thread. Its lock keeps an order out of a commit.
 pub(crate) struct Owner {
@@ -32,6 +34,7 @@ impl Owner {
         recorder: Recorder,
         board: &Arc<Board>,
         outlasts_outages: bool,
+        is_service: bool,
     ) -> Result<Arc<Mutex<Self>>> {
         recorder.primary.outlast_outages(outlasts_outages);
         let owner = Arc::new(Mutex::new(Self {
@@ -41,6 +44,7 @@ impl Owner {
             ending: None,
         }));
         let weak = Arc::downgrade(&owner);
+        let mut rests_until = Instant::now();
         let tend = move || loop {
             thread::sleep(DUTIES_EVERY);
             if weak
@@ -48,6 +52,13 @@ impl Owner {
                 .is_none_or(|owner| lock(&owner).do_duties().is_err())
             {
                 break;
+            }
+            if is_service
+                && Instant::now() >= rests_until
+                && let Some(Err(error)) = grow_ahead(&weak)
+            {
+                tracing::debug!(%error, "the region has no room for the heap's next growth yet");
+                rests_until = Instant::now() + GROWS_AHEAD_EVERY;
             }
         };
         let thread = thread::Builder::new().name("outlive-owner".into());
@@ -161,6 +172,31 @@ impl Owner {
         (notes.standing.sequence, notes.standing.journal) = (sequence, journal);
         notes.may_finish = true;
     }
+}
+
+/// Grows the mirrored region of a heap that is half full, since it cannot grow once a mirror is
+/// lost. The program goes on while the units prepare the space. `None` if nothing is to be done.
+fn grow_ahead(weak: &Weak<Mutex<Owner>>) -> Option<outlive::Result<()>> {
+    let (growth, extender) = {
+        let owner = weak.upgrade()?;
+        let Owner { recorder, board, .. } = &*lock(&owner);
+        let growth = region::room_for(&recorder.primary, board.next_size()?);
+        (recorder.primary.copies() > 1 && growth != recorder.primary.room())
+            .then(|| (growth, recorder.primary.extender()))?
+    };
+    if let Err(error) = extender.extend(growth.size) {
+        return Some(Err(error));
+    }
+    let owner = weak.upgrade()?;
+    let mut owner = lock(&owner);
+    // An allocation may have grown the region meanwhile.
+    let recorder = owner
+        .check()
+        .ok()
+        .filter(|it| it.primary.max_snapshot() < growth.max_snapshot)?;
+    recorder.end_fold();
+    let grown = recorder.primary.try_grow(&growth);
+    Some(grown.map(|()| owner.board.notes().next_region_bytes = Some(0)))
 }
 
 impl Drop for Owner {

@@ -8,7 +8,7 @@ use outlive_server::health::Kind;
 
 use crate::health::{await_ok, await_problem, kinds};
 use crate::support::World;
-use crate::support::site::Site;
+use crate::support::site::{Site, eventually};
 
 /// A change of all of it is too large for an update.
 const DATA: usize = 3 << 20;
@@ -147,4 +147,26 @@ fn a_job_that_has_finished_leaves_no_alarm_also_for_the_next_manager() {
     drop(server);
     let _server = world.serve();
     await_ok(&world);
+}
+
+#[test]
+fn a_heap_that_was_half_full_grows_while_a_mirror_is_lost() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let session = Session::connect(&Context::load(&site.world.path("context.json")).unwrap()).unwrap();
+    let mut options = Options::new(1 << 20);
+    options.owner = "a".to_owned();
+    let mut heap = Heap::open(&session, "h", &options).unwrap().own().unwrap();
+    heap.slice("first", 600_000).unwrap().fill(1_u8);
+    heap.commit().unwrap().wait().unwrap();
+    eventually(|| session.backup("h").unwrap().max_snapshot().unwrap() > 2 << 20);
+    heap.commit().unwrap().wait().unwrap();
+    site.await_whole("h");
+
+    units.remove(site.host_of("h", false)).kill();
+    heap.slice("second", 600_000).unwrap().fill(2_u8);
+    heap.commit().unwrap().wait().unwrap();
+    heap.close().unwrap();
+    let mut heap = Heap::open(&session, "h", &options).unwrap().own().unwrap();
+    assert_eq!(heap.slice::<u8>("second", 600_000).unwrap()[599_999], 2);
 }
