@@ -134,7 +134,8 @@ impl<S: Source + ?Sized> Source for &mut S {
 /// Allocates `len` zero bytes. Returns an error if there is not enough memory, because a set may be
 /// larger than the memory of the process that reads it.
 pub(crate) fn zeroed<E: std::error::Error + 'static>(len: usize) -> Result<Vec<u8>, ReadError<E>> {
-    let room = Vec::<u8>::new().try_reserve_exact(len);
+    // With a margin, because glibc serves the second request from its heap, and pads it there.
+    let room = Vec::<u8>::new().try_reserve_exact(len.saturating_add(len / 16));
     room.map_err(|_| ReadError::Memory { bytes: len as u64 })?;
     // For zeroed memory the system provides pages on first use. Filling the buffer here would touch
     // every page.

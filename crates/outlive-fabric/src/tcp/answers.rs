@@ -380,8 +380,8 @@ impl Answers {
             && into.len() < *len
         {
             // If memory is short, the connection fails here instead of the allocation aborting the
-            // process.
-            if Vec::<u8>::new().try_reserve_exact(*len).is_err() {
+            // process. The margin is for the allocator's padding.
+            if Vec::<u8>::new().try_reserve_exact(*len + *len / 16).is_err() {
                 return Err(Failure::lost(&std::io::ErrorKind::OutOfMemory.into()));
             }
             *into = vec![0; *len];
