@@ -9,7 +9,7 @@ use std::mem::MaybeUninit;
 use std::path::Path;
 use std::sync::Once;
 
-use outlive::{Context, Session};
+use outlive::{Content, Context, Declaration, Session};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
@@ -31,7 +31,8 @@ extern "C" fn outlive_connect(context: Text, session: Out<'_, Owned<Session>>) -
         PREPARED.call_once(prepare);
         let session = session.required("session")?;
         let context = Context::discover(context.optional("context")?.map(Path::new))?;
-        *session = handle::new(without_sigpipe(|| Session::connect(&context))?);
+        let connected = without_sigpipe(|| Session::connect(&context))?;
+        *session = handle::new(connected.declaring(Declaration::of(Content::Checkpoints)));
         Ok(())
     })
 }

@@ -25,10 +25,17 @@ pub(crate) fn refuse(session: &Session, region: &RegionView, overwrite: Option<&
         .filter(|held| held.excludes(Content::Checkpoints))
     {
         Some(held) => Err(unconfirmed(name, held)),
+        None if has_raw_part(session, region) => Err(unconfirmed(name, Content::Directory)),
         // Members may wait to write their state to a new region.
         None if has_members(session, name)? => Err(unconfirmed(name, Content::Pair)),
         None => Ok(()),
     }
+}
+
+/// Whether a snapshot may refer to data beside the sets. The open reports what prevents a look.
+fn has_raw_part(session: &Session, region: &RegionView) -> bool {
+    let bytes = || session.backup(&region.name)?.raw_part_bytes();
+    region.kind == RegionKind::Checkpoint && region.generation > 0 && bytes().is_ok_and(|bytes| bytes > 0)
 }
 
 /// The refusal of a region with this content.

@@ -139,7 +139,7 @@ impl From<outlive_heap::Error> for Failure {
 fn context_advice(path: &Path) -> String {
     match File::open(path).map_err(|error| error.kind()) {
         Ok(_) => {
-            "a new one comes from `outlive login` or from a restart of the server that wrote it, and --context names another one".to_owned()
+            "for a new one, run `outlive login` or restart the server that wrote it; --context names another one".to_owned()
         }
         Err(ErrorKind::PermissionDenied) => {
             "it is another user's: have an administrator issue one for you (`outlive access issue NAME`), and name it with --context".to_owned()

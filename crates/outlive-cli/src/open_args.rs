@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use outlive::{
-    Backup, Declaration, Duty, Error, Level, OpenOptions, Primary, PurposeView, RegionKind, RegionView,
-    Session,
+    Backup, Content, Declaration, Duty, Error, Level, OpenOptions, Primary, PurposeView, RegionKind,
+    RegionView, Session,
 };
 use outlive_proto::sentences::COPY_OWNER;
 
@@ -164,7 +164,7 @@ impl OpenArgs {
     pub(crate) fn open(&self, session: &Session, name: &str) -> Result<Primary, Failure> {
         let declaration = match self.replace_pair {
             Some(_) => Declaration::replacing(None),
-            None => Declaration::default(),
+            None => Declaration::of(Content::Checkpoints),
         };
         let duty = if self.owner.is_some() {
             Duty::Service

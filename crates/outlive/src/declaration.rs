@@ -11,6 +11,8 @@ pub struct Declaration {
     parent: String,
     duty: Option<Duty>,
     check: Check,
+    /// The program has said nothing, and may have been written for release 0.1.0.
+    is_default: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +26,10 @@ enum Check {
 
 impl Default for Declaration {
     fn default() -> Self {
-        Self::of(Content::Checkpoints)
+        Self {
+            is_default: true,
+            ..Self::of(Content::Checkpoints)
+        }
     }
 }
 
@@ -68,6 +73,7 @@ impl Declaration {
             parent: String::new(),
             duty: None,
             check,
+            is_default: false,
         }
     }
 
@@ -89,6 +95,8 @@ impl Declaration {
         };
         let content = match (holds, self.content) {
             _ if !is_due => return Ok(self.clone()),
+            // Such a program opens its own directory like this, for `outlive_run::Owned`.
+            (Some(Content::Directory), _) if self.is_default && declared != holds => None,
             (Some(held), Some(wanted)) if held.excludes(wanted) => return Err(held),
             // The layer's decoder will probably refuse these bytes, so they stay their program's.
             (Some(held), wanted) if Some(held) != wanted => None,
@@ -119,5 +127,22 @@ impl Declaration {
             duty: duty.map_or(0, Duty::code),
             checked,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_program_that_declares_nothing_opens_an_undeclared_directory() {
+        let directory = Some(Content::Directory);
+        assert!(Declaration::default().checked(None, directory).is_ok());
+        assert!(Declaration::default().checked(directory, directory).is_err());
+        assert!(
+            Declaration::of(Content::Checkpoints)
+                .checked(None, directory)
+                .is_err()
+        );
     }
 }

@@ -412,7 +412,10 @@ fn a_backup_that_does_not_reach_a_member_is_not_ready() {
         stand_by: Some(OpenOptions::default()),
         ..BackupOptions::default()
     };
-    let mut backup = session.backup_with("cache", &options).unwrap();
+    let mut backup = session
+        .declaring(outlive::Declaration::of(outlive::Content::Pair))
+        .backup_with("cache", &options)
+        .unwrap();
     let report = MemberReport {
         pair: "cache".to_owned(),
         id: vec![1; 16],
