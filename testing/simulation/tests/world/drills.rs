@@ -62,7 +62,7 @@ fn a_stale_mirror_of_a_heap_is_caught() {
     let report = |seed| {
         text(&run(
             seed,
-            &each_host_after("nothing"),
+            &[(json!({ "blank-medium": 0 }), 1)],
             &["--bug", "mended-without-comparing"],
         ))
     };
