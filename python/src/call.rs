@@ -12,6 +12,7 @@ use pyo3::prelude::*;
 use crate::local::Local;
 use crate::lock;
 use crate::waiting::SIGNALS_EVERY;
+use crate::waking::counted;
 
 /// Makes the answer, attached to the interpreter.
 pub(crate) type Answer = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
@@ -56,7 +57,7 @@ impl Call {
     }
 
     async fn _answer(&self) -> PyResult<Py<PyAny>> {
-        let answer = self.take()?.await;
+        let answer = counted(self.take()?).await;
         Python::attach(answer)
     }
 

@@ -129,7 +129,7 @@ impl Commit {
             });
             decided.map_or(Poll::Pending, Poll::Ready)
         });
-        outcome.await.map(Receipt).map_err(to_py)
+        crate::waking::counted(outcome).await.map(Receipt).map_err(to_py)
     }
 
     fn __await__<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {

@@ -22,6 +22,7 @@ mod region;
 mod session;
 mod set;
 mod waiting;
+mod waking;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -34,6 +35,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[pymodule]
 fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     forking::register(module)?;
+    waking::register(module)?;
     module.add_function(wrap_pyfunction!(session::connect, module)?)?;
     module.add_function(wrap_pyfunction!(changes::changes, module)?)?;
     module.add_class::<session::Session>()?;

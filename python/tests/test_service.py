@@ -155,3 +155,33 @@ def test_the_text_of_an_exception_may_differ_between_members(session, server, na
     first.leave().wait()
     assert second.serving().wait() == "primary"
     second.leave().wait()
+
+
+ENDS_WHILE_IT_IS_WOKEN = """
+import asyncio, os, sys, time
+import outlive
+from counter import Counter
+
+class Loop(asyncio.SelectorEventLoop):
+    def call_soon_threadsafe(self, *call):
+        os.write(1, b"(")
+        super().call_soon_threadsafe(*call)
+        time.sleep(0.5)  # as if the thread had lost its processor
+        os.write(1, b")")
+
+member = outlive.connect().join(sys.argv[1], Counter, address="a", size="16MiB")
+member.settled().wait()
+Loop().run_until_complete(member.leave())
+"""
+
+
+def test_the_interpreter_waits_for_a_thread_that_wakes_its_loop(server, name):
+    ended = subprocess.run(
+        [sys.executable, "-c", ENDS_WHILE_IT_IS_WOKEN, name],
+        cwd=COUNTER.parent,
+        env={**os.environ, "OUTLIVE_CONTEXT": str(server.context)},
+        capture_output=True,
+        timeout=60,
+        check=True,
+    )
+    assert ended.stdout.count(b")") == ended.stdout.count(b"(") > 0
