@@ -429,10 +429,10 @@ impl Rename {
                 return Err(Failure::from(error).and("--replace deletes it"));
             }
         };
+        let before = session.describe(&self.name)?.purpose;
         let region = match replaced {
             None => session.rename(&self.name, &self.new_name)?,
             Some(replaced) => {
-                session.describe(&self.name)?;
                 let what = format!(
                     "deleting region {} ({}) and every checkpoint in it, for {} in its place",
                     replaced.name,
@@ -451,6 +451,15 @@ impl Rename {
                     .replace_with(&self.name)?
             }
         };
+        let name = &self.name;
+        if before.members > 0 {
+            invocation.output.warn(&format!(
+                "`outlive status` expects no members of {name} until they have run again"
+            ));
+        }
+        if before.max_backup_age.is_some() {
+            invocation.output.warn(&format!("`outlive status` expects no backups of {name} until `outlive backup` has run with --max-age again"));
+        }
         invocation.output.result(&views::region(&region), || {
             format!("region {} is now called {}", self.name, region.name)
         })

@@ -150,3 +150,19 @@ fn a_process_that_is_refused_for_the_content_is_no_member() {
     assert_ne!(Process::start(world.member("8MiB")).wait(), 0);
     assert_eq!(session.status().unwrap().pairs, []);
 }
+
+#[test]
+fn a_rename_says_what_is_no_longer_expected() {
+    let world = World::new();
+    let _serve = world.serve();
+    let (primary, _) = member(&world, "primary");
+    await_members(&world, 1);
+    end(primary);
+    let place = &world.path("backup").display().to_string();
+    world.ok(&["backup", "cache", "--to", place, "--max-age", "1h"]);
+    let said = world.run(&["region", "rename", "cache", "old"]).stderr;
+    assert!(
+        said.contains("no members of cache") && said.contains("--max-age again"),
+        "{said}"
+    );
+}
