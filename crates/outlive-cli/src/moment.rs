@@ -3,11 +3,17 @@
 use std::time::Duration;
 
 use time::format_description::well_known::Iso8601;
-use time::{Date, OffsetDateTime, PrimitiveDateTime};
+use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
 use tz::TimeZone;
 
 use crate::output::time;
 use crate::quantity::parse_any_time;
+
+const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+const MONTHS: [&str; 12] = [
+    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+];
+const DAY_S: i64 = 86_400;
 
 /// A point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +34,7 @@ enum Form {
 impl Moment {
     /// Accepts `2026-12-20T18:00`, `2026-12-20 18:00:05`, `2026-12-20` and
     /// `2026-12-20T18:00+01:00`, in UTC unless an offset is given. Also accepts `now`, `yesterday`,
-    /// `3h ago`, and `@1797789600.25`, seconds since 1970 as printed by `date +%s`.
+    /// `3h ago`, `@1797789600.25` (seconds since 1970), and what `date` prints in English.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         Self::parse_at(text.trim(), OffsetDateTime::now_utc())
     }
@@ -50,9 +56,7 @@ impl Moment {
             ("now", _) => (now, Form::Exact),
             ("yesterday", _) => (ago(Duration::from_secs(24 * 3600))?, Form::Yesterday),
             (_, Some(time)) => (ago(parse_any_time(time)?)?, Form::Exact),
-            (_, None) => calendar(text).ok_or_else(|| {
-                format!("{text:?} is no time; write for example 2026-12-20T18:00, yesterday or \"3h ago\"")
-            })?,
+            (_, None) => calendar(text, local_zone().as_ref())?,
         };
         let unix_ms = u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).map_err(|_| before_1970())?;
         Ok(Self { unix_ms, form })
@@ -87,16 +91,120 @@ impl Moment {
     }
 }
 
-fn calendar(text: &str) -> Option<(OffsetDateTime, Form)> {
+fn calendar(text: &str, local: Option<&TimeZone>) -> Result<(OffsetDateTime, Form), String> {
+    if has_point_before_seconds(text) {
+        return Err("write the time of day with colons, as in 14:30 or 14:30:15".to_owned());
+    }
+    if let Some(moment) = iso(text) {
+        return Ok(moment);
+    }
+    let (moment, zone) = worded(text).ok_or_else(|| {
+        format!("{text:?} is no time; write for example 2026-12-20T18:00, yesterday, \"3h ago\", or what `date -R` prints")
+    })?;
+    let Some(zone) = zone else {
+        return Ok((moment, Form::WithoutZone));
+    };
+    let offset = offset_s(zone, moment.unix_timestamp(), local)
+        .and_then(|seconds| UtcOffset::from_whole_seconds(seconds).ok())
+        .ok_or_else(|| format!("the zone {zone} is not this host's on that day, and such names are ambiguous: write its offset, as in +01:00"))?;
+    Ok((moment.replace_offset(offset), Form::Exact))
+}
+
+/// People mean 14:30 by 14.30, which in ISO 8601 is 14:18.
+fn has_point_before_seconds(text: &str) -> bool {
+    let mut parts = text
+        .split([' ', 'T'])
+        .skip(1)
+        .filter_map(|word| word.split_once(['.', ',']));
+    parts.any(|(whole, fraction)| !fraction.is_empty() && whole.replace(':', "").len() < "hhmmss".len())
+}
+
+fn iso(text: &str) -> Option<(OffsetDateTime, Form)> {
     let text = text.replacen(' ', "T", 1);
     // `date` and PostgreSQL put a space before the zone.
     let text = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
     if let Ok(moment) = OffsetDateTime::parse(&text, &Iso8601::DEFAULT) {
         return Some((moment, Form::Exact));
     }
-    let moment = PrimitiveDateTime::parse(&text, &Iso8601::DEFAULT)
-        .or_else(|_| Date::parse(&text, &Iso8601::DEFAULT).map(Date::midnight));
+    // These parsers would ignore a time or an offset that they cannot use.
+    let moment = match text.split_once('T') {
+        Some((_, clock)) if clock.contains(['+', '-']) => return None,
+        Some(_) => PrimitiveDateTime::parse(&text, &Iso8601::DEFAULT),
+        None => Date::parse(&text, &Iso8601::DEFAULT).map(Date::midnight),
+    };
     Some((moment.ok()?.assume_utc(), Form::WithoutZone))
+}
+
+/// Reads the words of `Sun Dec 20 06:00:00 PM CET 2026`, whose order differs between locales.
+/// Returns the time as if it were UTC, and the zone.
+fn worded(text: &str) -> Option<(OffsetDateTime, Option<&str>)> {
+    let [
+        mut date,
+        mut year,
+        mut month,
+        mut day,
+        mut clock,
+        mut half,
+        mut zone,
+    ] = [None::<&str>; 7];
+    for word in text.split_whitespace().flat_map(fields) {
+        let field = match word {
+            _ if word.is_empty() || WEEKDAYS.contains(&word) => continue,
+            _ if MONTHS.contains(&word) => &mut month,
+            "AM" | "PM" | "am" | "pm" => &mut half,
+            _ if !word.starts_with(|first: char| first.is_ascii_digit()) => &mut zone,
+            _ if word.contains(':') => &mut clock,
+            _ if word.contains('-') => &mut date,
+            _ if word.len() == 4 => &mut year,
+            _ => &mut day,
+        };
+        if field.replace(word).is_some() {
+            return None;
+        }
+    }
+    let date = match (date, year, month, day) {
+        (Some(date), None, None, None) => date.to_owned(),
+        (None, Some(year), Some(month), Some(day)) => {
+            let month = MONTHS.iter().position(|name| *name == month)? + 1;
+            format!("{year}-{month:02}-{day:0>2}")
+        }
+        _ => return None,
+    };
+    let (hour, rest) = clock?.split_once(':')?;
+    let hour = match (hour.parse::<u8>().ok()?, half) {
+        (hour, None) => hour,
+        (hour @ 1..=12, Some("AM" | "am")) => hour % 12,
+        (hour @ 1..=12, Some(_)) => hour % 12 + 12,
+        _ => return None,
+    };
+    Some((iso(&format!("{date}T{hour:02}:{rest}Z"))?.0, zone))
+}
+
+/// Splits a word such as `2026-12-20T18:00+0100` into date, time and zone. Two may be empty.
+fn fields(word: &str) -> [&str; 3] {
+    if !word.contains(':') {
+        return [word.trim_end_matches(','), "", ""];
+    }
+    let (date, rest) = word.split_once('T').unwrap_or(("", word));
+    let (clock, zone) = rest.split_at(rest.find(['+', '-', 'Z']).unwrap_or(rest.len()));
+    [date, clock, zone]
+}
+
+/// The offset of `+01`, `-0330` or `+01:00`, or of a name that the local zone has near that time.
+fn offset_s(zone: &str, near_s: i64, local: Option<&TimeZone>) -> Option<i32> {
+    if ["UTC", "GMT", "Z"].contains(&zone) {
+        return Some(0);
+    }
+    if zone.starts_with(['+', '-']) {
+        let digits = Some(zone.replace(':', "")).filter(|it| matches!(it.len(), 3 | 5))?;
+        let both: i32 = format!("{digits:0<5}").parse().ok()?;
+        return Some(both / 100 * 3600 + both % 100 * 60);
+    }
+    [near_s - DAY_S, near_s + DAY_S]
+        .into_iter()
+        .filter_map(|at_s| local?.find_local_time_type(at_s).ok())
+        .find(|kind| kind.time_zone_designation() == zone)
+        .map(|kind| kind.ut_offset())
 }
 
 /// `None` if `TZ` names a zone that is not known.
@@ -145,8 +253,57 @@ mod tests {
     }
 
     #[test]
+    fn what_date_prints_is_understood() {
+        let berlin = TimeZone::from_posix_tz("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let read = |text| calendar(text, Some(&berlin));
+        for text in [
+            "Sun Dec  6 18:00:00 UTC 2026",
+            "Sun Dec  6 07:00:00 PM CET 2026",
+            "Sun 06 Dec 2026 12:00:00 PM -06",
+            "Mon 07 Dec 2026 12:30:00 AM +0630",
+            "Sun  6 Dec 18:00:00 GMT 2026",
+            "Sun, 06 Dec 2026 14:30:00 -0330",
+            "Sun 2026-12-06 19:00:00 CET",
+            "2026-12-06 19:00:00.000000000 +0100",
+            "2026-12-06T19:00:00+0100",
+            "2026-12-06T19:00:00,000000000+01:00",
+        ] {
+            assert_eq!(read(text), Ok(read("2026-12-06T18:00Z").unwrap()), "{text}");
+        }
+        // This time of day comes twice.
+        let [summer, winter] = ["Sun Oct 25 02:30:00 CEST 2026", "Sun Oct 25 02:30:00 CET 2026"]
+            .map(|text| read(text).unwrap().0);
+        assert_eq!((winter - summer).whole_minutes(), 60);
+        assert!(
+            read("Sun Dec  6 18:00:00 IST 2026")
+                .unwrap_err()
+                .contains("zone IST")
+        );
+        for wrong in [
+            "Dec 6 18:00",
+            "Dec 6 7 18:00 2026",
+            "2026-12-06 18:00 PM",
+            "2026-12-06 25:00",
+        ] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_point_in_the_time_of_day_is_not_taken_for_a_fraction() {
+        for text in [
+            "2026-12-20 14.30",
+            "2026-12-20T14,30Z",
+            "2026-12-20 14:30.15",
+            "2026-12-20 14.30.15 +01:00",
+        ] {
+            assert!(parse_moment(text).unwrap_err().contains("colons"), "{text}");
+        }
+    }
+
+    #[test]
     fn moments_count_back_from_now() {
-        let now = calendar("2026-12-20T18:00").unwrap().0;
+        let now = calendar("2026-12-20T18:00", None).unwrap().0;
         let hours = |text| (EVENING - Moment::parse_at(text, now).unwrap().unix_ms) / HOUR;
         assert_eq!(
             ["now", "yesterday", "3h ago", "2 weeks ago"].map(hours),
