@@ -3,8 +3,8 @@
 # package. Only the package has RDMA, because a static binary cannot load its libraries. The package
 # and the archive have the C library, which needs glibc.
 # `cargo xtask dist` runs it.
-# Needs the Rust target for musl, a C compiler for it, dpkg-dev and Python. The same commit gives the
-# same files.
+# Needs the Rust target for musl, a C compiler for it, dpkg-dev, ca-certificates and Python. With the
+# same versions of these, the same commit gives the same files.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -29,6 +29,10 @@ rust_notices=$sysroot/share/doc/rust/COPYRIGHT-library.html
 [[ -f $rust_notices ]] || missing "$rust_notices" "install Rust with rustup"
 musl_notice=/usr/share/doc/musl/copyright
 [[ -f $musl_notice ]] || missing $musl_notice "run \`apt-get install --reinstall musl\`"
+# Only the public authorities: the build host's own bundle may have private ones, too.
+authorities=/usr/share/ca-certificates/mozilla
+authorities_notice=/usr/share/doc/ca-certificates/copyright
+[[ -d $authorities && -f $authorities_notice ]] || missing ca-certificates "run \`apt-get install --reinstall ca-certificates\`"
 case $machine in
     x86_64) architecture=amd64 ;;
     aarch64) architecture=arm64 ;;
@@ -134,7 +138,7 @@ Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $(du -sk --apparent-size "$package/usr" | cut -f 1)
 Depends: ${libraries#shlibs:Depends=}
-Recommends: libibverbs1, librdmacm1, ibverbs-providers
+Recommends: ca-certificates, libibverbs1, librdmacm1, ibverbs-providers
 Section: admin
 Priority: optional
 Description: lets the state of a process outlive the process
@@ -150,6 +154,10 @@ mkdir -p "$image/blobs/sha256" "$work/layer/var/lib/outlive" "$work/layer/tmp"
 cp -r "$root/usr" "$work/layer"
 rm -r "$work/layer/usr/lib"
 chmod 1777 "$work/layer/tmp"
+# Backups verify an object store's certificate with these.
+mkdir -p "$work/layer/etc/ssl/certs"
+(LC_ALL=C && awk 1 "$authorities"/*.crt) > "$work/layer/etc/ssl/certs/ca-certificates.crt"
+install -m 644 $authorities_notice "$work/layer/$docs/NOTICES-ca-certificates"
 put() { # FILE: into the image; prints what refers to it
     local digest size
     digest=$(sha256sum "$1" | cut -d ' ' -f 1)

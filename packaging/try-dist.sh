@@ -70,6 +70,8 @@ mapfile -t parts < <(digests "$work/image/blobs/sha256/$manifest")
 tar --extract --gzip --file "$work/image/blobs/sha256/${parts[1]}" --directory "$work/container"
 entry=$(sed -n 's/.*"Entrypoint":\["\([^"]*\)"\].*/\1/p' "$work/image/blobs/sha256/${parts[0]}")
 try image "$work/container" "$entry"
+grep --quiet 'BEGIN CERTIFICATE' "$work/container/etc/ssl/certs/ca-certificates.crt"
+echo "image: has the public authorities"
 
 # Both ways in which engines read the archive.
 if command -v skopeo > /dev/null; then

@@ -29,9 +29,12 @@ pub enum Error {
         /// The nearest later one.
         after_ms: Option<u64>,
     },
-    /// The object store does not answer, or only with errors.
+    /// The object store does not answer.
     #[error("the store cannot be used ({0}): check its address, the bucket and the network")]
     Unreachable(String),
+    /// The object store answers that it is busy or out of order.
+    #[error("the store answers {0}")]
+    Unavailable(String),
     /// The object store refuses the credentials.
     #[error(
         "the store denies access ({0}): check the credentials, which a backup uses to list, read, write and delete"

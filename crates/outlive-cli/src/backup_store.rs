@@ -44,7 +44,7 @@ impl From<Error> for Failure {
             Error::Refused(_) => Exit::Usage,
             Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
             Error::Exists(_) => Exit::Exists,
-            Error::Unreachable(_) => Exit::Unreachable,
+            Error::Unreachable(_) | Error::Unavailable(_) => Exit::Unreachable,
             Error::Denied(_) => Exit::NoAccess,
             Error::Damaged(_) | Error::SourceDamaged(_) => Exit::Corrupt,
             Error::Superseded => Exit::Fenced,

@@ -1,5 +1,6 @@
 //! A folder or an object store, for callers that block. Requests run on a runtime of its own.
 
+mod failure;
 pub(crate) mod folder;
 pub(crate) mod heads;
 pub(crate) mod index;

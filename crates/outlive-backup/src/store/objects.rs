@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, PutMode, PutPayload};
-use outlive_proto::with_causes;
 
+use super::failure;
 use crate::format::{Id, frame};
 use crate::{Error, Result, index_of, lock};
 
@@ -164,7 +164,9 @@ impl Objects {
         loop {
             let answer = attempt().await;
             match answer.as_ref().map_err(|error| self.failed(error)).err() {
-                Some(error @ Error::Unreachable(_)) if began.elapsed() < *lock(&self.retry_for) => {
+                Some(error @ (Error::Unreachable(_) | Error::Unavailable(_)))
+                    if began.elapsed() < *lock(&self.retry_for) =>
+                {
                     tracing::debug!(%error, "a request is repeated");
                     // Single failures are normal for object stores.
                     if pause == PAUSES.1 {
@@ -183,20 +185,9 @@ impl Objects {
     }
 
     fn failed(&self, error: &object_store::Error) -> Error {
-        use object_store::Error::{Generic, PermissionDenied, Unauthenticated};
-        let text = match error {
-            Generic { source, .. } => with_causes(&**source),
-            error => with_causes(error),
-        };
-        // The client gives the status of a failed listing only as text.
-        let has_status = |status: &str| text.contains(&format!("status code: {status}"));
-        match error {
-            _ if self.is_folder => Error::Store(text),
-            PermissionDenied { .. } | Unauthenticated { .. } => Error::Denied(text),
-            _ if has_status("401") || has_status("403") => Error::Denied(text),
-            _ if has_status("404") => Error::Store(format!("{text}; check that the bucket exists")),
-            Generic { .. } => Error::Unreachable(text),
-            _ => Error::Store(text),
+        match self.is_folder {
+            true => Error::Store(failure::text(error)),
+            false => failure::of_request(error),
         }
     }
 }

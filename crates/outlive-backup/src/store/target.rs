@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
@@ -35,14 +35,7 @@ impl Target {
     }
 
     fn folder(text: &str) -> Result<Self> {
-        if text.is_empty()
-            || text
-                .split('/')
-                .next()
-                .is_some_and(|first| first.ends_with(':') || first.starts_with("s3:"))
-        {
-            return Err(unknown());
-        }
+        check_local(text)?;
         let folder = resolved(text.as_ref()).map_err(Error::file(text.as_ref()))?;
         let prefix = Path::from_absolute_path(&folder).map_err(|error| unusable(text, &error))?;
         Ok(Self {
@@ -63,34 +56,9 @@ impl Target {
         let prefix = Path::parse(prefix).map_err(|error| unusable(&name, &error))?;
         // Fails only if the process has a provider already.
         drop(rustls::crypto::ring::default_provider().install_default());
-        // Retries happen in one place, which also tells the user about them.
-        let retry = RetryConfig {
-            max_retries: 0,
-            ..RetryConfig::default()
-        };
-        let timeout = ClientConfigKey::Timeout;
-        let client = match scheme {
-            "s3" => checked(AmazonS3Builder::from_env())?
-                .with_bucket_name(bucket)
-                .with_retry(retry)
-                .with_config(AmazonS3ConfigKey::Client(timeout), CLIENT_TIMEOUT)
-                .build()
-                .map(shared),
-            "gs" => GoogleCloudStorageBuilder::from_env()
-                .with_bucket_name(bucket)
-                .with_retry(retry)
-                .with_config(GoogleConfigKey::Client(timeout), CLIENT_TIMEOUT)
-                .build()
-                .map(shared),
-            "az" => MicrosoftAzureBuilder::from_env()
-                .with_container_name(bucket)
-                .with_retry(retry)
-                .with_config(AzureConfigKey::Client(timeout), CLIENT_TIMEOUT)
-                .build()
-                .map(shared),
-            _ => return Err(unknown()),
-        };
-        let client = client.map_err(|error| unusable(&name, &error))?;
+        // A client cannot be built if the system has no authorities, though plain HTTP needs none.
+        let client =
+            client(scheme, bucket, true).or_else(|error| client(scheme, bucket, false).map_err(|_| error))?;
         Ok(Self {
             client: shared(PrefixStore::new(client, prefix)),
             name,
@@ -98,6 +66,81 @@ impl Target {
             folder: None,
         })
     }
+}
+
+fn client(scheme: &str, bucket: &str, has_authorities: bool) -> Result<Arc<dyn ObjectStore>> {
+    // Retries happen in one place, which also tells the user about them.
+    let retry = RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
+    };
+    let options = [(ClientConfigKey::Timeout, CLIENT_TIMEOUT)]
+        .into_iter()
+        .chain((!has_authorities).then_some((ClientConfigKey::NoSystemCertificates, "true")));
+    let client = match scheme {
+        "s3" => options
+            .fold(
+                with_checksums(checked(AmazonS3Builder::from_env())?),
+                |it, (key, value)| it.with_config(AmazonS3ConfigKey::Client(key), value),
+            )
+            .with_bucket_name(bucket)
+            .with_retry(retry)
+            .build()
+            .map(shared),
+        "gs" => options
+            .fold(GoogleCloudStorageBuilder::from_env(), |it, (key, value)| {
+                it.with_config(GoogleConfigKey::Client(key), value)
+            })
+            .with_bucket_name(bucket)
+            .with_retry(retry)
+            .build()
+            .map(shared),
+        "az" => options
+            .fold(MicrosoftAzureBuilder::from_env(), |it, (key, value)| {
+                it.with_config(AzureConfigKey::Client(key), value)
+            })
+            .with_container_name(bucket)
+            .with_retry(retry)
+            .build()
+            .map(shared),
+        _ => return Err(unknown()),
+    };
+    client.map_err(|error| unusable(&format!("{scheme}://{bucket}"), &error))
+}
+
+/// A bucket with Object Lock refuses writes without a checksum. SHA-256 costs nothing more, since
+/// the signature needs it too. Amazon's tools have the same variable for stores that refuse one.
+fn with_checksums(builder: AmazonS3Builder) -> AmazonS3Builder {
+    let is_off = std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION")
+        .is_ok_and(|it| it.eq_ignore_ascii_case("when_required"));
+    match builder.get_config_value(&AmazonS3ConfigKey::Checksum) {
+        None if !is_off => builder.with_checksum_algorithm(Checksum::SHA256),
+        _ => builder,
+    }
+}
+
+/// Refuses what means another place to scp, rclone or a shell, but would be a new folder here.
+fn check_local(text: &str) -> Result<()> {
+    let first = text.split('/').next().unwrap_or_default();
+    let is_digit = |letter: char| letter.is_ascii_digit();
+    let reason = match first.split_once(':') {
+        _ if text.is_empty() => return Err(unknown()),
+        Some(("s3" | "gs" | "az", _)) => return Err(unknown()),
+        _ if first == "~" => "only a shell expands ~: write the whole path",
+        None if !first.starts_with(r"\\") => return Ok(()),
+        // A time of day, as in `backup-14:30`.
+        Some((before, after))
+            if before.ends_with(is_digit) && after.chars().take_while(char::is_ascii_digit).count() == 2 =>
+        {
+            return Ok(());
+        }
+        _ => {
+            "a backup cannot reach another host by a name such as HOST:PATH: mount that host's folder, or use s3://BUCKET/PATH"
+        }
+    };
+    Err(Error::Refused(format!(
+        "{reason}; for a local folder of this name, put ./ before it"
+    )))
 }
 
 fn host_name() -> String {
@@ -173,5 +216,38 @@ fn unknown() -> Error {
 }
 
 fn unusable(name: &str, error: &dyn std::error::Error) -> Error {
-    Error::Refused(format!("{name} cannot be used: {error}"))
+    Error::Refused(format!(
+        "{name} cannot be used: {}",
+        outlive_proto::with_causes(error)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_hosts_path_is_no_local_folder() {
+        for text in [
+            "user@nas:backups",
+            "nas:/srv",
+            "sftp:me@nas:a",
+            "127.0.0.1:9000/a",
+            r"\\nas\a",
+            "~/a",
+        ] {
+            assert!(
+                check_local(text).unwrap_err().to_string().contains("put ./"),
+                "{text}"
+            );
+        }
+        for text in [
+            "./user@nas:backups",
+            "/srv/a:b",
+            "a@b",
+            "shop-2026-12-20T14:30:00",
+        ] {
+            check_local(text).unwrap();
+        }
+    }
 }

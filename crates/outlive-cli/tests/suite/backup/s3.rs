@@ -4,7 +4,7 @@
 //! no credential provider asks anywhere else.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -79,6 +79,68 @@ fn a_store_that_never_answers_ends_the_command() {
         &[2],
     );
     ends_well(&mut client(&world, &endpoint, &["backup", "ls", PLACE]), &[10]);
+}
+
+#[test]
+fn a_stores_own_reason_is_passed_on_also_by_a_host_without_authorities() {
+    let world = World::new();
+    for (status, code, exit, advice) in [
+        (400, "ExpiredToken", 9, "credentials"),
+        (403, "RequestTimeTooSkewed", 1, "clock"),
+        (501, "NotImplemented", 1, "conditional writes"),
+        (503, "SlowDown", 10, "503"),
+    ] {
+        let endpoint = scripted(move |_| (status, refusal(code)));
+        let mut command = client(&world, &endpoint, &["backup", "ls", PLACE, "--retry-for", "0"]);
+        let said = ends_well(command.env("SSL_CERT_FILE", "/dev/null"), &[exit]).stderr;
+        assert!(
+            said.contains(&format!("{code}: its reason")) && said.contains(advice),
+            "{said}"
+        );
+        assert!(!said.contains("network") && !said.contains("secret"), "{said}");
+    }
+}
+
+#[test]
+fn writes_have_the_checksum_that_object_lock_needs_unless_it_is_turned_off() {
+    let world = World::new();
+    let _server = world.serve();
+    shop(&world);
+    let endpoint = scripted(|request| match request {
+        _ if request.contains("list-type") => (200, "<ListBucketResult/>".to_owned()),
+        _ if !request.starts_with("PUT") => (404, refusal("NoSuchKey")),
+        _ if request.contains("x-amz-checksum-sha256:") => (400, refusal("WithChecksum")),
+        _ => (400, refusal("WithoutChecksum")),
+    });
+    for (setting, code) in [("", "WithChecksum"), ("when_required", "WithoutChecksum")] {
+        let mut command = client(&world, &endpoint, &["backup", "shop", "--to", PLACE]);
+        let said = ends_well(command.env("AWS_REQUEST_CHECKSUM_CALCULATION", setting), &[1]).stderr;
+        assert!(said.contains(code), "{said}");
+    }
+}
+
+fn refusal(code: &str) -> String {
+    format!("<Error><Code>{code}</Code><Message>its reason</Message><Token-0>secret</Token-0></Error>")
+}
+
+/// Starts a store that takes status and body for each request from `answer`. Returns its address.
+fn scripted(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let (status, body) = answer(&lines.take_while(|line| !line.is_empty()).collect::<String>());
+            let length = body.len();
+            drop(write!(
+                client,
+                "HTTP/1.1 {status} \r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+            ));
+            // Closing with unread bytes would reset the connection.
+            drop(client.read_to_end(&mut Vec::new()));
+        }
+    });
+    address
 }
 
 fn client(world: &World, endpoint: &str, arguments: &[&str]) -> Command {

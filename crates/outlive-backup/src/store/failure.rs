@@ -1,0 +1,90 @@
+//! What a failed request to an object store means, and whether it is worth repeating.
+
+use std::error::Error as StdError;
+
+use object_store::RetryError;
+use outlive_proto::with_causes;
+
+use crate::Error;
+
+/// Characters of an answer that are shown. A proxy may send a whole page.
+const MOST_SHOWN: usize = 400;
+
+/// Only [`Error::Unreachable`] and [`Error::Unavailable`] may pass by themselves.
+pub(super) fn of_request(error: &object_store::Error) -> Error {
+    use object_store::Error::{Generic, PermissionDenied, Unauthenticated};
+    let request = cause::<RetryError>(error);
+    if let Some((request, status)) = request.and_then(|it| Some((it, it.status()?))) {
+        return of_answer(status, request.body().unwrap_or_default());
+    }
+    let text = text(error);
+    match error {
+        PermissionDenied { .. } | Unauthenticated { .. } => Error::Denied(text),
+        _ if matches!(cause(error), Some(rustls::Error::InvalidCertificate(_))) => Error::Store(format!(
+            "this host does not trust the store's certificate ({text}): install the package ca-certificates, or name the authority's file in SSL_CERT_FILE"
+        )),
+        // The client reports a redirect without an address as a failure with no deeper cause.
+        _ if request
+            .and_then(StdError::source)
+            .is_some_and(|it| it.source().is_none()) =>
+        {
+            Error::Store(format!("{text}; set AWS_REGION to the bucket's region"))
+        }
+        Generic { .. } => Error::Unreachable(text),
+        _ => Error::Store(text),
+    }
+}
+
+pub(super) fn text(error: &object_store::Error) -> String {
+    match error {
+        object_store::Error::Generic { source, .. } => with_causes(&**source),
+        error => with_causes(error),
+    }
+}
+
+/// Passes the store's own reason on. S3, Azure and Google all send a code and a message in XML.
+fn of_answer(status: reqwest::StatusCode, body: &str) -> Error {
+    let element = |name: &str| Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let code = element("Code").unwrap_or_default();
+    // The other elements can repeat the request's credentials.
+    let reason = match (code, element("Message")) {
+        ("", None) => body.to_owned(),
+        (code, message) => format!("{code}: {}", message.unwrap_or_default()),
+    };
+    let reason: String = reason
+        .replace(char::is_control, " ")
+        .chars()
+        .take(MOST_SHOWN)
+        .collect();
+    let said = format!("{status}, {reason}")
+        .trim_end_matches([' ', ',', ':', '.'])
+        .to_owned();
+    let advice = match (status.as_u16(), code) {
+        (_, "RequestTimeTooSkewed") => "; correct this host's clock",
+        (_, "AuthorizationHeaderMalformed") | (300..=399, _) => "; set AWS_REGION to the bucket's region",
+        (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") | (401 | 403, _) => {
+            return Error::Denied(said);
+        }
+        (404, _) => "; check that the bucket exists",
+        (501, _) | (_, "NotImplemented" | "InvalidArgument") => {
+            "; a backup needs conditional writes (If-None-Match), and sends checksums unless AWS_REQUEST_CHECKSUM_CALCULATION is when_required"
+        }
+        (507, _) => "; make room there",
+        (_, "RequestTimeout" | "IncompleteBody" | "BadDigest" | "XAmzContentSHA256Mismatch")
+        | (200 | 408 | 429 | 499.., _) => return Error::Unavailable(said),
+        _ => "",
+    };
+    Error::Store(format!("the store answers {said}{advice}"))
+}
+
+/// The first cause of this type.
+fn cause<'a, T: StdError + 'static>(mut error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
+    while !error.is::<T>() {
+        error = match error.downcast_ref::<std::io::Error>() {
+            // Its `source` skips the error that it wraps.
+            Some(wrapper) => wrapper.get_ref()?,
+            None => error.source()?,
+        };
+    }
+    error.downcast_ref()
+}
