@@ -279,6 +279,16 @@ pub enum Error {
         /// Why.
         reason: String,
     },
+    /// A collective call of a [group](crate::group::Rank) has failed on this rank, and so on all.
+    #[error("rank {rank} has failed: {reason}")]
+    Rank {
+        /// The first rank that has failed.
+        rank: u32,
+        /// The [exit code](Self::exit_code) of its error.
+        code: u8,
+        /// The message of its error.
+        reason: String,
+    },
     /// The other side does not speak Outlive's protocol.
     #[error("protocol error: {reason}")]
     Protocol {
@@ -290,7 +300,7 @@ pub enum Error {
 impl Error {
     /// Whether another primary owns the region now, so that this one must stop.
     pub fn is_fenced(&self) -> bool {
-        matches!(self, Self::Fenced { .. })
+        matches!(self, Self::Fenced { .. } | Self::Rank { code: 8, .. })
     }
 
     /// The command's exit code for this error, which the C library returns too. `outlive --help`
@@ -308,6 +318,7 @@ impl Error {
             Self::Corrupt { .. } | Self::Lost { .. } | Self::WentBack { .. } => 11,
             Self::MediaFailed { .. } | Self::Unreadable { .. } => 12,
             Self::NoSuchSet { .. } => 15,
+            Self::Rank { code, .. } => *code,
             Self::Invalid { .. }
             | Self::Range { .. }
             | Self::NotCheckpoint { .. }

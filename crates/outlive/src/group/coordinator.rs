@@ -11,8 +11,7 @@ use crate::{Error, Primary, Receipt, Reshape, Result};
 pub struct Coordinator {
     group: Group,
     primary: Primary,
-    /// The sequence of the committed shard in each region.
-    committed: BTreeMap<String, u64>,
+    committed: Manifest,
 }
 
 impl Coordinator {
@@ -21,7 +20,7 @@ impl Coordinator {
         group.manifest()?;
         let primary = group.own(&group.name, MIN_SLOTS, 0)?;
         Ok(Self {
-            committed: by_region(group.manifest()?.unwrap_or_default()),
+            committed: group.manifest()?.unwrap_or_default(),
             group,
             primary,
         })
@@ -38,10 +37,14 @@ impl Coordinator {
         // A fenced coordinator is told so, and not that its shards are for another one.
         self.primary.confirm()?.wait()?;
         self.check(&shards)?;
-        let manifest = Manifest {
+        self.publish(&Manifest {
             shards,
             note: note.into(),
-        };
+        })
+    }
+
+    /// Commits shards that are known to be kept.
+    pub(super) fn publish(&mut self, manifest: &Manifest) -> Result<Receipt> {
         let bytes = manifest.encode();
         if bytes.len() as u64 > self.primary.max_snapshot() {
             self.primary.reshape(&Reshape {
@@ -51,15 +54,8 @@ impl Coordinator {
             })?;
         }
         let receipt = self.primary.save(bytes)?.wait()?;
-        let before = std::mem::replace(&mut self.committed, by_region(manifest));
-        let unused = before
-            .keys()
-            .filter(|region| !self.committed.contains_key(*region));
-        for region in unused.filter(|region| self.group.parse_region(region).is_some()) {
-            if let Err(error) = self.group.session.delete(region) {
-                tracing::debug!(region, %error, "a region that the group no longer needs stays");
-            }
-        }
+        self.group.delete_unused(&self.committed, manifest);
+        self.committed.clone_from(manifest);
         Ok(receipt)
     }
 
@@ -74,10 +70,16 @@ impl Coordinator {
         Ok(())
     }
 
+    pub(super) fn generation(&self) -> u64 {
+        self.primary.generation()
+    }
+
     fn check(&self, shards: &[Shard]) -> Result<()> {
+        let newest_last = self.committed.shards.iter().rev();
+        let sequences: BTreeMap<_, _> = newest_last.map(|it| (&it.region, it.sequence)).collect();
         let mut regions = BTreeSet::new();
         for shard in shards {
-            let committed = self.committed.get(&shard.region).copied();
+            let committed = sequences.get(&shard.region).copied();
             let fault = if self.group.parse_region(&shard.region).is_none() {
                 "belongs to another group"
             } else if !regions.insert(&shard.region) {
@@ -94,9 +96,4 @@ impl Coordinator {
         }
         Ok(())
     }
-}
-
-fn by_region(manifest: Manifest) -> BTreeMap<String, u64> {
-    let shards = manifest.shards.into_iter();
-    shards.map(|shard| (shard.region, shard.sequence)).collect()
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{Group, Manifest, Shard};
-use crate::{Error, Primary, Result, SaveOptions};
+use super::{Group, Shard};
+use crate::{Error, Primary, Result, SaveOptions, Session};
 
 /// The committed shard, the one before it for readers, the last one saved, and the next one.
 const SLOTS: u32 = 4;
@@ -15,6 +15,8 @@ pub struct Member {
     group: Group,
     rank: u32,
     primary: Option<Primary>,
+    /// The coordinator was still in office after this member had taken its region over.
+    is_confirmed: bool,
 }
 
 impl Member {
@@ -23,6 +25,7 @@ impl Member {
             group,
             rank,
             primary: None,
+            is_confirmed: false,
         }
     }
 
@@ -46,20 +49,54 @@ impl Member {
         self.save_as(parts.into_iter().collect(), true)
     }
 
+    /// Saves a shard for a caller that knows its coordinator's generation, and all shards that must
+    /// be `kept`. It needs a manager only to open a region. Public only for the command.
+    #[doc(hidden)]
+    pub fn save_keeping(&mut self, coordinator: u64, kept: &[Shard], parts: &[&[u8]]) -> Result<Shard> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.is_confirmed &= self.has_room(bytes);
+        if !self.is_confirmed {
+            // A survivor of a replaced job must not fence its successor. If it has done so all the
+            // same, it must not write: `kept` lacks what the successor has committed.
+            self.group.confirm(coordinator)?;
+            self.with_room(bytes, kept)?;
+            self.group.confirm(coordinator)?;
+            self.is_confirmed = true;
+        }
+        let primary = self.primary.as_ref().ok_or(Error::Closed)?;
+        let own = kept.iter().filter(|shard| shard.region == primary.name());
+        primary.hold(&own.map(|shard| shard.sequence).collect::<Vec<_>>())?;
+        let options = SaveOptions::default().label(label(coordinator));
+        let receipt = primary.save_from(bytes, &options, |offset, into| {
+            copy_range(parts, offset, into);
+            Ok::<_, Error>(())
+        })?;
+        Ok(Shard {
+            region: primary.name().to_owned(),
+            sequence: receipt.sequence,
+            coordinator,
+        })
+    }
+
+    pub(super) fn has_found_loss(&self) -> bool {
+        self.primary.as_ref().is_some_and(Primary::has_found_loss)
+    }
+
     fn save_as(&mut self, parts: Vec<Bytes>, is_lent: bool) -> Result<Shard> {
         let session = self.group.session.clone();
         // The generation first: every commit of an earlier coordinator is in the manifest then.
         let mut backup = session.backup(&self.group.name)?;
         let coordinator = backup.region().generation;
         let manifest = self.group.manifest_in(&mut backup)?.unwrap_or_default();
-        let primary = self.with_room(parts.iter().map(|part| part.len() as u64).sum(), &manifest)?;
+        let primary = self.with_room(parts.iter().map(|part| part.len() as u64).sum(), &manifest.shards)?;
         let region = primary.name().to_owned();
 
-        let label = format!("{LABEL} {coordinator}");
+        let label = label(coordinator);
         let committed = manifest.sequence_in(&region);
         let mut needed = session.backup(&region)?.snapshots()?;
         needed.retain(|kept| {
-            Some(kept.sequence) == committed || Some(kept.sequence) > committed && kept.label == label
+            let is_it = |shard: &Shard| shard.region == region && shard.sequence == kept.sequence;
+            manifest.shards.iter().any(is_it) || Some(kept.sequence) > committed && kept.label == label
         });
         if needed.len() >= SLOTS as usize {
             let reason = format!("region {region} is full of shards that wait: commit or abandon them first");
@@ -83,18 +120,14 @@ impl Member {
 
     /// A region of this member that takes so many bytes. One that is too small stays as it is,
     /// because the manifest may name it.
-    fn with_room(&mut self, bytes: u64, manifest: &Manifest) -> Result<&Primary> {
+    fn with_room(&mut self, bytes: u64, committed: &[Shard]) -> Result<&Primary> {
         let own = self.primary.iter().map(Primary::name);
-        let known = own.chain(manifest.shards.iter().map(|shard| shard.region.as_str()));
+        let known = own.chain(committed.iter().map(|shard| shard.region.as_str()));
         let mut known = known.filter_map(|region| self.group.parse_region(region));
         let mut outgrown = known
             .find(|(rank, _)| *rank == self.rank)
             .map_or(0, |(_, number)| number);
-        while self
-            .primary
-            .as_ref()
-            .is_none_or(|primary| primary.max_snapshot() < bytes)
-        {
+        while !self.has_room(bytes) {
             if let Some(small) = &self.primary {
                 // A fenced member must not go on in another region.
                 small.confirm()?.wait()?;
@@ -107,22 +140,56 @@ impl Member {
         self.primary.as_ref().ok_or(Error::Closed)
     }
 
-    /// Fails for a region that only happens to have a member's name, such as `llama-3.1`.
+    fn has_room(&self, bytes: u64) -> bool {
+        self.primary
+            .as_ref()
+            .is_some_and(|primary| primary.max_snapshot() >= bytes)
+    }
+
     fn refuse_foreign(&self, region: &str) -> Result<()> {
-        let mut backup = match self.group.session.backup(region) {
-            Err(Error::NoSuchRegion { .. }) => return Ok(()),
-            backup => backup?,
-        };
-        let kept = backup.snapshots()?;
-        let is_own = match kept.is_empty() {
-            true => backup.region().slots == SLOTS && backup.outline()?.updates.is_empty(),
-            false => kept.iter().all(|kept| kept.label.starts_with(LABEL)),
-        };
+        let is_own = !is_foreign(&self.group.session, region)?;
         is_own.then_some(()).ok_or_else(|| Error::Invalid {
             reason: format!(
                 "region {region} is no part of group {}, which needs that name for a member: choose another name",
                 self.group.name
             ),
         })
+    }
+}
+
+pub(super) fn label(coordinator: u64) -> String {
+    format!("{LABEL} {coordinator}")
+}
+
+/// Whether a region only happens to have a member's name, such as `llama-3.1`.
+pub(super) fn is_foreign(session: &Session, region: &str) -> Result<bool> {
+    let mut backup = match session.backup(region) {
+        Err(Error::NoSuchRegion { .. }) => return Ok(false),
+        backup => backup?,
+    };
+    let kept = backup.snapshots()?;
+    Ok(match kept.is_empty() {
+        true => backup.region().slots != SLOTS || !backup.outline()?.updates.is_empty(),
+        false => kept.iter().any(|kept| !kept.label.starts_with(LABEL)),
+    })
+}
+
+/// Fills `into` with the bytes of the concatenated parts from `offset` on.
+fn copy_range(parts: &[&[u8]], offset: u64, mut into: &mut [u8]) {
+    let mut skipped = usize::try_from(offset).unwrap_or(usize::MAX);
+    for part in parts {
+        let rest = part.get(skipped..).unwrap_or_default();
+        let (now, later) = into.split_at_mut(rest.len().min(into.len()));
+        now.copy_from_slice(&rest[..now.len()]);
+        (skipped, into) = (skipped.saturating_sub(part.len()), later);
+    }
+}
+
+#[test]
+fn a_range_may_begin_and_end_in_any_part() {
+    for (start, end) in (0..=6).flat_map(|end| (0..=end).map(move |start| (start, end))) {
+        let mut range = vec![0; end - start];
+        copy_range(&[b"ab", b"", b"cde", b"f"], start as u64, &mut range);
+        assert_eq!(range, b"abcdef"[start..end]);
     }
 }

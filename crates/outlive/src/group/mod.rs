@@ -8,6 +8,9 @@
 //! A member never overwrites the shard that the manifest names, or one that the present coordinator
 //! can still commit. A new coordinator fences the old one, which frees the uncommitted shards.
 //!
+//! Processes that can exchange messages, as under MPI, may [join](Group::join) the group instead.
+//! Each gets a [`Rank`], which does all of this in one call.
+//!
 //! ```
 //! # use outlive_testing::Server;
 //! # fn main() -> Result<(), outlive::Error> {
@@ -30,12 +33,24 @@
 
 mod coordinator;
 mod member;
+mod peers;
+mod rank;
+mod stored_shard;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 pub use coordinator::Coordinator;
 pub use member::Member;
 pub use outlive_layout::group::{Manifest, Shard};
+pub use peers::Peers;
+pub use rank::{JoinOptions, Rank};
+pub use stored_shard::StoredShard;
 
-use crate::{Backup, Content, Declaration, Error, OpenOptions, Primary, RegionSpec, Result, Session};
+use crate::{
+    Backup, Content, Declaration, Error, OpenOptions, Primary, RegionKind, RegionSpec, RegionView, Result,
+    Session,
+};
 
 /// Room in each region beside its snapshots: the head, and a journal for takeovers.
 const BESIDE_SLOTS_BYTES: u64 = 1 << 20;
@@ -47,6 +62,8 @@ pub struct Group {
     name: String,
     copies: u32,
     min_copies: u32,
+    retry_for: Option<Duration>,
+    outlasts_outages: bool,
 }
 
 impl Group {
@@ -58,6 +75,8 @@ impl Group {
             name: name.to_owned(),
             copies: 0,
             min_copies: 0,
+            retry_for: None,
+            outlasts_outages: false,
         }
     }
 
@@ -99,6 +118,57 @@ impl Group {
         }
     }
 
+    /// The rank that has saved a shard; `None` if the shard belongs to another group.
+    pub fn rank_of(&self, shard: &Shard) -> Option<u32> {
+        self.parse_region(&shard.region).map(|(rank, _)| rank)
+    }
+
+    /// The regions of its members, also those that no manifest names.
+    ///
+    /// # Errors
+    /// As for [`Session::regions`] and [`Session::backup`].
+    pub fn member_regions(&self) -> Result<Vec<RegionView>> {
+        let mut own = Vec::new();
+        for region in self.session.regions()? {
+            let may_be = region.kind == RegionKind::Checkpoint && self.parse_region(&region.name).is_some();
+            if may_be && !member::is_foreign(&self.session, &region.name)? {
+                own.push(region);
+            }
+        }
+        Ok(own)
+    }
+
+    /// Deletes the regions that only the commit `before` names, unless they are in use. Public only
+    /// for the command.
+    #[doc(hidden)]
+    pub fn delete_unused(&self, before: &Manifest, now: &Manifest) {
+        let [before, now] = [before, now].map(|manifest| {
+            let own = manifest
+                .shards
+                .iter()
+                .filter(|shard| self.rank_of(shard).is_some());
+            own.map(|shard| shard.region.as_str()).collect::<BTreeSet<_>>()
+        });
+        for &region in before.difference(&now) {
+            if let Err(error) = self.session.delete(region) {
+                tracing::debug!(region, %error, "a region that the group no longer needs stays");
+            }
+        }
+    }
+
+    /// Fails if the coordinator of this generation was replaced.
+    fn confirm(&self, coordinator: u64) -> Result<()> {
+        let RegionView {
+            name: region,
+            generation,
+            ..
+        } = self.session.describe(&self.name)?;
+        match generation == coordinator {
+            true => Ok(()),
+            false => Err(Error::Fenced { region, generation }),
+        }
+    }
+
     fn manifest_in(&self, backup: &mut Backup) -> Result<Option<Manifest>> {
         let sets = backup.read_all()?;
         let manifest = sets.iter().next().map(|set| Manifest::decode(&set.bytes));
@@ -131,6 +201,7 @@ impl Group {
     fn own(&self, region: &str, slots: u32, bytes: u64) -> Result<Primary> {
         let options = OpenOptions {
             take_over: true,
+            retry_for: self.retry_for,
             ..OpenOptions::default()
         };
         let room = with_spare(bytes);
@@ -151,12 +222,16 @@ impl Group {
         let session = self
             .session
             .declaring(Declaration::of(Content::Group).part_of(parent));
-        match session.primary(region, &options) {
+        let open = || {
+            let opened = session.primary(region, &options);
+            opened.inspect(|primary| primary.outlast_outages(self.outlasts_outages))
+        };
+        match open() {
             Err(Error::NoSuchRegion { .. }) => {}
             opened => return opened,
         }
         match self.session.create_and_wait(region, &spec) {
-            Ok(_) | Err(Error::RegionExists { .. }) => session.primary(region, &options),
+            Ok(_) | Err(Error::RegionExists { .. }) => open(),
             Err(error) => Err(error),
         }
     }
