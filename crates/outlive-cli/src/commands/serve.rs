@@ -60,8 +60,9 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "HOST[:PORT]")]
     site: Option<String>,
     /// Join the site of this token, or of the token in this file (`outlive host invite`); without
-    /// --site, this host uses the local address from which it reaches that site
-    #[arg(long, value_name = "TOKEN")]
+    /// --site, this host uses the local address from which it reaches that site. Other users see
+    /// arguments with `ps`, so prefer the file or the variable
+    #[arg(long, value_name = "TOKEN", env = "OUTLIVE_JOIN", hide_env_values = true)]
     join: Option<String>,
     /// Another host of this site, by its new --site, for when the others have new addresses too;
     /// may be repeated. For a host with its own --admin, give that port

@@ -431,6 +431,12 @@ fn a_token_is_refused_with_the_reason() {
     client.fails(&["login", &for_host], USAGE, "admits a host");
     b.world
         .fails(&b.line(&["--join", &for_alice]), USAGE, "admits a client");
+    let by_variable = crate::support::ends_well(b.command(&[]).env("OUTLIVE_JOIN", &for_alice), &[USAGE]);
+    assert!(
+        by_variable.stderr.contains("admits a client"),
+        "{}",
+        by_variable.stderr
+    );
     b.world.fails(&b.line(&["--join", &for_host]), USAGE, "--site");
     let said = client.fails(&["login", &for_alice[..200]], USAGE, "incomplete");
     assert!(!said.contains(&for_alice[..40]), "{said}");
