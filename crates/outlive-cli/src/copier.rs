@@ -1,14 +1,21 @@
 //! Copies the content of one region to another.
 
+mod shards;
+
+use outlive::group::Manifest;
 use outlive::{Backup, Error, Lineage, Primary, SaveOptions, Set, SetKind, SnapshotInfo};
 use serde_json::json;
 
+pub(crate) use self::shards::Shards;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::output::{count, size};
 use crate::pipeline::Pipeline;
 use crate::{history, views};
+
+/// Steps of a group that may be overwritten in a row before one is copied.
+const MOST_MISSED_STEPS: u32 = 16;
 
 /// The copy, and the progress of copying.
 pub(crate) struct Copier {
@@ -28,6 +35,9 @@ pub(crate) struct Copier {
     copied: Vec<(u64, u64)>,
     /// What the copy has recorded of its original.
     noted: Lineage,
+    pub(crate) shards: Shards,
+    /// A group's newest manifest, until it is copied with its shards.
+    step: Option<(Set, Manifest)>,
 }
 
 /// Why copying stopped, and on which side.
@@ -51,7 +61,7 @@ impl From<CopyError> for Failure {
 
 impl Copier {
     /// Copies `region` to an empty region.
-    pub(crate) fn new(region: &str, primary: Primary) -> Self {
+    pub(crate) fn new(region: &str, primary: Primary, shards: Shards) -> Self {
         Self {
             region: region.to_owned(),
             primary,
@@ -62,6 +72,8 @@ impl Copier {
             sequence: 0,
             copied: Vec::new(),
             noted: Lineage::default(),
+            shards,
+            step: None,
         }
     }
 
@@ -77,9 +89,27 @@ impl Copier {
 
     /// Copies all sets that the backup has not read yet, and returns when they are committed.
     pub(crate) fn copy_new(&mut self, backup: &mut Backup, interrupt: &Interrupt) -> Result<(), CopyError> {
+        let mut tries = 0;
         loop {
             interrupt.check().map_err(CopyError::Interrupted)?;
             let fresh = backup.read_new().map_err(CopyError::Source)?;
+            if let Some(last) = fresh.sets.last() {
+                self.step = self.shards.manifest_in(last).map(|it| (last.clone(), it));
+            }
+            if let Some(step) = self.step.clone() {
+                match self.copy_step(step, backup, interrupt) {
+                    // Without a newer manifest, the shard is missing and was not just overwritten.
+                    Err(CopyError::Source(error)) if shards::is_gone(&error) && !fresh.sets.is_empty() => {
+                        tries += 1
+                    }
+                    copied => return copied,
+                }
+                if tries == MOST_MISSED_STEPS {
+                    let region = self.region.clone();
+                    return Err(CopyError::Source(Error::Overwritten { region, tries }));
+                }
+                continue;
+            }
             let holds_nothing = !fresh.more && fresh.sets.iter().all(|set| set.bytes.is_empty());
             if self.holds_other && holds_nothing && !self.allow_empty {
                 return Err(CopyError::Empty(self.empty()));
@@ -99,6 +129,25 @@ impl Copier {
                 return Ok(());
             }
         }
+    }
+
+    /// Copies a group's shards, and then commits them with a manifest.
+    fn copy_step(
+        &mut self,
+        (mut set, manifest): (Set, Manifest),
+        backup: &mut Backup,
+        interrupt: &Interrupt,
+    ) -> Result<(), CopyError> {
+        let next = self
+            .shards
+            .copy(&manifest, self.primary.generation(), interrupt)?;
+        set.bytes = next.encode();
+        self.store(vec![set], &[]).map_err(CopyError::Copy)?;
+        self.shards.advance(next);
+        self.copied.clear();
+        (self.step, self.sequence) = (None, backup.sequence());
+        self.note_original(backup);
+        Ok(())
     }
 
     /// Lets a later run find out whether the region has gone back behind this copy.
@@ -239,6 +288,7 @@ impl Copier {
         let Pipeline {
             sets, bytes, last, ..
         } = &self.commits;
+        let (sets, bytes) = (sets + self.shards.sets, bytes + self.shards.bytes);
         let value = json!({
             "event": event,
             "region": self.region,
@@ -258,8 +308,8 @@ impl Copier {
                 self.region,
                 self.sequence,
                 self.primary.name(),
-                count(*sets, "set"),
-                size(*bytes)
+                count(sets, "set"),
+                size(bytes)
             )
         })
     }

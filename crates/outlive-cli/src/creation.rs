@@ -1,6 +1,7 @@
 //! Creating a region, which takes as long as the unit needs to zero its space.
 
 use clap::Args;
+use outlive::group::Group;
 use outlive::{RegionSpec, RegionView, Session};
 
 use crate::output::Output;
@@ -22,6 +23,12 @@ pub(crate) struct Copies {
 impl Copies {
     pub(crate) fn of(self, spec: RegionSpec) -> RegionSpec {
         spec.copies(self.copies.unwrap_or(0))
+            .min_copies(self.min_copies.unwrap_or(0))
+    }
+
+    pub(crate) fn of_group(self, group: Group) -> Group {
+        group
+            .copies(self.copies.unwrap_or(0))
             .min_copies(self.min_copies.unwrap_or(0))
     }
 

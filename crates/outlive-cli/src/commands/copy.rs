@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use outlive::group::Group;
 use outlive::{
     AccessRight, Backup, Content, Duty, Error, RegionKind, RegionSpec, RegionView, Relation, Session,
 };
 use serde_json::json;
 
-use crate::copier::{Copier, CopyError};
+use crate::copier::{Copier, CopyError, Shards};
 use crate::creation::{Copies, create};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -32,7 +33,8 @@ const WRITE_BACK_WITHIN: Duration = Duration::from_secs(10);
 /// Creates the copy, and stores in it every snapshot that is kept and the updates after the newest
 /// one, with their times. The original is only read: options such as --take-over, --wait and
 /// --accept-loss apply to the copy. If the original has lost commits that the copy has, the copy is
-/// replaced only with --accept-loss.
+/// replaced only with --accept-loss. Of a group, such as an MPI job, it copies the last step with
+/// the shards of all ranks.
 ///
 /// With --follow it also copies later sets, so that the data survives the loss of the original's
 /// medium. It waits while the original is unreachable, and exits on Ctrl-C, or when another process
@@ -96,6 +98,9 @@ impl Copy {
         let copied = copier.copy_new(&mut backup, &interrupt);
         spinner.finish_and_clear();
         copied?;
+        for shard in copier.shards.regions().filter(|_| self.to.is_none()) {
+            share(&there, &there.describe(name)?, shard)?;
+        }
         copier.tell(invocation, "copied")?;
         if self.follow {
             crate::spool::start();
@@ -235,7 +240,11 @@ impl Copy {
             .opening
             .of_copy(renewed)
             .open_copy(there, name, region.purpose.clone())?;
-        let copier = Copier::new(&self.name, primary);
+        let shards = Shards::new(
+            Group::new(here, &self.name),
+            self.copies.of_group(Group::new(there, name)),
+        );
+        let copier = Copier::new(&self.name, primary, shards);
         Ok(if existing.generation > 0 {
             copier.over_other(self.allow_empty)
         } else {

@@ -29,6 +29,7 @@ mod raw;
 mod recover;
 pub(crate) mod region;
 pub(crate) mod rehome;
+mod remove;
 mod resize;
 pub(crate) mod restore;
 pub(crate) mod run;

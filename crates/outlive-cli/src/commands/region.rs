@@ -20,6 +20,7 @@ use crate::quantity::{Retention, parse_size, whole_units};
 use crate::{mirrors, open_args, views};
 
 use super::raw::{Read, Write};
+use super::remove::{self, Remove};
 use super::resize::Resize;
 use super::units;
 
@@ -170,14 +171,6 @@ struct Rename {
     #[arg(long)]
     replace: bool,
     /// With --replace: do not ask
-    #[arg(long)]
-    yes: bool,
-}
-
-#[derive(Debug, Args)]
-struct Remove {
-    name: String,
-    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -452,6 +445,13 @@ impl Rename {
             }
         };
         let name = &self.name;
+        if remove::leaves_ranks(&session, name) {
+            invocation.output.warn(&format!(
+                "the ranks of group {name} keep their regions, which the next job of that name overwrites: to keep \
+                 this step, rename the region back and run `outlive copy {name} {}`",
+                self.new_name
+            ));
+        }
         if before.members > 0 {
             invocation.output.warn(&format!(
                 "`outlive status` expects no members of {name} until they have run again"
@@ -489,23 +489,6 @@ impl Change {
                 region.name,
                 access(&region)
             )
-        })
-    }
-}
-
-impl Remove {
-    fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
-        let region = session.describe(&self.name)?;
-        let what = format!(
-            "deleting region {} ({}) and every checkpoint in it",
-            region.name,
-            size(region.size)
-        );
-        confirm::destroying(&what, self.yes)?;
-        session.delete(&self.name)?;
-        invocation.output.result(&json!({"deleted": self.name}), || {
-            format!("deleted region {}", self.name)
         })
     }
 }
