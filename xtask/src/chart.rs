@@ -9,7 +9,15 @@ const CHART: &str = "packaging/helm/outlive";
 const VALUES: &str = "testing/kube/values.yaml";
 
 /// Values that the test cluster leaves at their defaults, each with a text that it must cause.
-const ACCEPTED: [(&str, &str); 7] = [
+const ACCEPTED: [(&str, &str); 9] = [
+    (
+        "backup.to=s3://bucket/site,backup.keySecret=key",
+        "--to=s3://bucket/site",
+    ),
+    (
+        "backup.to=/nas/site,backup.keySecret=key,backup.volumeMounts[0].mountPath=/nas",
+        "--to=/nas/site",
+    ),
     ("site.storageClassName=fast", "storageClassName: \"fast\""),
     ("site.managerOptions={--console}", "- \"--console\""),
     ("programs.redis.user=1000000", "--user=1000000"),
@@ -23,7 +31,10 @@ const ACCEPTED: [(&str, &str); 7] = [
 ];
 
 /// Mistakes, each with a text of its error.
-const REFUSED: [(&str, &str); 6] = [
+const REFUSED: [(&str, &str); 9] = [
+    ("backup.to=s3://bucket/site", "set backup.keySecret"),
+    ("backup.to=/tmp/site,backup.keySecret=key", "vanish with the pod"),
+    ("backup.keepFor=1m", "keepFor"),
     ("image=", "set `image`"),
     ("programs.redis.comand=x", "comand"),
     ("programs.redis.port=7784", "choose another port"),

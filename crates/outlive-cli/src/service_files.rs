@@ -147,6 +147,7 @@ fn the_service_files_are_hardened_and_start_what_there_is() {
     }
     names.sort();
     let expected = [
+        "outlive-backup.service",
         "outlive-backup@.service",
         "outlive-kv@.service",
         "outlive-manager.service",

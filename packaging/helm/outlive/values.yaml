@@ -29,6 +29,29 @@ site:
   nodeSelector: {}
   tolerations: []
 
+# One pod that keeps an encrypted backup of the whole site.
+backup:
+  # The place, such as s3://BUCKET/PATH. Setting it turns the backup on.
+  to: ""
+  # Required then: a Secret with the key `key`. The chart makes none, because a key that exists only
+  # in the cluster is lost with it. The pod reads it at its start.
+  keySecret: ""
+  # How far back a restore must reach, such as 30d. Default: keep everything.
+  keepFor: ""
+  # More arguments of `outlive backup`, such as [--every=10s].
+  options: []
+  # The store's credentials come from variables (`outlive backup --help`), or from the cloud role of
+  # a service account.
+  env: []
+  envFrom: []
+  serviceAccountName: ""
+  # As in the spec of a container or pod. A place that is a folder must be in one of these mounts.
+  resources: {requests: {cpu: 100m}}
+  volumeMounts: []
+  volumes: []
+  nodeSelector: {}
+  tolerations: []
+
 # Unmodified programs under `outlive run`. Each gets a region, two privileged pods and a Service, all
 # with its name. Removing an entry leaves its region.
 programs: {}

@@ -24,14 +24,7 @@ spec:
       serviceAccountName: {{ quote .name }}
       # Variables such as REDIS_PORT=tcp://... would confuse programs.
       enableServiceLinks: false
-      # The pods have no volume to wait for, so a lost one is replaced without the usual 5 minutes.
-      tolerations:
-        {{- range list "unreachable" "not-ready" }}
-        - {key: node.kubernetes.io/{{ . }}, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
-        {{- end }}
-        {{- range .values.tolerations }}
-        - {{ toJson . }}
-        {{- end }}
+      tolerations: {{- include "outlive.tolerations" .values | trim | nindent 8 }}
 {{- end }}
 
 {{- define "outlive.pair.env" -}}

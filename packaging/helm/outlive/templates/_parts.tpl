@@ -30,6 +30,16 @@ affinity:
           matchLabels: {{- include "outlive.labels" . | nindent 12 }}
 {{- end }}
 
+{{/* Takes the values of pods without data. A lost one is replaced without the usual 5 minutes. */}}
+{{- define "outlive.tolerations" -}}
+{{- range list "unreachable" "not-ready" }}
+- {key: node.kubernetes.io/{{ . }}, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
+{{- end }}
+{{- range .tolerations }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{/* Takes root and name. A drain of nodes takes one pod at a time, once the others are ready. */}}
 {{- define "outlive.budget" -}}
 apiVersion: policy/v1

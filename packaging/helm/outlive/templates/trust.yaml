@@ -6,6 +6,9 @@ issues the certificates again, so old and new ones are accepted side by side.
 {{- $hosts := include "outlive.hosts" . | splitList " " | concat list }}
 {{- $pairs := concat (keys .Values.programs) (keys .Values.kv) | sortAlpha }}
 {{- $names := concat $pairs $hosts (list $site) }}
+{{- if (.Values.backup).to }}
+{{- $names = append $names (print $site "-backup") }}
+{{- end }}
 {{- if ne (len $names) (len (uniq $names)) }}
 {{- fail (printf "programs, kv pairs, the release and its pods each need a name of their own: %s" (join ", " $names)) }}
 {{- end }}
