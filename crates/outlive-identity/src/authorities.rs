@@ -47,6 +47,14 @@ pub fn authority_marks(signer_pem: &str, trusted_pem: &str) -> Result<String, Id
     Ok(all.iter().map(mark).collect::<Vec<_>>().join(","))
 }
 
+/// Adds the marks of a restored site's predecessors to its own. A client that trusts one of them
+/// does not lag behind, unless the site is replacing its authority.
+#[doc(hidden)]
+#[must_use]
+pub fn with_predecessors(marks: &str, predecessors: &str) -> String {
+    format!("{marks};{predecessors}")
+}
+
 /// Whether the manager with these `marks` has other authorities than `known_pem`, or now signs with
 /// another key than the one that signed `certificate_pem`. `None` if that certificate is not from
 /// an authority of the site's own, so that the manager would not renew it.
@@ -88,14 +96,19 @@ fn compare(marks: &str, known_pem: &str, certificate_pem: &str) -> Option<Lag> {
         Outline::all(known_pem).ok()?,
         Outline::first(certificate_pem).ok()?,
     );
+    let (marks, predecessors) = marks.split_once(';').unwrap_or((marks, ""));
     let offered: Vec<_> = marks.split(',').collect();
+    let is_linked = offered.iter().all(|it| *it == offered[0])
+        && known
+            .iter()
+            .any(|it| predecessors.split(',').any(|former| former == mark(it)));
     let is_issuer = |it: &&Outline| it.subject == certificate.issuer;
     let is_current = known.iter().filter(is_issuer).any(|it| mark(it) == offered[0]);
     let lacks = |offered: &&str| !known.iter().any(|it| mark(it) == *offered);
     let is_retired = |it: &Outline| it.has_generated_issuer() && !offered.contains(&mark(it).as_str());
     let lag = Lag {
-        locks_out: !is_current || offered.iter().any(lacks),
-        trusts_retired: known.iter().any(is_retired),
+        locks_out: !is_linked && (!is_current || offered.iter().any(lacks)),
+        trusts_retired: !is_linked && known.iter().any(is_retired),
     };
     (is_current || certificate.has_generated_issuer()).then_some(lag)
 }
@@ -114,12 +127,12 @@ pub(crate) fn with_renewed(trusted_pem: &str, renewed_pem: &str) -> Result<Strin
     Ok(Outline::all(trusted_pem)?.iter().map(current).collect())
 }
 
-fn mark(authority: &Outline) -> String {
+pub(crate) fn mark(authority: &Outline) -> String {
     let hash = digest(&SHA256, &[&authority.subject[..], &authority.key].concat());
     URL_SAFE_NO_PAD.encode(&hash.as_ref()[..MARK_BYTES])
 }
 
-fn pem(certificate: &Outline) -> String {
+pub(crate) fn pem(certificate: &Outline) -> String {
     pem_of(&certificate.der)
 }
 
@@ -159,6 +172,20 @@ mod tests {
         }
         let expected = format!("{}{OPERATORS}", new.certificate_pem());
         assert_eq!(Outline::all(&known).unwrap(), Outline::all(&expected).unwrap());
+    }
+
+    #[test]
+    fn a_client_of_a_predecessor_lags_only_during_a_rotation() {
+        let [lost, site, next] = [(); 3].map(|()| Authority::generate().unwrap());
+        let client = lost
+            .issue_client(&"a".parse().unwrap(), DEFAULT_VALIDITY)
+            .unwrap();
+        let (known, signer) = (lost.certificate_pem(), site.certificate_pem());
+        for (added, lags) in [("", false), (next.certificate_pem(), true)] {
+            let marks = authority_marks(signer, &format!("{signer}{added}")).unwrap();
+            let marks = with_predecessors(&marks, &mark(&Outline::first(known).unwrap()));
+            assert_eq!(lags_behind(&marks, known, &client.certificate_pem), Some(lags));
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Signs certificates.
 
+mod deputy;
 mod renewal;
 
 use std::fmt;
@@ -190,19 +191,13 @@ impl Authority {
         if name.is_system() {
             return Err(IdentityError::Reserved(name.to_string()));
         }
-        if request.len() > MAX_REQUEST_BYTES {
-            let problem = format!("{} bytes are more than {MAX_REQUEST_BYTES}", request.len());
-            return Err(IdentityError::Request(problem));
-        }
-        let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
-            .map_err(|error| IdentityError::Request(error.to_string()))?;
         self.sign(
             name,
             Use::Client,
             Vec::new(),
             validity,
             serial,
-            &request.public_key,
+            &requested_key(request)?,
         )
     }
 
@@ -298,8 +293,26 @@ impl fmt::Debug for Authority {
     }
 }
 
+/// The public key of a signing request whose signature is valid.
+fn requested_key(request: &[u8]) -> Result<rcgen::PublicKey, IdentityError> {
+    if request.len() > MAX_REQUEST_BYTES {
+        let problem = format!("{} bytes are more than {MAX_REQUEST_BYTES}", request.len());
+        return Err(IdentityError::Request(problem));
+    }
+    CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
+        .map(|request| request.public_key)
+        .map_err(|error| IdentityError::Request(error.to_string()))
+}
+
 /// The certificate of an authority, in PEM.
 fn self_signed(name: &str, validity: Validity, key: &KeyPair) -> Result<String, IdentityError> {
+    let certificate = authority_params(name, validity)?.self_signed(key);
+    Ok(certificate
+        .map_err(IdentityError::unusable("the new authority"))?
+        .pem())
+}
+
+fn authority_params(name: &str, validity: Validity) -> Result<CertificateParams, IdentityError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -307,10 +320,7 @@ fn self_signed(name: &str, validity: Validity, key: &KeyPair) -> Result<String, 
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.serial_number = Some(SerialNumber::from(random_serial()?));
     set_validity(&mut params, validity);
-    let certificate = params.self_signed(key);
-    Ok(certificate
-        .map_err(IdentityError::unusable("the new authority"))?
-        .pem())
+    Ok(params)
 }
 
 /// Finds the certificate of this key among several, and its expiry time.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 pub use self::renewal::FileValidity;
 pub(crate) use self::renewal::follow;
 use crate::certificate::Certificate;
+use crate::server::Files;
 use crate::{
     Authority, ClientTls, Credentials, DEFAULT_VALIDITY, IdentityError, NOTICE, Name, ServerTls, Source, file,
 };
@@ -79,6 +80,7 @@ impl Party {
 ///   (`….key.pem`) each.
 /// - `authority.key.pem`: the authority's key, if certificates are signed here.
 /// - `revoked.pem`: certificate revocation lists, if there are any.
+/// - `predecessors.pem`: the [predecessors](crate::Predecessors) of a restored site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folder {
     path: PathBuf,
@@ -242,12 +244,13 @@ impl Folder {
     /// # Errors
     /// As for [`ServerTls::from_files`].
     pub fn server_tls(&self, party: Party) -> Result<ServerTls, IdentityError> {
-        ServerTls::from_files(
-            self.at(AUTHORITY),
-            self.at(REVOKED),
-            self.certificate_path(party),
-            self.key_path(party),
-        )
+        ServerTls::watching(Files {
+            authority: self.at(AUTHORITY),
+            revoked: self.at(REVOKED),
+            certificate: self.certificate_path(party),
+            key: self.key_path(party),
+            serves_clients: party == Party::Server,
+        })
     }
 
     /// The TLS configuration to call as `party`. The folder's files are read at each connect.

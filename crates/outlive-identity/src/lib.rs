@@ -75,6 +75,8 @@ mod group;
 mod name;
 mod outline;
 mod pem;
+#[cfg(feature = "server")]
+mod predecessors;
 mod request;
 #[cfg(feature = "server")]
 mod revocation;
@@ -87,7 +89,7 @@ mod validity;
 
 #[cfg(feature = "server")]
 pub use authorities::{authority_marks, marks_differ};
-pub use authorities::{follow_authorities, lags_behind, misses_rotation};
+pub use authorities::{follow_authorities, lags_behind, misses_rotation, with_predecessors};
 #[cfg(feature = "server")]
 pub use authority::{Authority, Issued};
 #[cfg(feature = "server")]
@@ -102,6 +104,8 @@ pub use folder::{FileValidity, Folder, Party};
 #[doc(hidden)]
 pub use group::{exposed_mode, is_read_only};
 pub use name::{Caller, INVITATION, MAX_NAME_BYTES, Name, NameError, Serial};
+#[cfg(feature = "server")]
+pub use predecessors::Predecessors;
 pub use request::SigningRequest;
 #[cfg(feature = "server")]
 pub use server::{Connection, Incoming, ListenEvent, ListenOptions, Rejected, ServerTls, listen};

@@ -49,6 +49,8 @@ pub fn footprint(size: u64) -> Option<u64> {
 
 /// Ends the name of a region while a restore writes it.
 pub const RESTORING: &str = "+restoring";
+/// Takes the place of a region's name for a backup of all regions. No region can have it.
+pub const WHOLE_SITE: &str = "*";
 
 /// Whether this is a valid region name: 1 to [`MAX_NAME_BYTES`] bytes, ASCII letters, digits and
 /// `. _ - / : @ +`, beginning with a letter or a digit.

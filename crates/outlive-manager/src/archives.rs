@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outlive_identity::Caller;
-use outlive_layout::catalog::{BackupPlace, Followers, Record};
-use outlive_proto::ControlError;
+use outlive_layout::catalog::{BackupPlace, Followers, MAX_NAME_BYTES, Record, WHOLE_SITE};
 use outlive_proto::v1::ArchiveStatus;
+use outlive_proto::{ControlError, formats};
 use tokio::time::Instant;
 
 use crate::access::rights::MayStay;
@@ -68,10 +68,17 @@ impl Archives {
         label::check_within(Followers::MAX_TARGET_BYTES, "a backup's target", &report.target)?;
         label::check_within(Followers::MAX_TARGET_BYTES, "a backup's host", &report.host)?;
         label::check_within(limits::ARCHIVE_FAILURE_BYTES, "a failure", &report.failure)?;
+        label::check_within(MAX_NAME_BYTES, "a region's name", &report.went_back)?;
         // A follower that ends with a failure is still missed.
         report.follows = !report.is_single_run && (report.follows || !report.failure.is_empty());
         let (name, follows) = (report.region.clone(), report.follows);
-        if follows && self.units.named(&name).is_none() {
+        if name == WHOLE_SITE {
+            formats::require(
+                self.units.highest_format_level(),
+                formats::PURPOSES,
+                "a backup of the whole site",
+            )?;
+        } else if follows && self.units.named(&name).is_none() {
             return Err(no_such_region(&name));
         }
         let mut place = BackupPlace {
@@ -159,7 +166,7 @@ impl Archives {
             .as_ref()
             .map_or(known.is_listed, |it| it.report.follows);
         let failure = match (self.units.named(name), known.following()) {
-            (None, _) => follows.then(|| "no region has that name now".to_owned())?,
+            (None, _) if name != WHOLE_SITE => follows.then(|| "no region has that name now".to_owned())?,
             (Some(region), Some(Heard { identity, .. }))
                 if self.units.may_stay(identity, Some(region.id)) == MayStay::Nobody =>
             {
@@ -188,6 +195,10 @@ impl Archives {
             host: place.host.clone(),
             age_ms: known.last().and_then(Heard::age_ms),
             before_loss_unix_ms: known.last().and_then(|it| it.report.before_loss_unix_ms),
+            went_back: known
+                .last()
+                .map(|it| it.report.went_back.clone())
+                .unwrap_or_default(),
             follows,
             failure,
             ..ArchiveStatus::default()
@@ -205,6 +216,10 @@ impl Known {
         if heard.report.age_ms.is_none() && (heard.report.follows || !heard.is_empty()) {
             heard.report.age_ms = self.last().and_then(Heard::age_ms);
             heard.report.before_loss_unix_ms = self.last().and_then(|it| it.report.before_loss_unix_ms);
+            heard.report.went_back = self
+                .last()
+                .map(|it| it.report.went_back.clone())
+                .unwrap_or_default();
         }
         let ArchiveStatus {
             is_single_run,

@@ -10,6 +10,7 @@ use outlive_proto::v1::archives_server::ArchivesServer;
 use outlive_proto::v1::manager_server::ManagerServer;
 use outlive_proto::v1::mirrors_server::MirrorsServer;
 use outlive_proto::v1::pairs_server::PairsServer;
+use outlive_proto::v1::site_backup_server::SiteBackupServer;
 use outlive_proto::v1::site_server::SiteServer;
 use outlive_proto::v1::takeovers_server::TakeoversServer;
 use outlive_proto::v1::units_server::UnitsServer;
@@ -167,9 +168,9 @@ impl Manager {
         membership.issue_token(Invited::Host, validity, Vec::new()).await
     }
 
-    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units`, `Site`, `Takeovers` and
-    /// `Archives`, for a server whose connections know their [`Caller`](outlive_identity::Caller)
-    /// (`outlive_identity::listen`). Calls without a caller are refused.
+    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units`, `Site`, `SiteBackup`,
+    /// `Takeovers` and `Archives`, for a server whose connections know their
+    /// [`Caller`](outlive_identity::Caller). Calls without a caller are refused.
     #[must_use]
     pub fn routes(&self) -> Routes {
         let service = Service::new(Arc::clone(&self.kept.shared));
@@ -180,6 +181,7 @@ impl Manager {
             TakeoversServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let archives = ArchivesServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let site = SiteServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
+        let backup = SiteBackupServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let manager = ManagerServer::new(service).max_decoding_message_size(limits::REQUEST_BYTES);
         Routes::new(manager)
             .add_service(pairs)
@@ -188,6 +190,7 @@ impl Manager {
             .add_service(site)
             .add_service(takeovers)
             .add_service(archives)
+            .add_service(backup)
     }
 
     /// A read-only view for a console. From the first call on, the manager keeps the latest
@@ -274,6 +277,12 @@ impl Manager {
                 membership.end_expired_access()
             );
         }
+    }
+
+    /// Lets a restore tell the control listener about the site's predecessors. Only the first call
+    /// has an effect.
+    pub fn listens_with(&self, tls: outlive_identity::ServerTls) {
+        self.kept.shared.units.certificates.listener.get_or_init(|| tls);
     }
 
     /// Verifies the units' catalogs, and repairs them from memory. Call it every minute or so.

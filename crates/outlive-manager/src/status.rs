@@ -22,6 +22,7 @@ use crate::site::certificates::member_ends;
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
 use crate::site::placement::{host_of, promises_mirrors};
+use crate::site::purpose;
 use crate::site::units::Units;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
@@ -160,6 +161,7 @@ impl Inspector {
             pairs,
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count_for(caller),
+            site_purpose: purpose::shown(&self.units.site_purpose()).filter(|_| is_administrator),
             etcd: self.units.store.status().filter(|_| is_administrator),
             managers: self.units.manager_group().filter(|_| is_administrator),
             certificates,
@@ -188,6 +190,7 @@ impl Inspector {
             archives: self.all_archives(),
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
+            site_purpose: purpose::shown(&self.units.site_purpose()),
             etcd: self.units.store.status(),
             managers: self.units.manager_group(),
             certificates,
@@ -318,7 +321,7 @@ impl Inspector {
             rival_owner: rival_owner(region).unwrap_or_default(),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
-            purpose: region.shown_purpose(),
+            purpose: purpose::shown(&region.purpose),
             is_damaged: self.damages.has_damaged_only_copy(region),
             ..told
         }

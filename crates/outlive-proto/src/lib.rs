@@ -53,3 +53,6 @@ pub const MANAGERS_QUESTION: &str = "managers?";
 /// The answer to `WhoAmI` has this header if the manager signs certificates. It changes with the
 /// manager's authorities, and a client then calls `RenewCertificate`.
 pub const AUTHORITIES_HEADER: &str = "outlive-authorities";
+/// Follows that header in a site that was restored from a backup, and names the earlier authorities
+/// whose clients it admits.
+pub const PREDECESSORS_HEADER: &str = "outlive-predecessors";

@@ -138,7 +138,7 @@ pub use outlive_identity::Credentials;
 // Only the tests of this workspace switch deliberate bugs on.
 #[doc(hidden)]
 pub use outlive_layout::bugs;
-pub use outlive_layout::catalog::{Content, Duty};
+pub use outlive_layout::catalog::{Content, Duty, WHOLE_SITE};
 pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
 pub use outlive_layout::survey::{RawChunk, RawFormat};
 

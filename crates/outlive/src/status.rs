@@ -229,6 +229,8 @@ pub struct StatusView {
     pub trust_faults: Vec<TrustFault>,
     /// The backups that `outlive backup` has reported to this manager.
     pub archives: Vec<ArchiveView>,
+    /// For administrators: what is expected of the backup of the whole site.
+    pub site_purpose: PurposeView,
     /// The active manager's build. A manager of release 0.1.0 reports no builds.
     pub build: Option<BuildView>,
     /// The site's [format level](crate::Session::format_level), for display.
@@ -478,6 +480,7 @@ impl From<v1::StatusResponse> for StatusView {
             }),
             managers: answer.managers.map(ManagersView::from),
             archives: answer.archives.into_iter().map(ArchiveView::from).collect(),
+            site_purpose: answer.site_purpose.unwrap_or_default().into(),
             certificates: answer.certificates.into_iter().map(ExpiryView::from).collect(),
             trust_faults: answer.trust_faults.into_iter().map(TrustFault::from).collect(),
         }

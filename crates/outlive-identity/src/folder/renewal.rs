@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::{AUTHORITY, AUTHORITY_KEY, Folder, Party, REVOKED};
 use crate::authorities::{follow_authorities, with_renewed};
 use crate::outline::Outline;
+use crate::predecessors::PREDECESSORS;
 use crate::{Authority, IdentityError, Validity, file, revocation};
 
 /// The validity of one file of a trust folder.
@@ -30,9 +31,10 @@ impl Folder {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         (since.as_secs() / 3600).hash(&mut hasher);
         let certificates = Party::ALL.map(|party| self.certificate_path(party));
-        for path in certificates
-            .iter()
-            .chain(&[self.at(AUTHORITY), self.at(AUTHORITY_KEY)])
+        for path in
+            certificates
+                .iter()
+                .chain(&[self.at(AUTHORITY), self.at(AUTHORITY_KEY), self.at(PREDECESSORS)])
         {
             let stamp = path
                 .metadata()

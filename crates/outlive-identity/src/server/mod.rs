@@ -14,4 +14,5 @@ mod verifier;
 pub use connection::Connection;
 pub use listen::{Incoming, ListenEvent, ListenOptions, listen};
 pub use rejected::Rejected;
+pub(crate) use tls::Files;
 pub use tls::ServerTls;

@@ -16,6 +16,7 @@ use rustls::{RootCertStore, ServerConfig};
 use super::verifier::Witness;
 use crate::credentials::certificates;
 use crate::folder::{AUTHORITY_KEY, follow};
+use crate::predecessors::{PREDECESSORS, Predecessors};
 use crate::revocation::{Checked, Revocations, remembered};
 use crate::tls::{ALPN, VERSIONS, provider, roots};
 use crate::{Credentials, IdentityError, file};
@@ -50,15 +51,18 @@ pub(super) struct Trust {
     resolver: Arc<SingleCertAndKey>,
     /// The revocation lists in effect, if there are any.
     revocations: Option<Arc<Revocations>>,
+    predecessors: Arc<Predecessors>,
     pub(super) edition: u64,
 }
 
 /// The paths of the files.
-struct Files {
-    authority: PathBuf,
-    revoked: PathBuf,
-    certificate: PathBuf,
-    key: PathBuf,
+pub(crate) struct Files {
+    pub(crate) authority: PathBuf,
+    pub(crate) revoked: PathBuf,
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+    /// Only such a listener trusts the site's predecessors: a unit must not obey their managers.
+    pub(crate) serves_clients: bool,
 }
 
 /// Identifies a version of a file: modification time (seconds, nanoseconds), length, inode.
@@ -93,13 +97,17 @@ impl ServerTls {
         certificate: PathBuf,
         key: PathBuf,
     ) -> Result<Self, IdentityError> {
-        let provider = provider();
-        let files = Files {
+        Self::watching(Files {
             authority,
             revoked,
             certificate,
             key,
-        };
+            serves_clients: false,
+        })
+    }
+
+    pub(crate) fn watching(files: Files) -> Result<Self, IdentityError> {
+        let provider = provider();
         let seen = files.stamps();
         let trust = files.load(&provider, None)?;
         Ok(Self::with(provider, Some(files), trust, seen))
@@ -212,6 +220,36 @@ impl ServerTls {
         self.reload()
     }
 
+    /// The predecessors of the listener's site.
+    #[must_use]
+    pub fn predecessors(&self) -> Predecessors {
+        Arc::unwrap_or_clone(self.trust().predecessors)
+    }
+
+    /// Stores the site's [predecessors](Predecessors::pem), and serves with them.
+    ///
+    /// # Errors
+    /// [`IdentityError::Unusable`] if they lead to another site; [`IdentityError::File`].
+    pub fn set_predecessors(&self, pem: &str) -> Result<(), IdentityError> {
+        let unusable = |why: &str| IdentityError::unusable(PREDECESSORS)(why.to_owned());
+        let files = self
+            .shared
+            .files
+            .as_ref()
+            .ok_or_else(|| unusable("the server has no trust folder"))?;
+        let pem = Predecessors::in_effect(pem, &file::read(&files.authority)?)?.pem();
+        if pem.is_empty() {
+            return Err(unusable("it is not for this site's authority"));
+        }
+        // All threads of a process write through the same temporary file.
+        let (path, alone) = (files.predecessors(), self.seen());
+        if !file::read(&path).is_ok_and(|known| known == pem) {
+            file::write(&path, pem, 0o644)?;
+        }
+        drop(alone);
+        self.reload()
+    }
+
     /// Whether a client's [chain](crate::Connection::chain) would be accepted now: it has not
     /// expired, its authority is trusted, and no revocation list names it.
     #[must_use]
@@ -295,14 +333,15 @@ impl Trust {
             verifier,
             resolver: Arc::new(SingleCertAndKey::from(certified)),
             revocations,
+            predecessors: Arc::default(),
             edition,
         })
     }
 }
 
 impl Files {
-    fn all(&self) -> [&Path; 4] {
-        [&self.authority, &self.revoked, &self.certificate, &self.key]
+    fn predecessors(&self) -> PathBuf {
+        self.authority.with_file_name(PREDECESSORS)
     }
 
     fn stamps(&self) -> Vec<Option<Stamp>> {
@@ -310,21 +349,42 @@ impl Files {
             let found = std::fs::metadata(path).ok()?;
             Some((found.mtime(), found.mtime_nsec(), found.len(), found.ino()))
         };
-        self.all().map(stamp).to_vec()
+        [
+            &self.authority,
+            &self.revoked,
+            &self.certificate,
+            &self.key,
+            &self.predecessors(),
+        ]
+        .map(|path| stamp(path))
+        .to_vec()
     }
 
     /// Loads the files. `before` has the settings in effect; it is `None` at start.
     fn load(&self, provider: &Arc<CryptoProvider>, before: Option<&Trust>) -> Result<Trust, IdentityError> {
-        let credentials = Credentials {
+        let mut credentials = Credentials {
             certificate_pem: file::read(&self.certificate)?,
             key_pem: file::read_private(&self.key)?,
         };
         let what = self.authority.display().to_string();
-        let authorities = roots(&what, &file::read(&self.authority)?)?;
+        let mut trusted = file::read(&self.authority)?;
         let shown = certificates("the certificate", &credentials.certificate_pem)?;
+        let predecessors = match self.predecessors() {
+            path if path.exists() => Predecessors::in_effect(&file::read(&path)?, &trusted)
+                .map_err(IdentityError::unusable(&path.display().to_string()))?,
+            _ => Predecessors::default(),
+        };
+        if self.serves_clients {
+            trusted = [trusted, predecessors.authorities_pem()].join("\n");
+            credentials.certificate_pem = [credentials.certificate_pem, predecessors.links_pem()].join("\n");
+        }
+        let authorities = roots(&what, &trusted)?;
         let revocations = self.revocations(&authorities, &shown[1..], before)?;
         let edition = before.map_or(0, |before| before.edition + 1);
-        Trust::new(provider, &what, authorities, revocations, &credentials, edition)
+        Ok(Trust {
+            predecessors: Arc::new(predecessors),
+            ..Trust::new(provider, &what, authorities, revocations, &credentials, edition)?
+        })
     }
     fn revocations(
         &self,

@@ -50,7 +50,7 @@ impl Followers {
     pub fn has_room(&self, name: &str, place: &BackupPlace) -> bool {
         self.of(name).filter(|listed| *listed != place).count() < Self::MAX_TARGETS
             && place.target.len().max(place.host.len()) <= Self::MAX_TARGET_BYTES
-            && super::valid_name(name)
+            && (super::valid_name(name) || name == super::WHOLE_SITE)
     }
 
     pub(super) fn set(&mut self, name: &str, place: &BackupPlace, follows: bool) {

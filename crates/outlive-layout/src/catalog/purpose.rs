@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::RegionId;
 use crate::codec::{DecodeError, Decoder, Encoder};
 
 const CONTENT: u8 = 1;
@@ -15,6 +16,7 @@ const MEMBERS: u8 = 4;
 const PAUSE: u8 = 5;
 const MAX_BACKUP_AGE: u8 = 6;
 const BACKED_UP: u8 = 7;
+const RESTORE_MARK: u8 = 20;
 
 /// The declared facts of one region. Zero or empty means that a fact is not declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +38,8 @@ pub struct Purpose {
     pub max_backup_age_s: u64,
     /// A time that a stored backup can restore, in milliseconds since 1970.
     pub backed_up_ms: u64,
+    /// Set by the restore of a whole site, which recognises its own regions by it.
+    pub restore_mark: u64,
     unknown: BTreeMap<u8, Vec<u8>>,
 }
 
@@ -74,6 +78,9 @@ pub enum Duty {
 }
 
 impl Purpose {
+    /// The id under which a catalog keeps the purpose of the whole site. No region has it.
+    pub const SITE: RegionId = RegionId([0xff; 16]);
+
     /// Bytes that it takes in a snapshot, with its region's id.
     pub fn bytes(&self) -> u64 {
         let mut to = Encoder::new();
@@ -91,6 +98,7 @@ impl Purpose {
             (PAUSE, shortest(self.pause)),
             (MAX_BACKUP_AGE, shortest(self.max_backup_age_s)),
             (BACKED_UP, shortest(self.backed_up_ms)),
+            (RESTORE_MARK, shortest(self.restore_mark)),
         ]);
         to.u64(self.revision);
         for (tag, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
@@ -121,6 +129,7 @@ impl Purpose {
             pause: number(&take(PAUSE))?,
             max_backup_age_s: number(&take(MAX_BACKUP_AGE))?,
             backed_up_ms: number(&take(BACKED_UP))?,
+            restore_mark: number(&take(RESTORE_MARK))?,
             unknown: fields,
         })
     }

@@ -179,7 +179,7 @@ impl Catalog {
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
             Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
             Record::PurposeSet { region, purpose } => {
-                if self.regions.contains_key(region) && self.purposes.get(region) < Some(purpose) {
+                if self.can_have_purpose(*region) && self.purposes.get(region) < Some(purpose) {
                     self.purposes.insert(*region, purpose.clone());
                 }
                 Ok(())
@@ -292,7 +292,12 @@ impl Catalog {
         self.copy_rules.iter().map(|(region, rule)| (*region, *rule))
     }
 
-    /// The purposes of the regions that have one.
+    /// Whether the id is that of a region, or [that of the site](Purpose::SITE).
+    pub fn can_have_purpose(&self, id: RegionId) -> bool {
+        id == Purpose::SITE || self.regions.contains_key(&id)
+    }
+
+    /// The purposes of the regions that have one, and that of the site.
     pub fn purposes(&self) -> &BTreeMap<RegionId, Purpose> {
         &self.purposes
     }

@@ -2,14 +2,16 @@
 //! without an access check.
 
 use outlive_audit::Act;
+use outlive_layout::catalog::WHOLE_SITE;
 use outlive_proto::v1::{
     AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ArchiveStatus,
     ChangeAccessRequest, CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest,
-    DirectRequest, DrainUnitRequest, FinishUpgradeRequest, FormatLevelRequest, InviteRequest,
-    IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
-    OpenRegionRequest, ReconnectRegionRequest, RedeemRequest, RehomeRequest, RemoveUnitRequest,
-    RenameRegionRequest, RenewCertificateRequest, ReportDamageRequest, ReportMemberRequest,
-    ReportTakeoverRequest, ResizeRegionRequest, RevokeIdentityRequest, Role, ScrubRegionRequest,
+    DescribeSiteRequest, DirectRequest, DrainUnitRequest, FinishUpgradeRequest, FormatLevelRequest,
+    InviteRequest, IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest,
+    OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest, RedeemRequest, RehomeRequest,
+    RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest, ReportDamageRequest,
+    ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest, RestoreIdentityRequest,
+    RestorePurposeRequest, RestoreTrustRequest, RevokeIdentityRequest, Role, ScrubRegionRequest,
     StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
@@ -391,6 +393,41 @@ impl Call for ArchiveStatus {
     const OUTLIVES_REGION: bool = true;
 
     fn want(&self) -> Want<'_> {
-        Want::See(&self.region)
+        match self.region.as_str() {
+            WHOLE_SITE => Want::Administer,
+            region => Want::See(region),
+        }
+    }
+}
+
+impl Call for DescribeSiteRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for RestoreIdentityRequest {
+    const ACT: Act = Act::AdmitIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for RestorePurposeRequest {
+    const ACT: Act = Act::CreateRegion;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+}
+
+impl Call for RestoreTrustRequest {
+    const ACT: Act = Act::AdmitIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
     }
 }

@@ -3,5 +3,6 @@
 pub(crate) mod failure_audit;
 pub(crate) mod observer;
 pub(crate) mod service;
+pub(crate) mod site_backup_service;
 pub(crate) mod state;
 pub(crate) mod units_service;

@@ -283,6 +283,14 @@ impl Manager for Service {
                 .metadata_mut()
                 .insert(outlive_proto::AUTHORITIES_HEADER, marks);
         }
+        let marks = self.shared.units.certificates.predecessors().marks();
+        if !marks.is_empty()
+            && let Ok(marks) = marks.parse()
+        {
+            response
+                .metadata_mut()
+                .insert(outlive_proto::PREDECESSORS_HEADER, marks);
+        }
         Ok(response)
     }
 

@@ -130,7 +130,7 @@ impl Catalog {
             None => {
                 purpose.revision > 0
                     && inner.state.format_level() >= formats::PURPOSES
-                    && inner.state.region(region).is_some()
+                    && inner.state.can_have_purpose(region)
                     && inner.has_room_for_purpose()
             }
         };

@@ -122,6 +122,37 @@ pub(crate) fn renewed(known: &IdentityEntry, serial: &Serial, validity: Validity
     entry
 }
 
+/// The entry of an identity that a lost site had as `stored`, and this site has as `known`. No
+/// certificate of the lost site gains a right by it. `caller` is the certificate with which this
+/// very identity restores the site, and keeps its role.
+pub(crate) fn restored(
+    known: Option<&IdentityEntry>,
+    mut stored: IdentityEntry,
+    caller: Option<&Serial>,
+) -> IdentityEntry {
+    match (known, caller) {
+        // This site has already decided which certificates count.
+        (Some(known), _) if known.revoked || !known.serials.is_empty() => known.clone(),
+        (Some(known), Some(serial)) if stored.revoked || !stored.administrator => IdentityEntry {
+            serials: vec![serial.0.clone()],
+            ..known.clone()
+        },
+        (Some(known), Some(serial)) => {
+            if !stored.counts(&serial.0) {
+                count(&mut stored, serial);
+            }
+            IdentityEntry {
+                serials: stored.serials,
+                ..known.clone()
+            }
+        }
+        (known, _) => IdentityEntry {
+            administrator: stored.administrator && known.is_none_or(|it| it.administrator),
+            ..stored
+        },
+    }
+}
+
 fn span(serial: &[u8], validity: Validity) -> CertificateSpan {
     CertificateSpan {
         serial: serial.to_vec(),
@@ -173,4 +204,37 @@ fn a_fifth_certificate_replaces_an_expired_one_before_an_older_one() {
         issued_to(Some(&entry), &name, false, &issued).serials,
         [[1], [2], [4], [5]]
     );
+}
+
+#[test]
+fn a_restore_lifts_no_revocation_and_keeps_its_caller() {
+    let entry = |revoked: bool, serials: &[u8]| IdentityEntry {
+        administrator: !revoked,
+        revoked,
+        serials: serials.iter().map(|serial| vec![*serial]).collect(),
+        ..IdentityEntry::default()
+    };
+    let (any, revoked, own) = (entry(false, &[]), entry(true, &[]), Serial(vec![9]));
+    for (known, stored, caller, expected) in [
+        (None, &revoked, None, &revoked),
+        (Some(&any), &revoked, None, &revoked),
+        (Some(&revoked), &any, None, &revoked),
+        (
+            Some(&entry(false, &[2])),
+            &entry(false, &[1]),
+            None,
+            &entry(false, &[2]),
+        ),
+        (Some(&any), &any, Some(&own), &any),
+        (Some(&any), &revoked, Some(&own), &entry(false, &[9])),
+        (
+            Some(&any),
+            &entry(false, &[1]),
+            Some(&own),
+            &entry(false, &[1, 9]),
+        ),
+    ] {
+        assert_eq!(restored(known, stored.clone(), caller), *expected);
+        assert_eq!(restored(Some(expected), stored.clone(), caller), *expected);
+    }
 }

@@ -12,6 +12,7 @@ pub(crate) mod invitations;
 pub(crate) mod leaving;
 pub(crate) mod reconcile;
 pub(crate) mod renewal;
+pub(crate) mod site_backup;
 pub(crate) mod unit_changes;
 pub(crate) mod upgrade;
 

@@ -58,7 +58,8 @@ impl Membership {
             return Ok(RenewCertificateResponse::default());
         }
         let signer = certificates.signer().ok_or_else(|| invalid(NO_KEY.to_owned()))?;
-        let renewed = signer.authority.renew(&request.certificate, &signer.trusted_pem);
+        let issuers = certificates.predecessors().authorities_pem() + signer.trusted_pem.as_str();
+        let renewed = signer.authority.renew(&request.certificate, &issuers);
         let certificate = match renewed.map_err(refused)? {
             Some(renewed) => {
                 let validity = Validity::of_pem(&renewed.certificate_pem).map_err(refused)?;
@@ -124,6 +125,8 @@ impl Membership {
         if held.certificate.is_empty() {
             return Ok(true);
         }
+        self.share_predecessors(unit, &std::mem::take(&mut held.predecessors))
+            .await?;
         let obstacle = match self.offer(&held, &unit.entry().address) {
             Ok(offer) if offer == held => None,
             Ok(offer) => {
@@ -160,6 +163,7 @@ impl Membership {
         Ok(CertifyResponse {
             certificate: renewed.map_or_else(|| held.certificate.clone(), |it| it.certificate_pem),
             authorities: authorities.map_err(|error| error.to_string())?,
+            predecessors: String::new(),
         })
     }
 }

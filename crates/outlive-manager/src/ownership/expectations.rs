@@ -7,11 +7,12 @@
 
 use std::sync::Arc;
 
-use outlive_layout::catalog::{Duty, Purpose};
+use outlive_layout::catalog::{Duty, Purpose, WHOLE_SITE};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{ArchiveStatus, DirectResponse, ErrorCode, MemberKind, MemberStatus, PairOrder};
 use tokio::sync::Semaphore;
 
+use crate::access::rights::Sight;
 use crate::catalog::now_ms;
 use crate::limits;
 use crate::mirrors::unused::UnusedRegions;
@@ -154,29 +155,33 @@ impl Expectations {
         })
     }
 
-    /// Records how old a region's backup may be and, if that is declared, how old it is.
+    /// Records how old a backup may be and, if that is declared, how old it is. A backup of the
+    /// whole site counts for each region, too.
     ///
     /// # Errors
-    /// Those of the region's units.
+    /// Those of the units.
     pub(crate) async fn note_backup(&self, report: &ArchiveStatus) -> Result<(), ControlError> {
+        let units = &self.site.units;
         let reached_ms = report.age_ms.map_or(0, |age| now_ms().saturating_sub(age));
-        let revised = |region: &KnownRegion| {
-            region.revised(|purpose| {
-                purpose.max_backup_age_s = report.max_age_s.unwrap_or(purpose.max_backup_age_s);
-                // Of the many reports of a follower, ten are recorded within the allowed age.
-                let step_ms = if report.follows {
-                    purpose.max_backup_age_s.saturating_mul(100)
-                } else {
-                    100
-                };
-                if purpose.max_backup_age_s == 0 {
-                    purpose.backed_up_ms = 0;
-                } else if reached_ms.saturating_sub(purpose.backed_up_ms) > step_ms {
-                    purpose.backed_up_ms = reached_ms;
-                }
-            })
+        let credit = |purpose: &mut Purpose| credit_backup(purpose, reached_ms, report.follows);
+        let declare = |purpose: &mut Purpose| {
+            purpose.max_backup_age_s = report.max_age_s.unwrap_or(purpose.max_backup_age_s);
+            credit(purpose);
         };
-        self.site.units.revise_purpose(&report.region, revised).await
+        if report.region != WHOLE_SITE {
+            return units
+                .revise_purpose(&report.region, |it| it.revised(declare))
+                .await;
+        }
+        units.revise_site_purpose(declare).await?;
+        for region in units.page_in(Sight::All, "", limits::REGIONS) {
+            if region.purpose.max_backup_age_s > 0 && region.created_ms <= reached_ms {
+                units
+                    .revise_purpose(&region.name, |it| it.revised(credit))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     async fn write(&self, name: &str, occasion: Occasion) -> Result<(), ControlError> {
@@ -193,6 +198,20 @@ impl Expectations {
                 purpose.duty = Some(Duty::Job);
             }
         })
+    }
+}
+
+fn credit_backup(purpose: &mut Purpose, reached_ms: u64, follows: bool) {
+    // Of the many reports of a follower, ten are recorded within the allowed age.
+    let step_ms = if follows {
+        purpose.max_backup_age_s.saturating_mul(100)
+    } else {
+        100
+    };
+    if purpose.max_backup_age_s == 0 {
+        purpose.backed_up_ms = 0;
+    } else if reached_ms.saturating_sub(purpose.backed_up_ms) > step_ms {
+        purpose.backed_up_ms = reached_ms;
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_identity::{
-    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks, fixed_end,
-    follow_authorities, marks_differ,
+    Authority, Caller, Folder, INVITATION, IdentityError, Party, Predecessors, ServerTls, Validity,
+    authority_marks, fixed_end, follow_authorities, marks_differ,
 };
 use outlive_layout::UnitId;
 use outlive_layout::catalog::IdentityEntry;
@@ -102,6 +102,8 @@ impl InUse {
 pub(crate) struct Certificates {
     known: Mutex<Known>,
     pub(crate) faults: TrustFaults,
+    /// The control listener's settings.
+    pub(crate) listener: OnceLock<ServerTls>,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +124,13 @@ impl Certificates {
     /// `None` if this manager has no authority's key.
     pub(crate) fn signer(&self) -> Option<Arc<Signer>> {
         self.lock().signer.clone()
+    }
+
+    pub(crate) fn predecessors(&self) -> Predecessors {
+        self.listener
+            .get()
+            .map(ServerTls::predecessors)
+            .unwrap_or_default()
     }
 
     pub(crate) fn sign_with(&self, signer: Option<Signer>) {

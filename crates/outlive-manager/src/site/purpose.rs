@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use outlive_fabric::RegionId;
 use outlive_layout::catalog::{Content, Duty, Purpose, valid_name};
 use outlive_proto::v1::{Declaration, MemberKind, MemberStatus, RegionPurpose};
 use outlive_proto::{ControlError, sentences};
@@ -16,7 +17,63 @@ use crate::site::parts::{KnownRegion, Part};
 use crate::site::units::Units;
 use crate::unit::region_table::LockFor;
 
+const SITE: RegionId = RegionId(Purpose::SITE.0);
+
 impl Units {
+    /// What is expected of the backup of the whole site.
+    pub(crate) fn site_purpose(&self) -> Purpose {
+        self.all()
+            .iter()
+            .map(|unit| unit.catalog.purpose(SITE))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Changes that, and gives it to the units that lack it.
+    ///
+    /// # Errors
+    /// Those of the units.
+    pub(crate) async fn revise_site_purpose(
+        &self,
+        change: impl FnOnce(&mut Purpose),
+    ) -> Result<(), ControlError> {
+        let _lock = self.regions.lock_region(SITE, LockFor::Change).await;
+        let purpose = &revised(&self.site_purpose(), change);
+        self.on_most(|unit| async move {
+            match unit.catalog.purpose_change(SITE, purpose) {
+                Some(record) => unit.presence().await?.try_commit(record).await,
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Gives a restored region the purpose of its original.
+    ///
+    /// # Errors
+    /// `INVALID`; those of the region's units.
+    pub(crate) async fn restore_purpose(
+        &self,
+        name: &str,
+        stored: &RegionPurpose,
+    ) -> Result<(), ControlError> {
+        check_parent(&stored.parent)?;
+        let restored = |region: &KnownRegion| {
+            region.revised(|purpose| {
+                // What the restore has declared comes from the data itself, and so stays.
+                purpose.content = purpose.content.or(Content::from_code(stored.content));
+                if purpose.parent.is_empty() {
+                    purpose.parent.clone_from(&stored.parent);
+                }
+                purpose.duty = Duty::from_code(stored.duty);
+                (purpose.members, purpose.pause) = (stored.members, stored.paused.into());
+                (purpose.max_backup_age_s, purpose.restore_mark) =
+                    (stored.max_backup_age_s, stored.restore_mark);
+            })
+        };
+        self.revise_purpose(name, restored).await
+    }
+
     /// Changes the purpose of the region with this name, if there is one.
     ///
     /// # Errors
@@ -46,13 +103,7 @@ impl Units {
 impl KnownRegion {
     /// Its purpose after a change.
     pub(crate) fn revised(&self, change: impl FnOnce(&mut Purpose)) -> Purpose {
-        let mut purpose = self.purpose.clone();
-        change(&mut purpose);
-        if purpose != self.purpose {
-            // The time lets this change outrank a failed one that only an unreachable unit has.
-            purpose.revision = self.purpose.revision.saturating_add(1).max(now_ms());
-        }
-        purpose
+        revised(&self.purpose, change)
     }
 
     /// Whether this is a new purpose that a unit would record.
@@ -78,9 +129,7 @@ impl KnownRegion {
         let Some(said) = declaration else {
             return Ok(self.revised(|it| (it.content, it.duty, it.members) = (None, None, remaining)));
         };
-        if !said.parent.is_empty() && !valid_name(&said.parent) {
-            return Err(invalid("the parent is no valid name of a region".to_owned()));
-        }
+        check_parent(&said.parent)?;
         let (content, duty) = (said.content.map(Content::from_code), Duty::from_code(said.duty));
         if let (Some(held), Some(Some(wanted))) = (self.purpose.content, content)
             && held.excludes(wanted)
@@ -105,18 +154,18 @@ impl KnownRegion {
         }))
     }
 
-    /// Its purpose under another name. Members and backups go by names, so what is expected of
-    /// them comes from the region that it replaces.
+    /// Its purpose under another name. Members and backups go by names, so what the region that it
+    /// replaces expects of them comes first.
     pub(crate) fn renamed(&self, replaced: &Purpose) -> Purpose {
         self.revised(|purpose| {
             let is_alike = purpose.content.is_none() || purpose.content == replaced.content;
-            (purpose.members, purpose.pause) = if is_alike {
-                (replaced.members, replaced.pause)
-            } else {
-                (0, 0)
-            };
-            purpose.max_backup_age_s = replaced.max_backup_age_s;
-            purpose.backed_up_ms = replaced.backed_up_ms;
+            if is_alike && (replaced.members, replaced.pause) != (0, 0) {
+                (purpose.members, purpose.pause) = (replaced.members, replaced.pause);
+            }
+            if replaced.max_backup_age_s > 0 {
+                purpose.max_backup_age_s = replaced.max_backup_age_s;
+                purpose.backed_up_ms = replaced.backed_up_ms;
+            }
         })
     }
 
@@ -140,19 +189,36 @@ impl KnownRegion {
         let is_new = member.generation == 0 && member.held.is_none();
         is_new && self.purpose.content.is_some_and(|held| held.excludes(wanted))
     }
+}
 
-    /// Its purpose, as clients see it.
-    pub(crate) fn shown_purpose(&self) -> Option<RegionPurpose> {
-        let purpose = &self.purpose;
-        (purpose.revision > 0).then(|| RegionPurpose {
-            content: purpose.content.map_or(0, Content::code),
-            parent: purpose.parent.clone(),
-            duty: purpose.duty.map_or(0, Duty::code),
-            members: purpose.members,
-            paused: purpose.pause % 2 == 1,
-            max_backup_age_s: purpose.max_backup_age_s,
-            backup_age_s: (purpose.backed_up_ms > 0)
-                .then(|| now_ms().saturating_sub(purpose.backed_up_ms) / 1000),
-        })
+/// A purpose, as clients see it.
+pub(crate) fn shown(purpose: &Purpose) -> Option<RegionPurpose> {
+    (purpose.revision > 0).then(|| RegionPurpose {
+        content: purpose.content.map_or(0, Content::code),
+        parent: purpose.parent.clone(),
+        duty: purpose.duty.map_or(0, Duty::code),
+        members: purpose.members,
+        restore_mark: purpose.restore_mark,
+        paused: purpose.pause % 2 == 1,
+        max_backup_age_s: purpose.max_backup_age_s,
+        backup_age_s: (purpose.backed_up_ms > 0)
+            .then(|| now_ms().saturating_sub(purpose.backed_up_ms) / 1000),
+    })
+}
+
+fn revised(before: &Purpose, change: impl FnOnce(&mut Purpose)) -> Purpose {
+    let mut purpose = before.clone();
+    change(&mut purpose);
+    if purpose != *before {
+        // The time lets this change outrank a failed one that only an unreachable unit has.
+        purpose.revision = before.revision.saturating_add(1).max(now_ms());
+    }
+    purpose
+}
+
+fn check_parent(parent: &str) -> Result<(), ControlError> {
+    match parent.is_empty() || valid_name(parent) {
+        true => Ok(()),
+        false => Err(invalid("the parent is no valid name of a region".to_owned())),
     }
 }

@@ -310,6 +310,7 @@ impl UnitLink {
             manager_generation: self.manager_generation,
             certificate: offer.certificate,
             authorities: offer.authorities,
+            predecessors: offer.predecessors,
         };
         let mut client = self.client.clone();
         self.call(async move {

@@ -2,6 +2,7 @@
 /// The backup of a region in a folder or an object store.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveStatus {
+    /// "*" for a backup of the whole site, which only administrators report and see.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
     /// The folder or URL, in at most 200 bytes.
@@ -32,6 +33,9 @@ pub struct ArchiveStatus {
     /// backup can restore.
     #[prost(uint64, optional, tag = "20")]
     pub before_loss_unix_ms: ::core::option::Option<u64>,
+    /// In a backup of the whole site: the region that `before_loss_unix_ms` is about.
+    #[prost(string, tag = "21")]
+    pub went_back: ::prost::alloc::string::String,
     /// In reports, also without a target: sets RegionPurpose.max_backup_age_s.
     #[prost(uint64, optional, tag = "10")]
     pub max_age_s: ::core::option::Option<u64>,
@@ -1003,6 +1007,9 @@ pub struct RegionPurpose {
     /// With `max_backup_age_s`: the newest stored backup is at most this old.
     #[prost(uint64, optional, tag = "7")]
     pub backup_age_s: ::core::option::Option<u64>,
+    /// Set by the restore of a whole site, which recognises its own regions by it.
+    #[prost(uint64, tag = "20")]
+    pub restore_mark: u64,
 }
 /// What a new owner says about its region. A site at format level 1 ignores it. An owner that sends
 /// none may write anything, so the region's content and duty become undeclared.
@@ -1526,6 +1533,9 @@ pub struct StatusResponse {
     /// For display. A writer asks Units.FormatLevel.
     #[prost(uint32, tag = "21")]
     pub format_level: u32,
+    /// For administrators: what is expected of the backup of the whole site.
+    #[prost(message, optional, tag = "30")]
+    pub site_purpose: ::core::option::Option<RegionPurpose>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateEnd {
@@ -6775,6 +6785,61 @@ pub struct AddHostRequest {
     #[prost(bytes = "vec", tag = "2")]
     pub unit: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeSiteRequest {
+    /// A signing request (PKCS#10, DER) for SiteDescription.deputy. May be empty.
+    #[prost(bytes = "vec", tag = "1")]
+    pub deputy_request: ::prost::alloc::vec::Vec<u8>,
+}
+/// All certificates are in PEM.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteDescription {
+    /// The authority that signs. Empty unless Outlive has generated it.
+    #[prost(string, tag = "1")]
+    pub signer: ::prost::alloc::string::String,
+    /// All generated authorities that the site trusts.
+    #[prost(string, tag = "2")]
+    pub authorities: ::prost::alloc::string::String,
+    /// The authorities of the sites from which this one was restored, and the certificates that link
+    /// them to its own.
+    #[prost(string, tag = "3")]
+    pub predecessors: ::prost::alloc::string::String,
+    /// Lets the requested key vouch for the servers of a restored site, but for no client.
+    #[prost(string, tag = "4")]
+    pub deputy: ::prost::alloc::string::String,
+    /// The site also, or only, trusts an authority of its operator.
+    #[prost(bool, tag = "5")]
+    pub has_own_authority: bool,
+    /// How old the newest backup of the whole site may be. 0 if that is not declared.
+    #[prost(uint64, tag = "6")]
+    pub max_backup_age_s: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreIdentityRequest {
+    #[prost(message, optional, tag = "1")]
+    pub identity: ::core::option::Option<Identity>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestorePurposeRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub purpose: ::core::option::Option<RegionPurpose>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestorePurposeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTrustRequest {
+    /// See SiteDescription.
+    #[prost(string, tag = "1")]
+    pub predecessors: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTrustResponse {
+    /// The site has further managers that are no joined hosts, and so need a copy of the file.
+    #[prost(bool, tag = "1")]
+    pub has_separate_managers: bool,
+}
 /// Generated client implementations.
 pub mod site_client {
     #![allow(
@@ -7189,6 +7254,524 @@ pub mod site_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Generated client implementations.
+pub mod site_backup_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// What the backup of a whole site reads, and what a restore puts back. Administrators only.
+    #[derive(Debug, Clone)]
+    pub struct SiteBackupClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> SiteBackupClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SiteBackupClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SiteBackupClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        pub async fn describe_site(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeSiteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SiteDescription>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.SiteBackup/DescribeSite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.SiteBackup", "DescribeSite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Enters an identity of a lost site, and returns the entry that counts now. It lifts no
+        /// revocation, and the caller stays an administrator.
+        pub async fn restore_identity(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreIdentityRequest>,
+        ) -> std::result::Result<tonic::Response<super::Identity>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.SiteBackup/RestoreIdentity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.SiteBackup", "RestoreIdentity"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces a region's purpose. A site at format level 1 ignores it.
+        pub async fn restore_purpose(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestorePurposeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestorePurposeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.SiteBackup/RestorePurpose",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.SiteBackup", "RestorePurpose"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Has the site admit the clients of a lost one. Returns when all hosts in reach do.
+        pub async fn restore_trust(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreTrustRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreTrustResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.SiteBackup/RestoreTrust",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.SiteBackup", "RestoreTrust"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod site_backup_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SiteBackupServer.
+    #[async_trait]
+    pub trait SiteBackup: std::marker::Send + std::marker::Sync + 'static {
+        async fn describe_site(
+            &self,
+            request: tonic::Request<super::DescribeSiteRequest>,
+        ) -> std::result::Result<tonic::Response<super::SiteDescription>, tonic::Status>;
+        /// Enters an identity of a lost site, and returns the entry that counts now. It lifts no
+        /// revocation, and the caller stays an administrator.
+        async fn restore_identity(
+            &self,
+            request: tonic::Request<super::RestoreIdentityRequest>,
+        ) -> std::result::Result<tonic::Response<super::Identity>, tonic::Status>;
+        /// Replaces a region's purpose. A site at format level 1 ignores it.
+        async fn restore_purpose(
+            &self,
+            request: tonic::Request<super::RestorePurposeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestorePurposeResponse>,
+            tonic::Status,
+        >;
+        /// Has the site admit the clients of a lost one. Returns when all hosts in reach do.
+        async fn restore_trust(
+            &self,
+            request: tonic::Request<super::RestoreTrustRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreTrustResponse>,
+            tonic::Status,
+        >;
+    }
+    /// What the backup of a whole site reads, and what a restore puts back. Administrators only.
+    #[derive(Debug)]
+    pub struct SiteBackupServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SiteBackupServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SiteBackupServer<T>
+    where
+        T: SiteBackup,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/outlive.v1.SiteBackup/DescribeSite" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeSiteSvc<T: SiteBackup>(pub Arc<T>);
+                    impl<
+                        T: SiteBackup,
+                    > tonic::server::UnaryService<super::DescribeSiteRequest>
+                    for DescribeSiteSvc<T> {
+                        type Response = super::SiteDescription;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeSiteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteBackup>::describe_site(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeSiteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.SiteBackup/RestoreIdentity" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreIdentitySvc<T: SiteBackup>(pub Arc<T>);
+                    impl<
+                        T: SiteBackup,
+                    > tonic::server::UnaryService<super::RestoreIdentityRequest>
+                    for RestoreIdentitySvc<T> {
+                        type Response = super::Identity;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreIdentityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteBackup>::restore_identity(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreIdentitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.SiteBackup/RestorePurpose" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestorePurposeSvc<T: SiteBackup>(pub Arc<T>);
+                    impl<
+                        T: SiteBackup,
+                    > tonic::server::UnaryService<super::RestorePurposeRequest>
+                    for RestorePurposeSvc<T> {
+                        type Response = super::RestorePurposeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestorePurposeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteBackup>::restore_purpose(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestorePurposeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.SiteBackup/RestoreTrust" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreTrustSvc<T: SiteBackup>(pub Arc<T>);
+                    impl<
+                        T: SiteBackup,
+                    > tonic::server::UnaryService<super::RestoreTrustRequest>
+                    for RestoreTrustSvc<T> {
+                        type Response = super::RestoreTrustResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreTrustRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteBackup>::restore_trust(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreTrustSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SiteBackupServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "outlive.v1.SiteBackup";
+    impl<T> tonic::server::NamedService for SiteBackupServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExchangeHostsResponse {
     #[prost(message, optional, tag = "1")]
@@ -7216,6 +7799,9 @@ pub struct CertifyRequest {
     /// All authorities that the manager trusts, in PEM.
     #[prost(string, tag = "3")]
     pub authorities: ::prost::alloc::string::String,
+    /// For a joined host: see SiteDescription.predecessors. Empty to change nothing.
+    #[prost(string, tag = "4")]
+    pub predecessors: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertifyResponse {
@@ -7224,6 +7810,8 @@ pub struct CertifyResponse {
     pub certificate: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub authorities: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub predecessors: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Extent {

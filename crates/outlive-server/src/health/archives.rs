@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{ArchiveView, RegionView, StatusView};
+use outlive::{ArchiveView, PurposeView, StatusView, WHOLE_SITE};
 use outlive_identity::date;
 
 use super::kind::BACKUP_OLD;
@@ -12,36 +12,63 @@ use super::{Kind, Problem};
 use crate::text::age_text;
 
 pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
-    let old = status.archives.iter().filter(|it| is_problem(it));
-    old.map(|it| Problem::new(Kind::BackupOld, &[&it.region], text(it)))
-        .chain(status.regions.iter().filter_map(|region| overdue(status, region)))
+    let failing = status.archives.iter().filter(|it| is_problem(it));
+    let mut problems: Vec<_> = failing.map(|it| old(&it.region, text(it))).collect();
+    problems.extend(overdue(status, WHOLE_SITE, &status.site_purpose));
+    // A problem of the site's backup stands for all regions.
+    if problems.iter().all(|it| !it.subjects.is_empty()) {
+        problems.extend(
+            status
+                .regions
+                .iter()
+                .filter_map(|it| overdue(status, &it.name, &it.purpose)),
+        );
+    }
+    problems.into_iter()
 }
 
-/// A region whose newest backup is older than it has declared, unless a backup says why.
-fn overdue(status: &StatusView, region: &RegionView) -> Option<Problem> {
-    let (name, allowed) = (&region.name, region.purpose.max_backup_age?);
-    let own = || status.archives.iter().filter(|it| it.region == *name);
-    let state = match own()
-        .filter_map(|it| it.age)
-        .chain(region.purpose.backup_age)
-        .min()
-    {
+/// A region or site whose newest backup is older than it has declared, unless a backup says why.
+fn overdue(status: &StatusView, name: &str, purpose: &PurposeView) -> Option<Problem> {
+    let allowed = purpose.max_backup_age?;
+    let own = || status.archives.iter().filter(|it| it.region == name);
+    let state = match own().filter_map(|it| it.age).chain(purpose.backup_age).min() {
         _ if own().any(is_problem) => return None,
         Some(age) if age < allowed => return None,
-        Some(age) => format!("the newest backup of {name} is {} old", age_text(age)),
-        None => format!("no backup of {name} is known"),
+        Some(age) => format!("the newest backup of {} is {} old", called(name), age_text(age)),
+        None => format!("no backup of {} is known", called(name)),
     };
-    let text = format!("{state}, and one is due every {}", age_text(allowed));
-    Some(Problem::new(Kind::BackupOld, &[name], text))
+    Some(old(
+        name,
+        format!("{state}, and one is due every {}", age_text(allowed)),
+    ))
+}
+
+fn old(name: &str, text: String) -> Problem {
+    let kind = Kind::BackupOld;
+    match name {
+        WHOLE_SITE => {
+            Problem::new(kind, &[], text).with_remedy(kind.advice(), Some("outlive backup forget --all"))
+        }
+        _ => Problem::new(kind, &[name], text),
+    }
+}
+
+fn called(name: &str) -> &str {
+    if name == WHOLE_SITE { "the site" } else { name }
 }
 
 /// The regions that have lost commits, according to their backups.
 pub(super) fn losses(status: &StatusView) -> impl Iterator<Item = Problem> {
     status.archives.iter().filter_map(|it| {
         let time = exact_time(it.before_loss_unix_ms?);
-        let (name, target) = (&it.region, &it.target);
+        let name = if it.region == WHOLE_SITE {
+            &it.went_back
+        } else {
+            &it.region
+        };
+        let target = &it.target;
         let text = format!("region {name} has lost commits; its backup in {target} has the state of {time}");
-        Some(Problem::new(Kind::WentBack, &[&it.region], text))
+        Some(Problem::new(Kind::WentBack, &[name], text))
     })
 }
 
@@ -88,7 +115,9 @@ fn text(archive: &ArchiveView) -> String {
     let on = if archive.host.is_empty() { "" } else { " on " };
     format!(
         "the backup of {} in {}{on}{} {state}{more}",
-        archive.region, archive.target, archive.host
+        called(&archive.region),
+        archive.target,
+        archive.host
     )
 }
 

@@ -110,6 +110,7 @@ impl ActiveManager {
             let manager = attach(&options).await?;
             let alone = || introduce(options.address, &[]);
             manager.belongs_to(options.group.clone().unwrap_or_else(alone));
+            manager.listens_with(options.tls.clone());
             if options.owners_grow {
                 manager.let_owners_grow();
             }

@@ -460,6 +460,10 @@ impl UnitAdmin for AdminService {
                 "" => Ok(()),
                 certificate => tls.install(certificate, &request.authorities),
             };
+            let installed = installed.and_then(|()| match request.predecessors.as_str() {
+                "" => Ok(()),
+                predecessors => tls.set_predecessors(predecessors),
+            });
             let installed = installed.and_then(|()| tls.installed());
             let installed =
                 installed.map_err(|error| ControlError::new(ErrorCode::Invalid, error.to_string()))?;
@@ -467,6 +471,7 @@ impl UnitAdmin for AdminService {
             Ok(CertifyResponse {
                 certificate,
                 authorities,
+                predecessors: tls.predecessors().pem(),
             })
         })
         .await

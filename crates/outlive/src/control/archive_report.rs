@@ -6,20 +6,22 @@ use outlive_proto::{formats, v1};
 
 use outlive_proto::v1::ArchiveStatus;
 
-use crate::{ArchiveReport, Error, Result, Session};
+use crate::{ArchiveReport, Error, Result, Session, WHOLE_SITE};
 
 /// The next report replaces this one, so it gets one attempt of this length.
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 impl Session {
     /// Declares how old a region's newest stored backup may be before the status reports it. Zero
-    /// withdraws that. Needs the right to read the region.
+    /// withdraws that. Needs the right to read the region. Administrators may name [`WHOLE_SITE`].
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`]; [`Error::Invalid`] while the site's upgrade is not finished.
     pub fn expect_backups(&self, name: &str, max_age: Duration) -> Result<()> {
         if !max_age.is_zero() {
-            self.describe(name)?;
+            if name != WHOLE_SITE {
+                self.describe(name)?;
+            }
             let allowed = formats::require(
                 self.format_level()?,
                 formats::PURPOSES,

@@ -8,6 +8,7 @@ mod console_link;
 mod managers;
 mod renewal;
 mod retry;
+mod site_backup;
 mod takeover_report;
 mod watch;
 
@@ -27,6 +28,7 @@ use outlive_proto::v1::console_client::ConsoleClient;
 use outlive_proto::v1::manager_client::ManagerClient;
 use outlive_proto::v1::mirrors_client::MirrorsClient;
 use outlive_proto::v1::pairs_client::PairsClient;
+use outlive_proto::v1::site_backup_client::SiteBackupClient;
 use outlive_proto::v1::takeovers_client::TakeoversClient;
 use outlive_proto::v1::units_client::UnitsClient;
 use outlive_proto::v1::{Successor, WatchRegionRequest};
@@ -61,6 +63,7 @@ pub(crate) struct Control {
     mirrors: MirrorsClient<Channel>,
     units: UnitsClient<Channel>,
     archives: ArchivesClient<Channel>,
+    site_backup: SiteBackupClient<Channel>,
     console: ConsoleClient<Channel>,
     takeovers: TakeoversClient<Channel>,
     transport: Arc<dyn Transport>,
@@ -101,6 +104,7 @@ impl Control {
         let mirrors = MirrorsClient::new(channel.clone());
         let units = UnitsClient::new(channel.clone());
         let archives = ArchivesClient::new(channel.clone());
+        let site_backup = SiteBackupClient::new(channel.clone());
         let console = ConsoleClient::new(channel.clone());
         let takeovers = TakeoversClient::new(channel.clone());
         let client = ManagerClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
@@ -111,6 +115,7 @@ impl Control {
             mirrors,
             units,
             archives,
+            site_backup,
             console,
             takeovers,
             transport,

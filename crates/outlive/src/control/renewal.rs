@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, SystemTime};
 
-use outlive_identity::{Validity, date, fixed_end, follow_authorities, lags_behind, misses_rotation};
-use outlive_proto::{AUTHORITIES_HEADER, FromStatus, v1};
+use outlive_identity::{
+    Validity, date, fixed_end, follow_authorities, lags_behind, misses_rotation, with_predecessors,
+};
+use outlive_proto::{AUTHORITIES_HEADER, FromStatus, PREDECESSORS_HEADER, v1};
 use tonic::Response;
 
 use super::{Client, Control};
@@ -82,8 +84,11 @@ impl Control {
 
 /// What the manager says about its authorities. `None` if it signs no certificates.
 pub(crate) fn authority_marks(answer: &Response<v1::Identity>) -> Option<String> {
-    let header = answer.metadata().get(AUTHORITIES_HEADER)?;
-    header.to_str().ok().map(str::to_owned)
+    let header = |name: &'static str| answer.metadata().get(name)?.to_str().ok();
+    Some(with_predecessors(
+        header(AUTHORITIES_HEADER)?,
+        header(PREDECESSORS_HEADER).unwrap_or_default(),
+    ))
 }
 
 async fn in_time(look: impl Future<Output = Duration>) -> Duration {

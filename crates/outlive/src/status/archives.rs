@@ -8,7 +8,7 @@ use outlive_proto::v1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ArchiveView {
-    /// The region's name.
+    /// The region's name, or [`WHOLE_SITE`](crate::WHOLE_SITE).
     pub region: String,
     /// The folder or URL.
     pub target: String,
@@ -23,13 +23,15 @@ pub struct ArchiveView {
     /// Set while the region lacks commits that it once had: the last time before that loss which
     /// the backup can restore, in milliseconds since 1970.
     pub before_loss_unix_ms: Option<u64>,
+    /// In a backup of the whole site: the region that has lost those commits.
+    pub went_back: String,
 }
 
 /// What a process [reports](crate::Session::report_backup) about the stored backup that it keeps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ArchiveReport {
-    /// The region's name.
+    /// The region's name, or [`WHOLE_SITE`](crate::WHOLE_SITE).
     pub region: String,
     /// The folder or URL, in at most 200 bytes.
     pub target: String,
@@ -49,6 +51,8 @@ pub struct ArchiveReport {
     pub stands_by: bool,
     /// See [`ArchiveView::before_loss_unix_ms`].
     pub before_loss_unix_ms: Option<u64>,
+    /// In a backup of the whole site: the region that has lost those commits.
+    pub went_back: String,
 }
 
 impl ArchiveReport {
@@ -76,6 +80,7 @@ impl ArchiveReport {
             process: self.process,
             stands_by: self.stands_by,
             before_loss_unix_ms: self.before_loss_unix_ms,
+            went_back: self.went_back,
         }
     }
 }
@@ -90,6 +95,7 @@ impl From<v1::ArchiveStatus> for ArchiveView {
             follows: archive.follows,
             failure: archive.failure,
             before_loss_unix_ms: archive.before_loss_unix_ms,
+            went_back: archive.went_back,
         }
     }
 }

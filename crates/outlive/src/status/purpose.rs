@@ -24,6 +24,9 @@ pub struct PurposeView {
     pub max_backup_age: Option<Duration>,
     /// If that is declared: the manager knows of a stored backup that is at most this old.
     pub backup_age: Option<Duration>,
+    /// Set by `outlive restore --all`, which recognises its own regions by it.
+    #[doc(hidden)]
+    pub restore_mark: u64,
 }
 
 impl PurposeView {
@@ -52,6 +55,7 @@ impl PurposeView {
             is_paused: purpose.pause % 2 == 1,
             max_backup_age: declared_age(purpose.max_backup_age_s),
             backup_age: None,
+            restore_mark: purpose.restore_mark,
         }
     }
 }
@@ -66,6 +70,7 @@ impl From<v1::RegionPurpose> for PurposeView {
             is_paused: purpose.paused,
             max_backup_age: declared_age(purpose.max_backup_age_s),
             backup_age: purpose.backup_age_s.map(Duration::from_secs),
+            restore_mark: purpose.restore_mark,
         }
     }
 }

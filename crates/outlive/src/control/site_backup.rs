@@ -1,0 +1,59 @@
+//! The calls of `outlive backup --all` and `outlive restore`. `site.proto` describes them.
+
+use outlive_proto::v1;
+use outlive_proto::v1::site_backup_client::SiteBackupClient;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use crate::{Result, Session};
+
+#[doc(hidden)]
+impl Session {
+    pub fn describe_site(&self, deputy_request: &[u8]) -> Result<v1::SiteDescription> {
+        let request = v1::DescribeSiteRequest {
+            deputy_request: deputy_request.to_vec(),
+        };
+        self.call_site_backup("", request, |mut client, it| async move {
+            client.describe_site(it).await
+        })
+    }
+
+    pub fn restore_identity(&self, identity: v1::Identity) -> Result<v1::Identity> {
+        let request = v1::RestoreIdentityRequest {
+            identity: Some(identity),
+        };
+        self.call_site_backup("", request, |mut client, it| async move {
+            client.restore_identity(it).await
+        })
+    }
+
+    pub fn restore_purpose(&self, name: &str, purpose: v1::RegionPurpose) -> Result<()> {
+        let request = v1::RestorePurposeRequest {
+            name: name.to_owned(),
+            purpose: Some(purpose),
+        };
+        self.call_site_backup(name, request, |mut client, it| async move {
+            client.restore_purpose(it).await
+        })?;
+        Ok(())
+    }
+
+    pub fn restore_trust(&self, predecessors: String) -> Result<v1::RestoreTrustResponse> {
+        let request = v1::RestoreTrustRequest { predecessors };
+        self.call_site_backup("", request, |mut client, it| async move {
+            client.restore_trust(it).await
+        })
+    }
+
+    fn call_site_backup<Q, A, F, Fut>(&self, region: &str, request: Q, call: F) -> Result<A>
+    where
+        Q: Clone + Send + 'static,
+        A: Send + 'static,
+        F: Fn(SiteBackupClient<Channel>, Q) -> Fut + Send + 'static,
+        Fut: Future<Output = std::result::Result<Response<A>, Status>> + Send,
+    {
+        let client = self.control().site_backup.clone();
+        self.call(region, move |_| call(client.clone(), request.clone()))
+            .result
+    }
+}
