@@ -122,15 +122,20 @@ impl Stop {
         let mut directed = direct(&session, name, PairOrder::Stop, self.timeout)?;
         // Once the primary has obeyed, a silent member is an earlier one, or a backup.
         let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
-        if !has_ended && directed.silent.is_empty() && !directed.obeyed.is_empty() {
-            // A new manager has never heard of a primary that is cut off, but its region names it.
-            let owner = session
-                .describe(name)
-                .ok()
-                .filter(|it| it.purpose.is_service(&it.owner))
-                .map(|it| it.owner);
-            let untold = owner.filter(|owner| !directed.obeyed.contains(owner));
-            directed.silent.extend(untold);
+        if !has_ended
+            && directed.silent.is_empty()
+            && let Ok(region) = session.describe(name)
+        {
+            let owner = region.owner;
+            let may_serve = match all().any(|it| it.address == owner) {
+                // It may have lost only its connection to the manager.
+                true => region.owner_alive,
+                // A new manager has never heard of a primary that is cut off.
+                false => !directed.obeyed.is_empty(),
+            };
+            if may_serve && region.purpose.is_service(&owner) && !directed.obeyed.contains(&owner) {
+                directed.silent.push(owner);
+            }
         }
         if !directed.silent.is_empty() && !has_ended {
             let message = format!(

@@ -73,6 +73,18 @@ fn the_expected_members_follow_a_deploy_and_end_with_a_stop() {
 }
 
 #[test]
+fn a_stop_succeeds_after_all_members_were_killed() {
+    let world = World::new();
+    let _serve = world.serve();
+    let members = ["primary", "backup"].map(|role| member(&world, role).0);
+    await_members(&world, 2);
+    members.into_iter().rev().for_each(Process::kill);
+    await_problem(&world, Kind::NoPrimary);
+    world.ok(&["stop", "cache"]);
+    await_ok(&world);
+}
+
+#[test]
 fn a_pairs_pause_outlasts_all_processes_and_a_new_layout() {
     let world = World::new();
     let serve = world.serve();

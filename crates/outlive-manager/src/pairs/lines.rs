@@ -3,17 +3,18 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use outlive_identity::Caller;
+use tokio::time::Instant;
 
 /// The control connections that are open now, by the callers' addresses. The listener bounds their
 /// number. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Lines(Arc<Mutex<HashMap<SocketAddr, Line>>>);
 
-/// One connection. It has ended when its last strong reference is gone.
-pub(super) type Line = Weak<()>;
+/// One connection. It holds the time of its end.
+pub(super) type Line = Arc<OnceLock<Instant>>;
 
 /// Marks a caller's connection as open, until it is dropped.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(super) type Line = Weak<()>;
 pub struct OpenLine {
     lines: Lines,
     source: SocketAddr,
-    line: Arc<()>,
+    line: Line,
 }
 
 impl Lines {
@@ -31,8 +32,8 @@ impl Lines {
     }
 
     pub(super) fn open(&self, source: SocketAddr) -> OpenLine {
-        let line = Arc::new(());
-        self.lock().insert(source, Arc::downgrade(&line));
+        let line = Line::default();
+        self.lock().insert(source, Arc::clone(&line));
         OpenLine {
             lines: self.clone(),
             source,
@@ -53,9 +54,10 @@ impl Lines {
 
 impl Drop for OpenLine {
     fn drop(&mut self) {
+        self.line.get_or_init(Instant::now);
         let mut lines = self.lines.lock();
         // A later connection may use the address already.
-        let is_mine = |line: &Line| line.ptr_eq(&Arc::downgrade(&self.line));
+        let is_mine = |line: &Line| Arc::ptr_eq(line, &self.line);
         if lines.get(&self.source).is_some_and(is_mine) {
             lines.remove(&self.source);
         }
@@ -75,8 +77,8 @@ mod tests {
         let seen = lines.of(Some(source)).unwrap();
         let second = lines.open(source);
         drop(first);
-        assert_eq!(seen.strong_count(), 0);
-        assert_eq!(lines.of(Some(source)).unwrap().strong_count(), 1);
+        assert!(seen.get().is_some());
+        assert!(lines.of(Some(source)).unwrap().get().is_none());
         drop(second);
         assert!(lines.lock().is_empty());
     }

@@ -13,12 +13,16 @@ use crate::limits;
 
 /// A member that reported within this time (or waits in a long poll now) counts as present.
 pub(super) const PRESENT: Duration = Duration::from_secs(3);
+/// Neither side gives up on a connection after so short a silence.
+const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Member {
     /// Its last report.
     pub(super) status: MemberStatus,
     pub(super) first_heard: Instant,
+    pub(super) reported_at: Instant,
+    /// Its last report, or the end of a long poll.
     pub(super) heard: Instant,
     /// Its long polls that wait now.
     pub(super) polls: u32,
@@ -70,7 +74,14 @@ impl Member {
     }
 
     fn is_cut_off(&self) -> bool {
-        self.line.as_ref().is_some_and(|line| line.strong_count() == 0)
+        self.line.as_ref().is_some_and(|line| line.get().is_some())
+    }
+
+    /// Whether its host has closed its connection, as after a kill. That of a member which hangs
+    /// or is unreachable ends only by a timeout.
+    pub(super) fn has_exited(&self) -> bool {
+        let ended = self.line.as_ref().and_then(|line| line.get());
+        ended.is_some_and(|at| *at < self.reported_at + CLOSED_WITHIN)
     }
 
     fn reported(&self) -> MemberState {

@@ -237,6 +237,7 @@ impl Pairs {
         pair.put(Member {
             status,
             first_heard: Instant::now(),
+            reported_at: Instant::now(),
             heard: Instant::now(),
             polls: 0,
             line,

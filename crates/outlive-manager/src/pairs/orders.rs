@@ -177,7 +177,10 @@ impl Pairs {
                 pair.living()
                     .filter(|member| order == PairOrder::Stop || member.status.pause != pair.pause),
             );
-            late.is_empty().then(|| addresses(pair.silent()))
+            let silent = pair
+                .silent()
+                .filter(|it| order != PairOrder::Stop || !it.has_exited());
+            late.is_empty().then(|| addresses(silent))
         });
         let Some(silent) = done.await else {
             return Err(timed_out(format!(

@@ -611,3 +611,19 @@ async fn a_switchover_waits_a_moment_for_a_backup_that_connects_again() {
     let (done, ()) = tokio::join!(biased; pairs.switchover("p", "", Duration::from_secs(5)), members);
     assert_eq!(done.unwrap().new_primary, "member-2");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_tells_a_killed_member_from_one_whose_connection_has_timed_out() {
+    let pairs = Pairs::default();
+    for (id, silence) in [(1, Duration::ZERO), (2, PRESENT)] {
+        let source = SocketAddr::from(([127, 0, 0, id], 4000));
+        let _line = pairs.lines.open(source);
+        pairs
+            .report(report(id, Role::Backup, 4, 0), Some(source))
+            .await
+            .unwrap();
+        tokio::time::advance(silence).await;
+    }
+    let stopped = pairs.direct("p", PairOrder::Stop, Duration::ZERO).await;
+    assert_eq!(stopped.unwrap().silent, ["member-2"]);
+}
