@@ -28,8 +28,6 @@ pub(crate) struct Pause {
 }
 
 /// End a pause, and turn automatic takeovers on again
-///
-/// Without a pause, it tells `outlive status` to expect only the members that run now.
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// The name of the pair or program
@@ -48,6 +46,9 @@ pub(crate) struct Stop {
     /// End the `outlive serve` or `outlive manager` on this machine that the context file names
     #[arg(long, conflicts_with = "name")]
     server: bool,
+    /// End no process, but let `outlive status` expect only the members that run now
+    #[arg(long, conflicts_with = "server")]
+    missing: bool,
     /// How long that may take
     #[arg(long, value_name = "TIME", default_value = "90s", value_parser = parse_time)]
     timeout: Duration,
@@ -105,6 +106,11 @@ impl Stop {
 
     fn stop_members(&self, invocation: &Invocation, name: &str) -> Result<(), Failure> {
         let session = invocation.session()?;
+        if self.missing {
+            let mut directed = direct(&session, name, PairOrder::ForgetMissing, self.timeout)?;
+            directed.silent.clear();
+            return print(invocation, name, &directed, "status now expects");
+        }
         let pairs = session.status()?.pairs;
         let all = || pairs.iter().filter(|pair| pair.name == name).flat_map(members);
         // A member that is holding may have the only copy of its state.

@@ -58,10 +58,11 @@ fn the_expected_members_follow_a_deploy_and_end_with_a_stop() {
     eventually(|| world.run(&["status"]).text().contains("has 2 of its 3 members"));
     world.ok(&["pause", "cache"]);
     world.ok(&["resume", "cache"]);
+    world.ok(&["resume", "cache"]);
     world.ok(&["takeover", "cache"]);
     await_ok(&world);
     assert_eq!(purpose(&world, "cache")["members"], 3);
-    world.ok(&["resume", "cache"]);
+    world.ok(&["stop", "cache", "--missing"]);
     await_members(&world, 2);
     end(second);
     end(first);

@@ -89,12 +89,6 @@ impl Expectations {
         order: PairOrder,
         directing: impl Future<Output = Result<DirectResponse, ControlError>>,
     ) -> Result<DirectResponse, ControlError> {
-        let stored = self
-            .site
-            .units
-            .named(name)
-            .map_or(0, |region| region.purpose.pause);
-        let was_paused = stored.max(self.site.pairs.attendance(name).pause) % 2 == 1;
         let done = match directing.await {
             Err(error)
                 if error.code == ErrorCode::NoSuchPair
@@ -109,8 +103,7 @@ impl Expectations {
         let occasion = match order {
             PairOrder::Stop if done.obeyed.is_empty() => Occasion::Retirement,
             PairOrder::Stop => Occasion::Stop,
-            // A host may not be back yet when its maintenance ends.
-            PairOrder::Resume if !was_paused => Occasion::Reduction,
+            PairOrder::ForgetMissing => Occasion::Reduction,
             _ => Occasion::Report,
         };
         // Members obey also while their region is unreachable.

@@ -168,7 +168,9 @@ impl Pairs {
                 let (asked, living) = self.ask(name, |pair| Ok((Asking::Stop, addresses(pair.living()))))?;
                 (Some(asked), living)
             }
-            PairOrder::Pause | PairOrder::Resume => (None, self.set_pause(name, order == PairOrder::Pause)?),
+            PairOrder::Pause | PairOrder::Resume | PairOrder::ForgetMissing => {
+                (None, self.set_pause(name, order)?)
+            }
         };
         let mut late = Vec::new();
         let done = self.until(name, timeout, |pair| {
@@ -202,12 +204,12 @@ impl Pairs {
         Ok(DirectResponse { obeyed, silent })
     }
 
-    /// Returns the addresses of the living members.
-    fn set_pause(&self, name: &str, is_paused: bool) -> Result<Vec<String>, ControlError> {
+    /// Begins or ends a pause, if the order says so. Returns the addresses of the living members.
+    fn set_pause(&self, name: &str, order: PairOrder) -> Result<Vec<String>, ControlError> {
         let mut pairs = self.lock();
         forget_ended(&mut pairs);
         let pair = pairs.get_mut(name).ok_or_else(|| unknown(name))?;
-        if pair.is_paused() != is_paused {
+        if let (PairOrder::Pause, false) | (PairOrder::Resume, true) = (order, pair.is_paused()) {
             pair.pause = pair.pause.wrapping_add(1);
         }
         Ok(addresses(pair.living()))

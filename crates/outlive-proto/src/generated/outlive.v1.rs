@@ -6318,6 +6318,8 @@ pub enum PairOrder {
     Resume = 2,
     /// All members end, the primary last.
     Stop = 3,
+    /// Only the members that live are expected from now on.
+    ForgetMissing = 4,
 }
 impl PairOrder {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6330,6 +6332,7 @@ impl PairOrder {
             Self::Pause => "PAIR_ORDER_PAUSE",
             Self::Resume => "PAIR_ORDER_RESUME",
             Self::Stop => "PAIR_ORDER_STOP",
+            Self::ForgetMissing => "PAIR_ORDER_FORGET_MISSING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6339,6 +6342,7 @@ impl PairOrder {
             "PAIR_ORDER_PAUSE" => Some(Self::Pause),
             "PAIR_ORDER_RESUME" => Some(Self::Resume),
             "PAIR_ORDER_STOP" => Some(Self::Stop),
+            "PAIR_ORDER_FORGET_MISSING" => Some(Self::ForgetMissing),
             _ => None,
         }
     }

@@ -87,7 +87,7 @@ pub(super) fn missing_members(status: &StatusView) -> impl Iterator<Item = Strin
         let present = status.pairs.iter().find(|pair| pair.name == *name)?.members.len() as u64;
         (2..expected).contains(&present).then(|| {
             format!(
-                "pair {name} has {present} of its {expected} members; `outlive resume {name}` accepts that"
+                "pair {name} has {present} of its {expected} members; `outlive stop {name} --missing` accepts that"
             )
         })
     })

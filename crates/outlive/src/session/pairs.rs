@@ -38,6 +38,8 @@ pub enum PairOrder {
     Resume,
     /// All members end, the primary last.
     Stop,
+    /// The status no longer expects the members that have died. The others go on.
+    ForgetMissing,
 }
 
 /// The members that an order has reached.
@@ -60,6 +62,7 @@ impl Session {
             PairOrder::Pause => v1::PairOrder::Pause,
             PairOrder::Resume => v1::PairOrder::Resume,
             PairOrder::Stop => v1::PairOrder::Stop,
+            PairOrder::ForgetMissing => v1::PairOrder::ForgetMissing,
         };
         let request = v1::DirectRequest {
             pair: pair.to_owned(),
