@@ -7,12 +7,14 @@ use outlive::{Primary, RegionId, Set, SetKind};
 
 use crate::backlog::has_changes;
 use crate::change::{Change, FileId, changes, note_in, note_set};
-use crate::error::RunError;
+use crate::damage::Damage;
+use crate::error::{RunError, broken};
 use crate::files::names_in;
 use crate::history::{History, Point};
 use crate::marker::{self, Found, State};
 use crate::replica::{FOREIGN, Replica};
 use crate::reserved::{HISTORY, is_reserved_name};
+use crate::snapshot::Snapshot;
 use crate::tree::Tree;
 
 /// After a crash the marker on the disk may be older than other files, but not by this much.
@@ -247,4 +249,46 @@ pub(crate) fn history_in(change: &Change<'_>) -> Option<History> {
 /// sequence that its files had.
 pub fn continued_from(update: &[u8]) -> Option<u64> {
     history_in(&changes(update).ok()?.next()?.ok()?)?.continued_from()
+}
+
+/// The history at the end of these sets, which begin with a snapshot.
+pub(super) fn history_with(sets: &[Set]) -> Result<History, RunError> {
+    if let Some(history) = history_after(sets) {
+        return Ok(history);
+    }
+    let Some(set) = sets.iter().rfind(|set| set.kind == SetKind::Snapshot) else {
+        return Ok(History::default());
+    };
+    let snapshot = Snapshot::decode(&set.bytes, set.sequence).map_err(|reason| broken(set, reason))?;
+    Ok(history_of(&snapshot.tree))
+}
+
+/// Refuses to adopt a directory that nobody has changed since the region went on without it. Then
+/// the option is left over from an earlier start. A damaged region may have no better source.
+pub(crate) fn refuse_rollback(primary: &Primary, replica: &Replica) -> Result<(), RunError> {
+    let admission = match Admission::of(replica, primary.region(), false) {
+        Err(RunError::NotEmpty { .. }) => return Ok(()),
+        admission => admission?,
+    };
+    let sets = match primary.read_all() {
+        Err(outlive::Error::Corrupt { .. } | outlive::Error::Unreadable { .. }) => return Ok(()),
+        sets => sets?,
+    };
+    let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
+    if !history_with(&sets).is_ok_and(|history| admission.is_left_behind(&history, &sets)) {
+        return Ok(());
+    }
+    match admission.refuse_changed(replica) {
+        Err(RunError::Changed { .. }) => return Ok(()),
+        unchanged => unchanged?,
+    }
+    let Some(Ok(held)) = sets.first().map(|set| Snapshot::decode(&set.bytes, set.sequence)) else {
+        return Ok(());
+    };
+    match Damage::find(&held.table, &mut primary.raw_part()?, held.tree.chunk_bytes(), 1)?.len() {
+        0 => Err(RunError::Rollback {
+            dir: replica.dir().to_owned(),
+        }),
+        _ => Ok(()),
+    }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use outlive::RegionId;
+use outlive::{RegionId, Set};
 use thiserror::Error as ThisError;
 
 use crate::change::BadRecord;
@@ -195,4 +195,12 @@ pub(super) fn naming(inside: &Path, error: io::Error) -> io::Error {
         return error;
     }
     io::Error::new(error.kind(), format!("{}: {error}", inside.display()))
+}
+
+/// The error for a set that holds no changes of a directory.
+pub(super) fn broken(set: &Set, reason: BadRecord) -> RunError {
+    RunError::Set {
+        sequence: set.sequence,
+        reason,
+    }
 }

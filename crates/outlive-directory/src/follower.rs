@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use outlive::{Backup, Error, RawRegion, RegionId, Relation, Set, SetKind};
 
-use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of};
-use crate::change::{BadRecord, Change, FileId, changes, note_in};
+use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of, history_with};
+use crate::change::{Change, FileId, changes, note_in};
 use crate::choice::Choice;
 use crate::chunks::{Places, Table};
-use crate::error::{RunError, naming};
+use crate::error::{RunError, broken, naming};
 use crate::history::{History, Point};
 use crate::instructions::Instructions;
 use crate::outcome::Outcome;
@@ -584,25 +584,6 @@ fn follow_history(history: &mut History, change: &Change<'_>) -> Result<(), RunE
 fn replaced() -> RunError {
     let what = "another host's directory has replaced what the region held".to_owned();
     RunError::Differs { what }
-}
-
-fn broken(set: &Set, reason: BadRecord) -> RunError {
-    RunError::Set {
-        sequence: set.sequence,
-        reason,
-    }
-}
-
-/// The history at the end of these sets, which begin with a snapshot.
-pub(super) fn history_with(sets: &[Set]) -> Result<History, RunError> {
-    if let Some(history) = history_after(sets) {
-        return Ok(history);
-    }
-    let Some(set) = sets.iter().rfind(|set| set.kind == SetKind::Snapshot) else {
-        return Ok(History::default());
-    };
-    let snapshot = Snapshot::decode(&set.bytes, set.sequence).map_err(|reason| broken(set, reason))?;
-    Ok(history_of(&snapshot.tree))
 }
 
 fn end_of(sets: &[Set]) -> u64 {

@@ -12,11 +12,10 @@ use std::time::{Duration, Instant};
 
 use outlive::{JournalUsage, Primary, TakenOver};
 
-use crate::admission::{Admission, history_of, note_loss};
+use crate::admission::{history_of, note_loss, refuse_rollback};
 use crate::change::{Change, Entry, FileId, Time};
-use crate::damage::Damage;
 use crate::error::RunError;
-use crate::follower::{Base, Follower, history_with};
+use crate::follower::{Base, Follower};
 use crate::gate::Gate;
 use crate::growth::{Grower, Limits, lacks_mirror};
 use crate::history::{History, note_level};
@@ -575,36 +574,6 @@ impl Drop for Owned {
         if self.recorder.journal.abandon() {
             drop(self.end(|| Ok(()), THREADS_END_WITHIN));
         }
-    }
-}
-
-/// Refuses to adopt a directory that nobody has changed since the region went on without it. Then
-/// the option is left over from an earlier start. A damaged region may have no better source.
-fn refuse_rollback(primary: &Primary, replica: &Replica) -> Result<(), RunError> {
-    let admission = match Admission::of(replica, primary.region(), false) {
-        Err(RunError::NotEmpty { .. }) => return Ok(()),
-        admission => admission?,
-    };
-    let sets = match primary.read_all() {
-        Err(outlive::Error::Corrupt { .. } | outlive::Error::Unreadable { .. }) => return Ok(()),
-        sets => sets?,
-    };
-    let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
-    if !history_with(&sets).is_ok_and(|history| admission.is_left_behind(&history, &sets)) {
-        return Ok(());
-    }
-    match admission.refuse_changed(replica) {
-        Err(RunError::Changed { .. }) => return Ok(()),
-        unchanged => unchanged?,
-    }
-    let Some(Ok(held)) = sets.first().map(|set| Snapshot::decode(&set.bytes, set.sequence)) else {
-        return Ok(());
-    };
-    match Damage::find(&held.table, &mut primary.raw_part()?, held.tree.chunk_bytes(), 1)?.len() {
-        0 => Err(RunError::Rollback {
-            dir: replica.dir().to_owned(),
-        }),
-        _ => Ok(()),
     }
 }
 

@@ -6,11 +6,10 @@ use std::path::Path;
 use outlive::Primary;
 
 use super::Owned;
-use crate::admission::history_of;
+use crate::admission::{history_of, history_with};
 use crate::change::{Entry, FileId};
 use crate::choice::Choice;
 use crate::error::RunError;
-use crate::follower::history_with;
 use crate::options::Keeping;
 
 /// Most names that one search for a twin compares. The program's changes wait meanwhile.
