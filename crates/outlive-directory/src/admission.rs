@@ -1,6 +1,7 @@
 //! Decides whether a directory may be made equal to its region. That must destroy nothing that the
 //! region never had.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::{Primary, RegionId, Set, SetKind};
@@ -142,7 +143,7 @@ impl Admission {
     }
 
     /// Whether the region, which has this history and these sets, has gone on from the directory.
-    pub(crate) fn is_left_behind(&self, history: &History, sets: &[Set]) -> bool {
+    fn is_left_behind(&self, history: &History, sets: &[Set]) -> bool {
         let (Some(state), Some(last), Some(end)) = (self.state(), history.last(), sets.last()) else {
             return false;
         };
@@ -168,12 +169,7 @@ impl Admission {
     /// about to serve must not choose between the two.
     pub(crate) fn refuse_changed(&self, replica: &Replica) -> Result<(), RunError> {
         let Some(state) = self.state() else { return Ok(()) };
-        let doubt = if state.is_clean {
-            Duration::ZERO
-        } else {
-            MARKER_LAGS
-        };
-        match replica.changed_since(state.until_us + marker::micros(doubt))? {
+        match changed_file(replica, state)? {
             Some(example) => Err(RunError::Changed {
                 dir: replica.dir().to_owned(),
                 example,
@@ -263,32 +259,42 @@ pub(super) fn history_with(sets: &[Set]) -> Result<History, RunError> {
     Ok(history_of(&snapshot.tree))
 }
 
-/// Refuses to adopt a directory that nobody has changed since the region went on without it. Then
-/// the option is left over from an earlier start. A damaged region may have no better source.
+/// A file that another process has certainly changed since the directory was kept.
+fn changed_file(replica: &Replica, state: &State) -> Result<Option<PathBuf>, RunError> {
+    let doubt = if state.is_clean {
+        Duration::ZERO
+    } else {
+        MARKER_LAGS
+    };
+    replica.changed_since(state.until_us + marker::micros(doubt))
+}
+
+/// Refuses to adopt an unchanged directory if its region has gone on without it, or if a restored
+/// region has taken its place. Then the option is left over from an earlier start. A damaged region
+/// may have no better source.
 pub(crate) fn refuse_rollback(primary: &Primary, replica: &Replica) -> Result<(), RunError> {
-    let admission = match Admission::of(replica, primary.region(), false) {
-        Err(RunError::NotEmpty { .. }) => return Ok(()),
-        admission => admission?,
+    let (region, dir) = (primary.region(), replica.dir().to_owned());
+    let Some(state) = marker::stated(replica.root()).map_err(|error| RunError::at(&dir, error))? else {
+        return Ok(());
     };
     let sets = match primary.read_all() {
         Err(outlive::Error::Corrupt { .. } | outlive::Error::Unreadable { .. }) => return Ok(()),
         sets => sets?,
     };
     let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
-    if !history_with(&sets).is_ok_and(|history| admission.is_left_behind(&history, &sets)) {
-        return Ok(());
-    }
-    match admission.refuse_changed(replica) {
-        Err(RunError::Changed { .. }) => return Ok(()),
-        unchanged => unchanged?,
-    }
-    let Some(Ok(held)) = sets.first().map(|set| Snapshot::decode(&set.bytes, set.sequence)) else {
+    let held = sets.first().map(|set| Snapshot::decode(&set.bytes, set.sequence));
+    let (Some(Ok(held)), Ok(history)) = (held, history_with(&sets)) else {
         return Ok(());
     };
-    match Damage::find(&held.table, &mut primary.raw_part()?, held.tree.chunk_bytes(), 1)?.len() {
-        0 => Err(RunError::Rollback {
-            dir: replica.dir().to_owned(),
-        }),
-        _ => Ok(()),
-    }
+    let refusal = match Admission::of(replica, region, false) {
+        Ok(own) if own.is_left_behind(&history, &sets) => RunError::Rollback { dir },
+        Err(RunError::NotEmpty { .. }) if history.first_region != region.to_string() => {
+            RunError::Restored { dir }
+        }
+        Ok(_) | Err(RunError::NotEmpty { .. }) => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    let is_meant = changed_file(replica, &state)?.is_some()
+        || Damage::find(&held.table, &mut primary.raw_part()?, held.tree.chunk_bytes(), 1)?.len() > 0;
+    if is_meant { Ok(()) } else { Err(refusal) }
 }

@@ -47,6 +47,12 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// The directory is to be adopted, but is left from the region that a restored one replaces.
+    #[error("--adopt would overwrite a region that seems to be restored, since {0} is left from another region, and nothing was touched: leave --adopt out, also in the service's options, and start once with --replace. To keep this directory's files instead, remove {0}/{MARKER} first", dir.display())]
+    Restored {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// The region has lost committed changes, which the host has that owned it then.
     #[error(
         "the region has lost committed changes, as after an older medium: start the host that ran the program last with --adopt, or any host with --replace to do without them"

@@ -23,6 +23,9 @@ pub struct History {
     /// The first owner, once it is no longer among those.
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<u64>,
+    /// The id of the region into which the first owner saved its directory. A restore or a copy
+    /// takes it along. Release 0.1.0 has none.
+    pub(crate) first_region: String,
     /// The name of the program that the last one ran.
     pub program: String,
     /// Its options that all hosts need alike, by their names. Earlier releases have none.

@@ -96,18 +96,21 @@ pub(crate) struct Marker {
 }
 
 pub(crate) fn find(root: &File, region: RegionId) -> io::Result<Found> {
-    let text = read(root)?;
-    if text.lines().next() != Some(&first_line(region)) {
+    if read(root)?.lines().next() != Some(&first_line(region)) {
         return Ok(Found::Foreign);
     }
-    let Some(mut state) = state_in(&text) else {
-        return Ok(Found::Plain);
-    };
-    // A quick copy has times that its marker announced, but none of its files is Outlive's work.
-    if state.made_us != 0 && born_us(root).is_some_and(|born| born > state.made_us) {
-        state.until_us = 0;
-    }
-    Ok(Found::Stated(state))
+    Ok(stated(root)?.map_or(Found::Plain, Found::Stated))
+}
+
+/// What the marker says, whichever region it names.
+pub(crate) fn stated(root: &File) -> io::Result<Option<State>> {
+    Ok(state_in(&read(root)?).map(|mut state| {
+        // A quick copy has times that its marker announced, but its files are not Outlive's work.
+        if state.made_us != 0 && born_us(root).is_some_and(|born| born > state.made_us) {
+            state.until_us = 0;
+        }
+        state
+    }))
 }
 
 /// When the marker's file was made, if the file system records that.

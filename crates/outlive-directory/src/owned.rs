@@ -298,6 +298,9 @@ impl Owned {
             before,
         } = base;
         let mut history = before.clone();
+        if before.last().is_none() {
+            history.first_region = primary.region().to_string();
+        }
         // Without the sets that this takeover has written: a host may have lost ones of the same
         // sequences.
         let began = history.begin(marker::now_us(), sequence.max(primary.newest_snapshot_sequence()));

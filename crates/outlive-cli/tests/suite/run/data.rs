@@ -617,3 +617,27 @@ fn a_forgotten_adopt_does_not_roll_the_region_back() {
     serves("a", &["--adopt"], "aaa");
     is_refused("b");
 }
+
+#[test]
+fn a_forgotten_adopt_does_not_overwrite_a_restored_region() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (world, name) = (&hosts.world, hosts.name.as_str());
+    let ends_with = |code, host, option, script| {
+        let mut host = hosts.host_with(host, &[option, "--size", "16MiB"], script);
+        assert_eq!(host.process.wait(), code, "{}", host.said());
+        host.said()
+    };
+    let place = &world.path("backup").display().to_string();
+    ends_with(0, "a", "--adopt", "echo good > orders");
+    world.ok(&["backup", name, "--to", place]);
+    ends_with(0, "a", "--adopt", "echo bad > orders");
+    world.ok(&["region", "rename", name, "bad"]);
+    world.ok(&["restore", place]);
+    assert!(ends_with(1, "a", "--adopt", "true").contains("seems to be restored"));
+    ends_with(0, "a", "--replace", "grep good orders");
+
+    // A new region that another host has filled is no restored one.
+    world.ok(&["region", "rename", name, "lost"]);
+    ends_with(0, "b", "--replace", "echo lagging > orders");
+    ends_with(0, "a", "--adopt", "grep good orders");
+}
