@@ -28,6 +28,8 @@ pub struct History {
     pub(crate) first_region: String,
     /// The name of the program that the last one ran.
     pub program: String,
+    /// Whether its options were those of a service. Release 0.1.0 does not say.
+    pub is_service: Option<bool>,
     /// Its options that all hosts need alike, by their names. Earlier releases have none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,

@@ -51,6 +51,8 @@ pub struct Keeping {
     pub growth: Option<(Session, u64)>,
     /// The name of the program.
     pub program: String,
+    /// The supervisor's options are those of a service.
+    pub is_service: bool,
     /// Decides where the program starts.
     pub launch: Option<Arc<dyn Chooser>>,
     /// Options that all hosts need alike, by their names.

@@ -308,6 +308,7 @@ impl Owned {
         history.owed_ms = before.owed_ms.max(before.lease_ms);
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
+        history.is_service = Some(keeping.is_service);
         history.workdir = keeping.workdir_after(workdir);
         history.settings.clone_from(&keeping.settings);
         note_level(&mut history.settings, primary.level());

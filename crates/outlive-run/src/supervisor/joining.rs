@@ -45,7 +45,10 @@ impl Supervisor<'_> {
             }
             found = describe();
         }
-        found.map(|region| Some(region.id))
+        let region = found?;
+        self.was_expected
+            .set(region.purpose.members > 0 || !region.owner.is_empty());
+        Ok(Some(region.id))
     }
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
@@ -215,6 +218,7 @@ impl Supervisor<'_> {
                 self.supervision.max_size.unwrap_or(u64::MAX),
             )),
             program: self.program_name(),
+            is_service: self.is_service(true),
             launch: Some(self.launch.clone()),
             settings: self.settings.clone(),
             lease: lease::length(self.options.suspect_after),
@@ -229,6 +233,12 @@ impl Supervisor<'_> {
         (!theirs.is_empty() && *theirs != ours).then(|| {
             format!("this host runs {ours:?} on files that are of {theirs:?}: if these are two programs, give each its own --name")
         })
+    }
+
+    /// Whether the last owner did the same work as this host. Only then does the end of one's
+    /// program finish that of the other.
+    pub(super) fn is_alike(&self, history: &History) -> bool {
+        self.other_program(history).is_none() && history.is_service != Some(!self.is_service(true))
     }
 
     fn program_name(&self) -> String {

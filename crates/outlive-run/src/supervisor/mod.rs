@@ -188,6 +188,7 @@ pub fn supervise_with(
         state,
         is_joined: Cell::default(),
         is_proven: Cell::default(),
+        was_expected: Cell::default(),
         awaits_port: Cell::default(),
         peers: Peers::new(session, &options),
         first_generation: Cell::new(u64::MAX),
@@ -238,6 +239,8 @@ struct Supervisor<'a> {
     is_joined: Cell<bool>,
     /// The command is not mistyped: the program has been started here, or was taken over.
     is_proven: Cell<bool>,
+    /// When this host started, the region's program had neither finished nor been stopped.
+    was_expected: Cell<bool>,
     peers: Peers,
     /// Another process had the program's port when it last failed here.
     awaits_port: Cell<bool>,

@@ -98,7 +98,7 @@ impl Supervisor<'_> {
                     None if ended.left_running && began.elapsed() < DAEMON_STARTS => {
                         return Err(self.fail(held, Note::HandedOver, SupervisorError::Daemon));
                     }
-                    None if self.is_service(ended) => (Failure::Code(0), began.elapsed()),
+                    None if self.is_service(ended.catches_term) => (Failure::Code(0), began.elapsed()),
                     None => return self.finish(held, ended),
                 },
                 // Most likely the command is mistyped.
@@ -242,9 +242,9 @@ impl Supervisor<'_> {
     }
 
     /// Whether the options say that a program which has succeeded should still be running.
-    fn is_service(&self, ended: Ended) -> bool {
+    pub(super) fn is_service(&self, catches_term: bool) -> bool {
         let has_clients = self.options.forwarding.is_some() || self.supervision.stop_command.is_some();
-        self.supervision.check.is_some() || (ended.catches_term && has_clients)
+        self.supervision.check.is_some() || (catches_term && has_clients)
     }
 
     /// Nothing tells whether a program that catches SIGTERM is done, or was told to end by somebody
@@ -257,7 +257,9 @@ impl Supervisor<'_> {
             self.give_up(held, Note::HandedOver)?;
         } else {
             self.give_up(held, Note::Finished)?;
-            self.state.finish();
+            if !self.was_expected.get() || self.is_alike(held.directory.before()) {
+                self.state.finish();
+            }
         }
         Ok(Some(Outcome::Finished))
     }

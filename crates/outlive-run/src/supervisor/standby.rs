@@ -188,7 +188,7 @@ impl Standby<'_> {
             return Ok(Step::Follow);
         }
         match self.note() {
-            Some(Note::Finished) => {
+            Some(Note::Finished) if host.is_alike(self.follower.history()) => {
                 host.state.finish();
                 return Ok(Step::Turn(Turn::Never(Outcome::Finished)));
             }

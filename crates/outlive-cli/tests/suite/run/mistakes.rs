@@ -335,3 +335,25 @@ fn an_adoption_that_needs_growth_is_refused_while_a_mirror_is_lost() {
     adopting.await_words("all its mirrors are reachable");
     assert_eq!(adopting.process.wait(), 1);
 }
+
+#[test]
+fn a_job_under_the_name_of_a_service_does_not_finish_it() {
+    let Some(hosts) = Hosts::new() else { return };
+    let service = || hosts.host_with("a", &["--check", "true"], IDLES);
+    let first = service();
+    first.await_event("running", 1);
+    let mut job = hosts.host("job", "until [ -f $OUT/go ]; do sleep 0.01; done");
+    hosts.await_backups(1);
+    first.end();
+    job.await_event("running", 1);
+    let restarted = service();
+    restarted.await_event("standing_by", 1);
+    hosts.write("go", "");
+    assert_eq!(job.process.wait(), 0);
+    restarted.await_event("ready", 1);
+
+    // While its hosts reboot, the service stays missed.
+    restarted.end();
+    assert_eq!(hosts.host("job", "true").process.wait(), 0);
+    hosts.await_warning("NO PRIMARY");
+}
