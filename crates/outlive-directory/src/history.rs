@@ -33,6 +33,9 @@ pub struct History {
     /// Its options that all hosts need alike, by their names. Earlier releases have none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
+    /// The TCP ports at which the program was seen to listen.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
     /// Where its program started. Read it with [`workdir`](Self::workdir()).
     pub(super) workdir: Choice,
     /// For how long its program went on without word from the unit.

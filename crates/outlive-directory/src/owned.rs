@@ -51,6 +51,8 @@ pub struct Owned {
 struct Watched {
     gate: Gate,
     finding: Mutex<Finding>,
+    /// Ports that the history is to get. Locked while the history changes.
+    new_ports: Arc<Mutex<Option<Vec<u16>>>>,
 }
 
 /// How an [`Owned`] directory is doing.
@@ -325,6 +327,7 @@ impl Owned {
             watched: Arc::new(Watched {
                 gate: Gate::new(keeping.lease),
                 finding: Mutex::default(),
+                new_ports: Arc::default(),
             }),
         });
         owned.start_threads(keeping.lease)?;
@@ -365,11 +368,18 @@ impl Owned {
 
     /// Tells the next owner that the programs of all earlier ones have stopped.
     pub fn note_leases_over(&self) -> io::Result<()> {
-        let mut history = history_of(&self.recorder.replica.tree());
-        match std::mem::take(&mut history.owed_ms) {
-            0 => Ok(()),
-            _ => self.change(&history_change(&history.encode())),
-        }
+        revise_history(&self.recorder, |history| history.owed_ms = 0)
+    }
+
+    /// The history with this owner.
+    pub fn history(&self) -> History {
+        history_of(&self.recorder.replica.tree())
+    }
+
+    /// A function that has the program's [ports](History::ports) recorded in the background.
+    pub fn port_recorder(&self) -> impl Fn(Vec<u16>) + Send + use<> {
+        let new_ports = Arc::clone(&self.watched.new_ports);
+        move |ports| *lock(&new_ports) = Some(ports)
     }
 
     /// The last time at which this host is known to have been the owner, by [`crate::clock`].
@@ -536,7 +546,7 @@ impl Owned {
     }
 
     fn finish(&self, note: &[u8]) -> Result<Option<Primary>, outlive::Error> {
-        if let Err(error) = record_lost_pages(&self.recorder) {
+        if let Err(error) = record_findings(&self.recorder, &self.watched) {
             tracing::warn!(%error, "the next owner is not told whether cached changes were lost");
         }
         self.recorder.journal.finish(note)
@@ -589,10 +599,22 @@ fn history_change(history: &[u8]) -> Change<'_> {
     }
 }
 
-fn record_lost_pages(recorder: &Recorder) -> io::Result<()> {
-    recorder.lost_pages.record(|lost_pages| {
-        let mut history = history_of(&recorder.replica.tree());
-        history.lost_pages = lost_pages;
-        recorder.change(&history_change(&history.encode()))
-    })
+fn record_findings(recorder: &Recorder, watched: &Watched) -> io::Result<()> {
+    let mut new_ports = lock(&watched.new_ports);
+    if let Some(ports) = new_ports.take() {
+        // They are only a hint, which a full region does without.
+        drop(revise_history(recorder, |history| history.ports = ports));
+    }
+    let write = |lost_pages| revise_history(recorder, |history| history.lost_pages = lost_pages);
+    recorder.lost_pages.record(write)
+}
+
+fn revise_history(recorder: &Recorder, revise: impl FnOnce(&mut History)) -> io::Result<()> {
+    let before = history_of(&recorder.replica.tree());
+    let mut history = before.clone();
+    revise(&mut history);
+    match history == before {
+        true => Ok(()),
+        false => recorder.change(&history_change(&history.encode())),
+    }
 }

@@ -1,8 +1,9 @@
 //! What `/proc` tells about the host's processes, as far as this one may inspect them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -62,11 +63,7 @@ fn parent(id: u32) -> Option<u32> {
 
 /// The files that this process has open for writing.
 pub fn written_files(id: u32) -> impl Iterator<Item = WrittenFile> {
-    let links = fs::read_dir(format!("/proc/{id}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    links.filter_map(|link| {
+    descriptors(id).filter_map(|link| {
         let path = fs::read_link(link.path())
             .ok()
             .filter(|path| path.is_absolute())?;
@@ -86,6 +83,37 @@ pub fn written_files(id: u32) -> impl Iterator<Item = WrittenFile> {
             is_deleted: file.stx_nlink == 0,
         })
     })
+}
+
+fn descriptors(id: u32) -> impl Iterator<Item = fs::DirEntry> {
+    let links = fs::read_dir(format!("/proc/{id}/fd"));
+    links.into_iter().flatten().flatten()
+}
+
+/// The TCP ports at which these processes listen.
+pub fn listening_ports(ids: &[u32]) -> Vec<u16> {
+    let links = ids.iter().copied().flat_map(descriptors);
+    let open: HashSet<_> = links.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+    let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(fs::File::open);
+    // The kernel lists the listeners first, and a busy host has very many other sockets.
+    let listeners = |table| {
+        BufReader::new(table)
+            .lines()
+            .skip(1)
+            .map_while(|line| listener(&line.ok()?))
+    };
+    let all = tables.into_iter().flatten().flat_map(listeners);
+    all.filter_map(|(link, port)| open.contains(&link).then_some(port))
+        .collect()
+}
+
+/// If this line of a table of sockets is a listener's: what its descriptors link to, and its port.
+fn listener(line: &str) -> Option<(PathBuf, u16)> {
+    const LISTEN: &str = "0A";
+    let mut fields = line.split_whitespace();
+    let port = u16::from_str_radix(fields.nth(1)?.split_once(':')?.1, 16).ok()?;
+    fields.nth(1).filter(|state| *state == LISTEN)?;
+    Some((format!("socket:[{}]", fields.nth(5)?).into(), port))
 }
 
 /// The inodes and paths on `device` that a process has mapped so that it can change them.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::{Owned, Watched, record_lost_pages};
+use super::{Owned, Watched, record_findings};
 use crate::clock;
 use crate::error::RunError;
 use crate::locks::lock;
@@ -57,7 +57,7 @@ fn keep_stamping(recorder: &Recorder, watched: &Watched) {
             .note_progress()
             .and_then(|()| recorder.replica.settle())
             .and_then(|()| patrol.look(&recorder.replica))
-            .and(record_lost_pages(recorder));
+            .and(record_findings(recorder, watched));
         let failure = checked
             .err()
             .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));

@@ -6,7 +6,7 @@ use std::path::Path;
 use outlive::Primary;
 
 use super::Owned;
-use crate::admission::{history_of, history_with};
+use crate::admission::history_with;
 use crate::change::{Entry, FileId};
 use crate::choice::Choice;
 use crate::error::RunError;
@@ -38,11 +38,6 @@ impl Keeping {
 }
 
 impl Owned {
-    /// What this owner has recorded.
-    pub fn workdir(&self) -> Choice {
-        history_of(&self.recorder.replica.tree()).workdir()
-    }
-
     /// A name that exists both in the directory itself and in this subfolder of it.
     pub fn twin_in(&self, subfolder: &Path) -> Option<String> {
         let tree = self.recorder.replica.tree();

@@ -2,16 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use socket2::{Domain, Socket, Type};
-
 use super::check::{Check, Checked};
 use super::floating::named_in;
+use super::ports::is_taken;
 use super::state::Topic;
 use super::{Supervisor, SupervisorError};
 use crate::enter::runs_here;
@@ -69,8 +66,10 @@ impl Fitness {
             return;
         }
         self.looked_at = Some(Instant::now());
-        if host.awaits_port.get() && (runs_here(&host.options.name) || host.taken_port().is_none()) {
-            host.awaits_port.set(false);
+        if let Some(port) = host.awaits_port.get()
+            && (runs_here(&host.options.name) || !is_taken(port))
+        {
+            host.awaits_port.set(None);
             host.warn(Topic::FailedHere, None);
         }
         for probe in &mut self.probes {
@@ -113,26 +112,6 @@ impl Fitness {
             format!("this standby has the address {ip}, which belongs on the owner: run the command of --on-release here")
         });
         host.warn(Topic::HeldAddress, held);
-    }
-}
-
-impl Supervisor<'_> {
-    /// A port that the options name as the program's, and that a process has.
-    pub(super) fn taken_port(&self) -> Option<u16> {
-        let relay = self.relay.as_ref().map(|relay| relay.address().port());
-        let checked = self.supervision.check.as_ref().and_then(Check::local_port);
-        let forwarded = self.options.forwarding.as_ref().map(|it| it.program_port);
-        // It does not listen, so a server can bind the port meanwhile.
-        let bind = |port: u16| {
-            let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-            socket.set_reuse_address(true)?;
-            socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())
-        };
-        let mut ports = checked
-            .into_iter()
-            .chain(forwarded)
-            .filter(|port| Some(*port) != relay);
-        ports.find(|port| bind(*port).is_err_and(|error| error.kind() == ErrorKind::AddrInUse))
     }
 }
 

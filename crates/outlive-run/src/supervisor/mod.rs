@@ -35,6 +35,7 @@ mod options;
 mod orders;
 mod outside;
 mod peers;
+mod ports;
 mod retry;
 mod serving;
 mod settings;
@@ -242,8 +243,8 @@ struct Supervisor<'a> {
     /// When this host started, the region's program had neither finished nor been stopped.
     was_expected: Cell<bool>,
     peers: Peers,
-    /// Another process had the program's port when it last failed here.
-    awaits_port: Cell<bool>,
+    /// The port that another process had when the program last failed here.
+    awaits_port: Cell<Option<u16>>,
     /// The first generation whose [`Note`] counts. Whoever starts this process after a stop wants
     /// the program to run again.
     first_generation: Cell<u64>,

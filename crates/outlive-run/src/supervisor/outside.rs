@@ -28,14 +28,22 @@ const STANDARD_STREAMS: u32 = 3;
 pub(super) struct Outside(Arc<Mutex<Option<String>>>);
 
 impl Outside {
-    pub(super) fn watch(program: &Program) -> Result<Self, SupervisorError> {
+    /// `inspect` gets the program's processes at each look.
+    pub(super) fn watch(
+        program: &Program,
+        mut inspect: impl FnMut(&[u32]) + Send + 'static,
+    ) -> Result<Self, SupervisorError> {
         let outside = Self(Arc::default());
         let shown = Arc::downgrade(&outside.0);
         let (init, directory) = (program.init(), program.directory().to_owned());
         spawn("run-outside", move || {
             let mut before = BTreeSet::new();
             while let Some(shown) = shown.upgrade() {
-                let (now, rest) = processes::paced(|| data_files(init, &directory));
+                let (now, rest) = processes::paced(|| {
+                    let family = processes::family(init);
+                    inspect(&family);
+                    data_files(init, family.into_iter(), &directory)
+                });
                 *lock(&shown) = now.intersection(&before).next().map(|it| warning(it, &directory));
                 before = now;
                 thread::sleep(rest);
@@ -59,8 +67,7 @@ fn warning(file: &Path, directory: &Path) -> String {
 }
 
 /// What the program's processes have open for writing outside the directory.
-fn data_files(init: u32, directory: &Path) -> BTreeSet<PathBuf> {
-    let family = processes::family(init).into_iter();
+fn data_files(init: u32, family: impl Iterator<Item = u32>, directory: &Path) -> BTreeSet<PathBuf> {
     let open = family.flat_map(|id| processes::written_files(id).map(move |file| (id, file)));
     // What the init has was inherited from whoever started this host.
     let (given, own): (Vec<_>, Vec<_>) =

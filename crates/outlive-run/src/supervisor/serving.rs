@@ -83,7 +83,7 @@ impl Supervisor<'_> {
         let _watchdog = Watchdog::start(self, held)?;
         held.directory.remark_on_links();
         self.warn(Topic::FailedHere, None);
-        let choice = held.directory.workdir();
+        let choice = held.directory.history().workdir();
         self.recall_workdir(&choice);
         let mut hint = self.launch.hint(&choice);
         loop {
@@ -131,8 +131,8 @@ impl Supervisor<'_> {
             if let Some(hint) = hint.take().filter(|_| has_failed_at_start) {
                 self.remark(hint);
             }
-            let port = self.taken_port();
-            self.awaits_port.set(port.is_some());
+            let port = self.taken_port(&held.directory);
+            self.awaits_port.set(port);
             if let Some(port) = port {
                 let obstacle = format!("another process has the program's port {port}");
                 detail = format!(": {obstacle}");
@@ -185,7 +185,7 @@ impl Supervisor<'_> {
         if held.is_on_trial.get() {
             return (Next::HandOver, Note::HandedOver);
         }
-        let is_hindered = self.awaits_port.get();
+        let is_hindered = self.awaits_port.get().is_some();
         let note = if is_hindered {
             Note::HandedOver
         } else {

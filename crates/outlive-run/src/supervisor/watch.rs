@@ -18,7 +18,7 @@ use super::outside::Outside;
 use super::serving::Cause;
 use super::shell::Shell;
 use super::state::{Doing, Topic};
-use super::{Held, Notice, Supervisor, SupervisorError};
+use super::{Held, Notice, Supervisor, SupervisorError, ports};
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted};
 use crate::program::Program;
@@ -176,7 +176,7 @@ impl<'a> Watch<'a> {
             checks: results.transpose()?.map(|results| (results, health)),
             mounts: &mut stage.mounts,
             own_mount: &mut stage.own_mount,
-            outside: Outside::watch(program)?,
+            outside: Outside::watch(program, ports::learner(&held.directory))?,
             lockout: Lockout::watch(host.options.forwarding.as_ref())?,
             program,
             unready_at: Instant::now(),

@@ -1,7 +1,8 @@
 //! A switchover either arrives or comes back, and no passing obstacle ends a service.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
+use outlive::{Context, Session};
 use rustix::process::Signal;
 
 use super::{Host, Hosts, IDLES, eventually};
@@ -105,4 +106,31 @@ fn the_service_is_started_again_after_a_busy_port() {
         let mut host = hosts.host_with("a", options, IDLES);
         assert_eq!(host.process.wait(), 75, "{}", host.said());
     }
+}
+
+#[test]
+fn a_taken_port_that_no_option_names_is_waited_for() {
+    let Some(hosts) = Hosts::new() else { return };
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // Any server would do as the program.
+    let outlive = env!("CARGO_BIN_EXE_outlive");
+    let script = format!("exec {outlive} kv --pair inner --size 8MiB --listen {address}");
+    let earlier = hosts.host("a", &script);
+    let recorded = format!(r#""ports":[{}]"#, address.port());
+    let session = Session::connect(&Context::load(&hosts.world.path("context.json")).unwrap()).unwrap();
+    earlier.await_event("running", 1);
+    let mut region = session.backup(&hosts.name).unwrap();
+    eventually(|| {
+        let sets = region.read_new().unwrap().sets;
+        sets.iter()
+            .any(|set| String::from_utf8_lossy(&set.bytes).contains(&recorded))
+    });
+    earlier.end();
+
+    let holder = TcpListener::bind(address).unwrap();
+    let (_first, second) = hosts.pair(&[], &script);
+    second.await_words("another process has the program's port");
+    second.await_event("handing_over", 1);
+    drop(holder);
+    eventually(|| TcpStream::connect(address).is_ok());
 }
