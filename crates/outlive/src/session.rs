@@ -450,7 +450,7 @@ impl Session {
     pub(crate) fn call<T, F, Fut>(&self, region: &str, call: F) -> Answer<T>
     where
         T: Send + 'static,
-        F: Fn(crate::control::Client) -> Fut + Send + 'static,
+        F: FnOnce(crate::control::Client) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>> + Send,
     {
         self.control.call(region, self.options.retry_for, call)

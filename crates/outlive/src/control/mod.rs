@@ -152,7 +152,7 @@ impl Control {
     pub(crate) fn call<T, F, Fut>(&self, region: &str, retry_for: Duration, call: F) -> Answer<T>
     where
         T: Send + 'static,
-        F: Fn(Client) -> Fut + Send + 'static,
+        F: FnOnce(Client) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<Response<T>, Status>> + Send,
     {
         self.call_within(region, retry_for, ATTEMPT_TIMEOUT, call)
@@ -168,7 +168,7 @@ impl Control {
     ) -> Answer<T>
     where
         T: Send + 'static,
-        F: Fn(Client) -> Fut + Send + 'static,
+        F: FnOnce(Client) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<Response<T>, Status>> + Send,
     {
         let (answer, answered) = mpsc::sync_channel(1);

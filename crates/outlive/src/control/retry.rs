@@ -70,14 +70,14 @@ pub(super) async fn within<T, F, Fut>(
     call: F,
 ) -> Answer<T>
 where
-    F: Fn(Client) -> Fut,
+    F: FnOnce(Client) -> Fut + Clone,
     Fut: Future<Output = std::result::Result<Response<T>, Status>>,
 {
     let mut backoff = Backoff::new(retry_for);
     let mut ambiguous = false;
     let mut previous = None;
     loop {
-        let attempt = tokio::time::timeout(attempt_timeout, call(client.clone())).await;
+        let attempt = tokio::time::timeout(attempt_timeout, call.clone()(client.clone())).await;
         let failure = match attempt {
             Ok(Ok(response)) => {
                 return Answer {

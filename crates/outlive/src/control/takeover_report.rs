@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use outlive_proto::v1::{Declaration, ReportTakeoverRequest, TakeoverCause};
 
-use super::Control;
+use super::{Control, retry};
 use crate::{Certificate, TakeoverView};
 
 /// The report waits this long, so that the new primary's first commits have the processor.
 const DELAY: Duration = Duration::from_millis(20);
-/// A report gets one attempt of this length. Without it, the region keeps its purpose.
+/// The manager often dies with the previous owner. A declaration waits this long for the next one.
+const DECLARES_FOR: Duration = Duration::from_secs(24 * 3600);
+/// Longest time for one attempt.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 /// The owner that a backup is about to replace.
@@ -33,31 +35,36 @@ impl Control {
             member: to,
             ..certificate.into()
         };
-        self.send_report(ReportTakeoverRequest {
+        let request = ReportTakeoverRequest {
             name: region.to_owned(),
             takeover: Some(takeover.into()),
             fenced_owner: from.owner,
             cause: from.cause.into(),
             ..ReportTakeoverRequest::default()
-        });
+        };
+        self.send_report(request, Duration::ZERO);
     }
 
     /// Sends, in the background, the declaration of an owner that the manager has not admitted.
     pub(crate) fn declare(&self, region: &str, generation: u64, declaration: Declaration) {
-        self.send_report(ReportTakeoverRequest {
+        let request = ReportTakeoverRequest {
             name: region.to_owned(),
             declaration: Some(declaration),
             generation,
             ..ReportTakeoverRequest::default()
-        });
+        };
+        self.send_report(request, DECLARES_FOR);
     }
 
-    fn send_report(&self, request: ReportTakeoverRequest) {
-        let mut client = self.takeovers.clone();
+    fn send_report(&self, request: ReportTakeoverRequest, retry_for: Duration) {
+        let (client, address, name) = (self.client.clone(), self.address.clone(), request.name.clone());
+        let mut takeovers = self.takeovers.clone();
+        let report = move |_| async move { takeovers.report_takeover(request).await };
         self.handle().spawn(async move {
             tokio::time::sleep(DELAY).await;
-            if let Ok(Err(status)) = tokio::time::timeout(ATTEMPT, client.report_takeover(request)).await {
-                tracing::debug!(%status, "the manager did not take the report of a takeover");
+            let answer = retry::within(client, &address, &name, retry_for, ATTEMPT, report).await;
+            if let Err(error) = answer.result {
+                tracing::debug!(%error, "the manager did not take the report of a takeover");
             }
         });
     }

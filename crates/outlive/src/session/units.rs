@@ -218,7 +218,7 @@ impl Session {
     pub(super) fn call_units<T, F, Fut>(&self, call: F) -> Result<T>
     where
         T: Send + 'static,
-        F: Fn(UnitsClient<Channel>) -> Fut + Send + 'static,
+        F: FnOnce(UnitsClient<Channel>) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<Response<T>, Status>> + Send,
     {
         let units = self.control.units();

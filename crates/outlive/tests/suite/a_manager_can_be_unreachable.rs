@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use outlive::{BackupOptions, Error, OpenOptions, RegionSpec, SessionOptions, TakeoverOptions};
+use outlive::{BackupOptions, Duty, Error, OpenOptions, RegionSpec, SessionOptions, TakeoverOptions};
 
 use crate::support::{Deaf, Server, eventually, primary_of};
 
@@ -224,4 +224,27 @@ fn a_creation_whose_answer_is_lost_succeeds_although_the_region_was_opened_since
         worsen();
         assert_eq!(creating.join().unwrap().unwrap().id, opened.region());
     });
+}
+
+#[test]
+fn a_successor_declares_itself_to_the_next_manager() {
+    let mut server = Server::on_file("32MiB");
+    let (session, _job) = primary_of(&server, "r");
+    let duty = || session.describe("r").unwrap().purpose.duty;
+    assert_ne!(duty(), Some(Duty::Copy));
+    let takeover = TakeoverOptions::owner("successor");
+    let options = BackupOptions {
+        stand_by: Some(takeover.open.clone()),
+        ..BackupOptions::default()
+    };
+    let successor = session.declaring(outlive::Declaration::default().duty(Duty::Copy));
+    let mut backup = successor.backup_with("r", &options).unwrap();
+    eventually(|| backup.stands_by().then_some(()));
+    server.stop_manager();
+    let _taken = backup.takeover(&takeover).unwrap();
+    // This outlasts the first attempt.
+    let retry_for = Duration::from_millis(500);
+    assert!(outlive::Session::connect_with(&server.context(), SessionOptions { retry_for }).is_err());
+    server.resume_manager();
+    eventually(|| (duty() == Some(Duty::Copy)).then_some(()));
 }
