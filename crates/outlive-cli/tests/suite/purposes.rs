@@ -1,8 +1,9 @@
 //! What a region has declared outlasts its members and its managers.
 
 use std::process::Stdio;
+use std::time::Duration;
 
-use outlive::{Content, Context, Declaration, OpenOptions, Session};
+use outlive::{Content, Context, Declaration, Duty, OpenOptions, Session};
 use outlive_server::health::Kind;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -11,8 +12,26 @@ use crate::health::{await_ok, await_problem, kinds, member, paste_remedy};
 use crate::support::site::{Site, eventually};
 use crate::support::{Process, World};
 
-fn purpose(world: &World, region: &str) -> Value {
+pub(crate) fn purpose(world: &World, region: &str) -> Value {
     world.json(&["region", "show", region])[0]["purpose"].clone()
+}
+
+/// Declares a parent and a longest backup age for a region of plain checkpoints. Returns its
+/// purpose.
+pub(crate) fn declare(world: &World, region: &str) -> Value {
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let declaration = Declaration::default().part_of("whole").duty(Duty::Service);
+    let owner = session
+        .declaring(declaration)
+        .primary(region, &OpenOptions::default());
+    owner.unwrap().close().unwrap();
+    session.expect_backups(region, Duration::from_secs(3600)).unwrap();
+    let declared = purpose(world, region);
+    assert!(
+        declared["parent"] == "whole" && declared["max_backup_age_s"] == 3600,
+        "{declared}"
+    );
+    declared
 }
 
 fn await_members(world: &World, count: u64) {

@@ -9,6 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::joined_hosts::{ask, await_safe, site, store};
+use crate::purposes::{declare, purpose};
 use crate::support::host::{Host, separate_units};
 use crate::support::site::eventually;
 use crate::support::{Process, World, find, flip};
@@ -117,6 +118,7 @@ fn each_medium_lists_what_it_holds_and_one_serves_without_its_trust_folder() {
     for name in ["strict", "rotten"] {
         save(world, name, "--copies 3 --min-copies 3");
     }
+    let declared = declare(world, "strict");
     revoke_first_administrator(world);
     running.into_iter().for_each(Process::kill);
     flip(&world.medium(), find(&world.medium(), b"state of rotten"));
@@ -147,6 +149,7 @@ fn each_medium_lists_what_it_holds_and_one_serves_without_its_trust_folder() {
     let (_alone, [plan, ..]) = recover(&alone, &["--recover", "--yes", "--site", &alone.name]);
     assert_eq!(plan["new_authority"], true);
     assert_eq!(ask(&alone.world, &["load", "strict"]), "state of strict");
+    assert_eq!(purpose(&alone.world, "strict"), declared);
 
     // A medium that turns up later supplies what the first one lacks.
     let (mirror, apart) = (&hosts[(witness + 1) % hosts.len()], Host::new(5));

@@ -13,6 +13,7 @@ use outlive_fabric::tcp::ConnectOptions;
 use outlive_fabric::{Endpoint, FabricError, Ticket};
 use serde_json::Value;
 
+use crate::purposes::{declare, purpose};
 use crate::support::Process;
 use crate::support::site::{Site, eventually};
 
@@ -130,6 +131,7 @@ fn a_copy_that_lacks_something_is_named_and_serves_only_on_the_operators_word() 
     let (stale, whole) = (copies[0], copies[1]);
     units.remove(stale).kill();
     world.ok_with_input(&["append", "orders", "--retry-for", "60s"], b"two");
+    let declared = declare(world, "orders");
     units.remove(whole - 1).kill();
     let _stale = site.unit(stale);
     eventually(|| site.status().contains("NO COPY "));
@@ -140,6 +142,7 @@ fn a_copy_that_lacks_something_is_named_and_serves_only_on_the_operators_word() 
     let promote = ["region", "promote", "orders", "--from", &site.address(stale)];
     world.fails(&promote, USAGE, "--accept-loss");
     world.ok(&[&promote[..], &["--accept-loss"]].concat());
+    assert_eq!(purpose(world, "orders"), declared);
     assert_eq!(world.ok(&["load", "orders", "--updates"]), b"one");
 }
 
