@@ -303,3 +303,33 @@ tests:
         eval_time: 8m
         exp_samples:
           - { labels: 'ALERTS{alertname="OutliveProblem",alertstate="firing",instance="a",job="outlive",kind="primary_unheard",severity="warning",subject="orders"}', value: 1 }
+
+  - name: a heap has the alerts of a pair, and a pair has each of them once
+    interval: 15s
+    input_series:
+      - { series: 'outlive_manager_generation{job="outlive",instance="a"}', values: "3x80" }
+      - { series: 'outlive_member_sequence{job="outlive",instance="a",pair="orders",member="one",role="primary"}', values: "1x80" }
+      - { series: 'outlive_member_state_bytes{job="outlive",instance="a",pair="orders",member="one"}', values: "9x80" }
+      - { series: 'outlive_member_max_state_bytes{job="outlive",instance="a",pair="orders",member="one"}', values: "8x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="no_primary",subject="grid"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="no_backup",subject="grid"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="pair_full",subject="grid"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="pair_nearly_full",subject="grid"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="no_primary",subject="orders"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="no_backup",subject="orders"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="pair_full",subject="orders"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="pair_nearly_full",subject="orders"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="went_back",subject="notes"}', values: "1x80" }
+    promql_expr_test:
+      - expr: 'count by (alertname, pair) (ALERTS{alertstate="firing"})'
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="OutlivePairWithoutPrimary",pair="grid"}', value: 1 }
+          - { labels: '{alertname="OutlivePairWithoutBackup",pair="grid"}', value: 1 }
+          - { labels: '{alertname="OutlivePairFull",pair="grid"}', value: 1 }
+          - { labels: '{alertname="OutlivePairNearlyFull",pair="grid"}', value: 1 }
+          - { labels: '{alertname="OutlivePairWithoutPrimary",pair="orders"}', value: 1 }
+          - { labels: '{alertname="OutlivePairWithoutBackup",pair="orders"}', value: 1 }
+          - { labels: '{alertname="OutlivePairFull",pair="orders"}', value: 1 }
+          - { labels: '{alertname="OutlivePairNearlyFull",pair="orders"}', value: 1 }
+          - { labels: '{alertname="OutliveProblem"}', value: 1 }
