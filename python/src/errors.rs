@@ -68,6 +68,12 @@ pub(crate) fn to_py(error: Error) -> PyErr {
 }
 
 pub(crate) fn of_heap(error: outlive_heap::Error) -> PyErr {
+    let message = error.to_string();
+    of_heap_with(error, &message)
+}
+
+/// An error of the region keeps its own message.
+pub(crate) fn of_heap_with(error: outlive_heap::Error, message: &str) -> PyErr {
     use outlive_heap::Error;
     let class = match error {
         Error::Region(error) => return to_py(error),
@@ -78,7 +84,7 @@ pub(crate) fn of_heap(error: outlive_heap::Error) -> PyErr {
         Error::Unusable { .. } | Error::Overwritten { .. } => "Corrupt",
         _ => "Error",
     };
-    raise(class, &error.to_string(), |_| Ok(()))
+    raise(class, message, |_| Ok(()))
 }
 
 pub(crate) fn warn(py: Python<'_>, text: &str) -> PyResult<()> {

@@ -9,10 +9,10 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::commit::{Commit, Receipt};
-use crate::errors::{after_block, of_heap, raise, warn};
+use crate::errors::{after_block, of_heap, of_heap_with, warn};
 use crate::local::Local;
 use crate::lock;
-use crate::waiting::wait;
+use crate::waiting::{SIGNALS_EVERY, wait};
 
 /// Each call watches the owner from the beginning.
 const SHORT_TIMEOUT: &str = "with this timeout a frozen owner is never replaced, however often the call is repeated: \
@@ -71,18 +71,13 @@ impl Heap {
         act: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T> + Send,
     ) -> PyResult<T> {
         let heap = self.0.get()?;
-        let mut obstacle = None;
+        let mut message = String::new();
         let done = py.detach(|| {
             let mut heap = lock(heap);
             let heap = heap.as_mut().ok_or(outlive::Error::Closed)?;
-            act(heap).inspect_err(|_| obstacle = heap.obstacle().map(str::to_owned))
+            act(heap).inspect_err(|error| message = heap.explain(error))
         });
-        done.map_err(|error| match (&error, obstacle) {
-            (outlive_heap::Error::Full { .. }, Some(why)) => {
-                raise("Full", &format!("{error}: {why}"), |_| Ok(()))
-            }
-            _ => of_heap(error),
-        })
+        done.map_err(|error| of_heap_with(error, &message))
     }
 
     /// Closes the heap, and returns whether that has discarded changes.
@@ -135,14 +130,13 @@ impl Heap {
     /// Commits the changes to all arrays atomically, and waits. Returns a receipt.
     fn commit(&self, py: Python<'_>) -> PyResult<Option<Receipt>> {
         // A large commit would wait for the end of an outage where Ctrl-C cannot interrupt it.
-        wait(py, Duration::MAX, |time| {
-            let is_cut_off = self.status(py).is_ok_and(|status| !status.is_connected);
-            if is_cut_off {
-                py.detach(|| std::thread::sleep(time));
+        loop {
+            if let Some(commit) = self.with(py, outlive_heap::Heap::try_commit)? {
+                return Commit::new(commit, None).wait(py, None);
             }
-            Ok((!is_cut_off).then_some(()))
-        })?;
-        self.begin_commit(py)?.wait(py, None)
+            py.detach(|| std::thread::sleep(SIGNALS_EVERY));
+            py.check_signals()?;
+        }
     }
 
     /// As `commit`, but returns a `Commit` as soon as the arrays may change again.

@@ -13,7 +13,7 @@ use outlive_heap::{Address, Finder, Standby};
 
 use crate::arguments::{Growing, Out, Text, choice, duration, level, timeout};
 use crate::commits::{Commits, Receipt};
-use crate::failure::{FOUND, FULL, Failure, Result, USAGE, code_of};
+use crate::failure::{FOUND, Failure, Result, USAGE, code_of};
 use crate::handle::{self, Borrowed, Owned, lock, poisoned};
 
 const CHECKS: u32 = 1;
@@ -257,10 +257,9 @@ fn as_owner<T>(
             USAGE,
             "this process does not own the heap yet: call outlive_heap_own",
         )),
-        Role::Owner(heap) => body(heap).map_err(|error| match (&error, heap.obstacle()) {
-            (outlive_heap::Error::Full { .. }, Some(why)) => Failure::new(FULL, format!("{error}: {why}")),
-            _ => error.into(),
-        }),
+        Role::Owner(heap) => {
+            body(heap).map_err(|error| Failure::new(error.exit_code().into(), heap.explain(&error)))
+        }
     }
 }
 

@@ -33,7 +33,7 @@ pub enum Error {
         sequence: u64,
         problem: String,
     },
-    /// No free block is large enough. [`Heap::obstacle`](crate::Heap::obstacle) says why the heap
+    /// No free block is large enough. [`Heap::explain`](crate::Heap::explain) says why the heap
     /// has not grown.
     #[error("the heap of {size} bytes has no room for {wanted} more, and cannot grow that far")]
     Full { size: usize, wanted: usize },

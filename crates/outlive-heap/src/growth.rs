@@ -5,13 +5,13 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{Obstacle, Primary};
+use outlive::{Extender, Obstacle};
 
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAX_HEAP_BYTES};
 use crate::member::Board;
 use crate::memory::View;
-use crate::owner::Owner;
 use crate::recorder::Recorder;
+use crate::rescue::Rescue;
 use crate::{Options, region};
 
 /// After the region could not grow, allocations that need as much fail immediately for this long.
@@ -54,7 +54,8 @@ impl Grower {
     pub(crate) fn grow(
         &mut self,
         view: &mut View,
-        owner: &mut Owner,
+        recorder: &mut Recorder,
+        outlasts_outages: bool,
         shortage: &Shortage,
     ) -> Result<(), String> {
         if shortage.least_size > self.limit {
@@ -72,10 +73,11 @@ impl Grower {
         {
             return Err(why.clone());
         }
-        let recorder = &mut owner.recorder;
-        while let Err(obstacle) = grow_region(recorder, least) {
+        while let Some(plan) = Plan::new(recorder, least)
+            && let Err(obstacle) = plan.carry_out(recorder)
+        {
             let is_outage = matches!(obstacle, Obstacle::Failed(outlive::Error::Unreachable { .. }));
-            if !(is_outage && owner.outlasts_outages && recorder.primary.ended().is_none()) {
+            if !(is_outage && outlasts_outages && recorder.primary.ended().is_none()) {
                 self.failure = Some((Instant::now(), least, obstacle.to_string()));
                 return Err(obstacle.to_string());
             }
@@ -90,30 +92,63 @@ impl Grower {
         Ok(())
     }
 
-    /// Posts the heap's size, and what its next growth needs.
-    pub(crate) fn post(&self, board: &Board, primary: &Primary, size: usize) {
-        let next = (size < self.limit).then(|| region::room_for(primary, size + GRAIN_BYTES).size);
-        board.notes().next_region_bytes = next;
+    /// Posts the heap's size, and whether it may grow further.
+    pub(crate) fn post(&self, board: &Board, size: usize) {
         board.post_size(size);
+        let mut notes = board.notes();
+        (notes.may_grow, notes.has_room) = (size < self.limit, true);
     }
 }
 
-fn grow_region(recorder: &mut Recorder, heap_bytes: usize) -> Result<(), Obstacle> {
-    let growth = region::room_for(&recorder.primary, heap_bytes);
-    if growth == recorder.primary.room() {
-        return Ok(());
+/// A growth of the region, for an allocation or ahead of one.
+pub(crate) struct Plan {
+    heap_bytes: usize,
+    region_bytes: u64,
+    rescue: Rescue,
+    /// Set for a mirrored region, which grows ahead because it cannot once a mirror is lost.
+    ahead: Option<Extender>,
+}
+
+impl Plan {
+    /// `None` if the region has room for a heap of this size.
+    pub(crate) fn new(Recorder { primary, rescue, .. }: &Recorder, heap_bytes: usize) -> Option<Self> {
+        let growth = region::room_for(primary, heap_bytes);
+        (growth != primary.room()).then(|| Self {
+            heap_bytes,
+            region_bytes: growth.size,
+            rescue: rescue.clone(),
+            ahead: (primary.copies() > 1).then(|| primary.extender()),
+        })
     }
-    recorder.end_fold();
-    let Recorder { primary, rescue, .. } = &*recorder;
-    // This waits for an absent unit, which would seem to have no room.
-    primary.confirm()?.wait()?;
-    let ceiling = rescue.session.ceiling(&rescue.name, u64::MAX)?;
-    if growth.size > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
-        return Err(ceiling.obstacle);
+
+    /// Checks for room, and lets mirrors prepare it. Returns whether the region should grow now.
+    pub(crate) fn prepare_ahead(&self) -> Result<bool, Obstacle> {
+        self.check_room()?;
+        if let Some(extender) = &self.ahead {
+            extender.extend(self.region_bytes)?;
+        }
+        Ok(self.ahead.is_some())
     }
-    Ok(region::make_room(
-        primary,
-        &rescue.session.describe(&rescue.name)?,
-        heap_bytes,
-    )?)
+
+    /// Grows the region, unless that has happened meanwhile.
+    pub(crate) fn finish(&self, recorder: &mut Recorder) -> Result<(), Obstacle> {
+        recorder.end_fold();
+        let found = self.rescue.session.describe(&self.rescue.name)?;
+        Ok(region::make_room(&recorder.primary, &found, self.heap_bytes)?)
+    }
+
+    fn carry_out(&self, recorder: &mut Recorder) -> Result<(), Obstacle> {
+        // This waits for an absent unit, which would seem to have no room.
+        recorder.primary.confirm()?.wait()?;
+        self.check_room()?;
+        self.finish(recorder)
+    }
+
+    fn check_room(&self) -> Result<(), Obstacle> {
+        let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX)?;
+        match self.region_bytes > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
+            true => Err(ceiling.obstacle),
+            false => Ok(()),
+        }
+    }
 }

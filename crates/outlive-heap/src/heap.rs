@@ -82,7 +82,7 @@ impl Heap {
         let has_retry_time = options.retry_for.is_some()
             || recorder.rescue.session.options().retry_for != SessionOptions::default().retry_for;
         let grower = Grower::new(options, has_new_defaults);
-        grower.post(&seat.board, &recorder.primary, view.shape.size);
+        grower.post(&seat.board, view.shape.size);
         seat.board.post_used(Arena(&mut view).used());
         Ok(Self {
             view,
@@ -122,9 +122,13 @@ impl Heap {
         })
     }
 
-    /// After [`Error::Full`]: why the heap has not grown, and what to do about it.
-    pub fn obstacle(&self) -> Option<&str> {
-        self.obstacle.as_deref()
+    /// The message for an error that this heap has just returned. For [`Error::Full`] it adds why
+    /// the heap has not grown, and what to do about it.
+    pub fn explain(&self, error: &Error) -> String {
+        match (error, &self.obstacle) {
+            (Error::Full { .. }, Some(why)) => format!("{error}: {why}"),
+            _ => error.to_string(),
+        }
     }
 
     /// Why acknowledged commits may be missing: the region had lost some that this process had read
@@ -181,6 +185,15 @@ impl Heap {
         self.new_root = None;
         let committed = lock(&self.owner).commit(&mut self.view);
         committed.inspect_err(|error| self.failure = Some(error.clone()))
+    }
+
+    /// Like [`commit`](Self::commit), but returns `None` instead of beginning one in an outage.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn try_commit(&mut self) -> Result<Option<Commit>> {
+        let is_cut_off = lock(&self.owner).check().is_ok_and(|it| it.primary.copies() == 0);
+        (!is_cut_off).then(|| self.commit()).transpose()
     }
 
     /// Undoes all changes since the last commit, including allocations. With [`Finder::Touch`] it
@@ -407,14 +420,17 @@ impl Heap {
             let shortage = Shortage { wanted, least_size };
             let mut owner = lock(&self.owner);
             owner.check()?;
-            if let Err(obstacle) = self.grower.grow(&mut self.view, &mut owner, &shortage) {
+            let outlasts_outages = owner.outlasts_outages;
+            if let Err(obstacle) =
+                self.grower
+                    .grow(&mut self.view, &mut owner.recorder, outlasts_outages, &shortage)
+            {
                 owner.check()?;
                 board.post_refusal(wanted, &obstacle);
                 self.obstacle = Some(obstacle);
                 return allocated;
             }
-            self.grower
-                .post(board, &owner.recorder.primary, self.view.shape.size);
+            self.grower.post(board, self.view.shape.size);
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
-use outlive::{Condition, MemberKind, MemberOrders, MemberState, Obstacle};
+use outlive::{Condition, MemberKind, MemberOrders, MemberState};
 
 use crate::format::GRAIN_BYTES;
 use crate::recorder::lock;
@@ -17,8 +17,6 @@ use crate::{Error, Result};
 
 /// The manager's count of standbys is trusted for as long as the manager trusts a report.
 const COUNT_HOLDS: Duration = Duration::from_secs(3);
-/// How often a service whose heap is three quarters full asks whether its region could grow.
-const ASKS_FOR_ROOM: Duration = Duration::from_secs(10);
 
 /// What an operator has asked of this process.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,9 +46,10 @@ pub(crate) struct Notes {
     pub(crate) standing: Standing,
     /// If the program closed the heap now, no owner would be missing.
     pub(crate) may_finish: bool,
-    /// The size that the region needs for the heap's next growth, if the heap may grow. It is 0
-    /// once the region has grown ahead.
-    pub(crate) next_region_bytes: Option<u64>,
+    /// The heap is below its largest size.
+    pub(crate) may_grow: bool,
+    /// Nothing is known that would keep its region from growing.
+    pub(crate) has_room: bool,
     /// Why the last allocation was refused.
     obstacle: String,
     order: Option<Order>,
@@ -74,10 +73,8 @@ impl Seat {
         let profile = Profile::new(&rescue.name, &rescue.open.owner, MemberKind::Heap);
         let reported = Reported {
             board: Arc::clone(&board),
-            rescue: rescue.clone(),
             is_service,
             generation: 0,
-            largest: None,
         };
         board.membership.report_now();
         let reporter = Reporter::start(&rescue.session, profile, &board.membership, reported);
@@ -118,7 +115,8 @@ impl Board {
             notes: Mutex::new(Notes {
                 standing: Standing::new(MemberState::Starting, 0),
                 may_finish: false,
-                next_region_bytes: None,
+                may_grow: false,
+                has_room: true,
                 obstacle: String::new(),
                 order: None,
                 standbys: None,
@@ -167,8 +165,7 @@ impl Board {
     pub(crate) fn next_size(&self) -> Option<usize> {
         let notes = self.notes();
         let size = usize::try_from(notes.standing.max_state_bytes).ok()?;
-        (notes.next_region_bytes.is_some() && self.used.load(Relaxed) > size / 2)
-            .then_some(size + GRAIN_BYTES)
+        (notes.may_grow && self.used.load(Relaxed) > size / 2).then_some(size + GRAIN_BYTES)
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -194,12 +191,9 @@ impl Board {
 /// The process, as the reporter's thread sees it.
 struct Reported {
     board: Arc<Board>,
-    rescue: Rescue,
     is_service: bool,
     /// The generation in the last report, which an order to hand over means.
     generation: u64,
-    /// The size to which the region can grow, and when the manager said so.
-    largest: Option<(u64, Instant)>,
 }
 
 impl Member for Reported {
@@ -208,11 +202,10 @@ impl Member for Reported {
         let mut standing = notes.standing.clone();
         self.generation = standing.generation;
         standing.state_bytes = self.board.used.load(Relaxed) as u64;
-        let largest = self.largest.map_or(u64::MAX, |(size, _)| size);
         if self.board.is_full() {
             standing.conditions.push(Condition::Full);
             standing.warning = format!("its heap cannot grow: {}", notes.obstacle);
-        } else if notes.next_region_bytes.is_some_and(|bytes| bytes <= largest) {
+        } else if notes.may_grow && notes.has_room {
             standing.conditions.push(Condition::CanGrow);
         }
         standing
@@ -232,24 +225,10 @@ impl Member for Reported {
             });
         }
         let is_owner = notes.standing.state == MemberState::Primary;
-        let is_crowded = self.board.used.load(Relaxed) as u64 > notes.standing.max_state_bytes / 4 * 3;
-        let may_grow_soon = is_crowded && notes.next_region_bytes.is_some();
         drop(notes);
         if orders.stop && !is_owner {
             // The program may not be in a call, and a standby has nothing to finish.
             self.board.leave(None);
-        } else if self.is_service && may_grow_soon {
-            self.ask_for_room();
-        }
-    }
-}
-
-impl Reported {
-    fn ask_for_room(&mut self) {
-        if self.largest.is_none_or(|(_, at)| at.elapsed() >= ASKS_FOR_ROOM) {
-            let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX).ok();
-            let ceiling = ceiling.filter(|it| !matches!(it.obstacle, Obstacle::Mirror));
-            self.largest = Some((ceiling.map_or(0, |it| it.size), Instant::now()));
         }
     }
 }

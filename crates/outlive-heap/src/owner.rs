@@ -7,17 +7,18 @@ use std::time::{Duration, Instant};
 
 use outlive::{Commit, MemberState};
 
+use crate::growth::Plan;
 use crate::member::{Board, Order};
 use crate::memory::View;
 use crate::recorder::{Recorder, lock};
-use crate::{Error, Result, region};
+use crate::{Error, Result};
 
 const DUTIES_EVERY: Duration = Duration::from_millis(100);
 /// How long a switchover leaves the region to the standbys, before the owner takes it back.
 const SUCCESSOR_WITHIN: Duration = Duration::from_secs(5);
 const LOOKS_FOR_SUCCESSOR: Duration = Duration::from_millis(20);
-/// Pause between two attempts to grow the region ahead of the heap.
-const GROWS_AHEAD_EVERY: Duration = Duration::from_secs(10);
+/// Pause between two questions whether the region has room for the same growth.
+const LOOKS_AHEAD_EVERY: Duration = Duration::from_secs(10);
 
 /// A recorder that the program shares with a thread. Its lock keeps an order out of a commit.
 pub(crate) struct Owner {
@@ -44,7 +45,7 @@ impl Owner {
             ending: None,
         }));
         let weak = Arc::downgrade(&owner);
-        let mut rests_until = Instant::now();
+        let (posted, mut asked) = (Arc::clone(board), None::<(Instant, Option<usize>)>);
         let tend = move || loop {
             thread::sleep(DUTIES_EVERY);
             if weak
@@ -53,12 +54,10 @@ impl Owner {
             {
                 break;
             }
-            if is_service
-                && Instant::now() >= rests_until
-                && let Some(Err(error)) = grow_ahead(&weak)
-            {
-                tracing::debug!(%error, "the region has no room for the heap's next growth yet");
-                rests_until = Instant::now() + GROWS_AHEAD_EVERY;
+            let size = posted.next_size();
+            let is_resting = asked.is_some_and(|(at, then)| then == size && at.elapsed() < LOOKS_AHEAD_EVERY);
+            if is_service && !is_resting && look_ahead(&weak).is_some() {
+                asked = Some((Instant::now(), size));
             }
         };
         let thread = thread::Builder::new().name("outlive-owner".into());
@@ -174,29 +173,20 @@ impl Owner {
     }
 }
 
-/// Grows the mirrored region of a heap that is half full, since it cannot grow once a mirror is
-/// lost. The program goes on while the units prepare the space. `None` if nothing is to be done.
-fn grow_ahead(weak: &Weak<Mutex<Owner>>) -> Option<outlive::Result<()>> {
-    let (growth, extender) = {
+/// Provides for the next growth of a heap that is half full. The program goes on while the manager
+/// answers. `None` if the manager was not needed.
+fn look_ahead(weak: &Weak<Mutex<Owner>>) -> Option<()> {
+    let (plan, board) = {
         let owner = weak.upgrade()?;
         let Owner { recorder, board, .. } = &*lock(&owner);
-        let growth = region::room_for(&recorder.primary, board.next_size()?);
-        (recorder.primary.copies() > 1 && growth != recorder.primary.room())
-            .then(|| (growth, recorder.primary.extender()))?
+        (Plan::new(recorder, board.next_size()?)?, Arc::clone(board))
     };
-    if let Err(error) = extender.extend(growth.size) {
-        return Some(Err(error));
-    }
-    let owner = weak.upgrade()?;
-    let mut owner = lock(&owner);
-    // An allocation may have grown the region meanwhile.
-    let recorder = owner
-        .check()
-        .ok()
-        .filter(|it| it.primary.max_snapshot() < growth.max_snapshot)?;
-    recorder.end_fold();
-    let grown = recorder.primary.try_grow(&growth);
-    Some(grown.map(|()| owner.board.notes().next_region_bytes = Some(0)))
+    let provided = plan.prepare_ahead().and_then(|is_prepared| match weak.upgrade() {
+        Some(owner) if is_prepared => plan.finish(&mut lock(&owner).recorder),
+        _ => Ok(()),
+    });
+    board.notes().has_room = provided.is_ok();
+    Some(())
 }
 
 impl Drop for Owner {

@@ -66,7 +66,8 @@ fn a_heap_that_cannot_grow_says_why_and_goes_on() {
         let mut heap = own(&server.session(), &options);
         assert!(heap.allocate(usize::MAX, 8).is_err() && !heap.status().unwrap().is_full);
         let blocks = Vec::from_iter(std::iter::from_fn(|| heap.allocate(50_000, 8).ok()));
-        assert!(heap.obstacle().unwrap().contains(why), "{:?}", heap.obstacle());
+        let full = heap.allocate(50_000, 8).unwrap_err();
+        assert!(heap.explain(&full).contains(why), "{}", heap.explain(&full));
         assert!(blocks.len() >= 20 && heap.status().unwrap().is_full);
         heap.free(blocks[3]).unwrap();
         assert!(!heap.status().unwrap().is_full);
@@ -85,8 +86,9 @@ fn a_heap_does_not_grow_into_another_one() {
         .own()
         .unwrap();
     part(&mut heap, 0);
-    assert!(matches!(heap.allocate(DATA, 8), Err(Error::Full { .. })));
-    assert!(heap.obstacle().unwrap().contains("another heap"));
+    let full = heap.allocate(DATA, 8).unwrap_err();
+    assert!(matches!(full, Error::Full { .. }));
+    assert!(heap.explain(&full).contains("another heap"));
     above.close().unwrap();
     heap.allocate(DATA, 8).unwrap();
     commit(&mut heap);
