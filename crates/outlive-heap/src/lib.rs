@@ -51,6 +51,7 @@ mod follower;
 #[doc(hidden)]
 pub mod format;
 mod growth;
+mod handover;
 mod heap;
 mod image;
 mod member;

@@ -11,12 +11,9 @@ use crate::growth::Plan;
 use crate::member::{Board, Order};
 use crate::memory::View;
 use crate::recorder::{Recorder, lock};
-use crate::{Error, Result};
+use crate::{Error, Result, handover};
 
 const DUTIES_EVERY: Duration = Duration::from_millis(100);
-/// How long a switchover leaves the region to the standbys, before the owner takes it back.
-const SUCCESSOR_WITHIN: Duration = Duration::from_secs(5);
-const LOOKS_FOR_SUCCESSOR: Duration = Duration::from_millis(20);
 /// Pause between two questions whether the region has room for the same growth.
 const LOOKS_AHEAD_EVERY: Duration = Duration::from_secs(10);
 
@@ -76,10 +73,7 @@ impl Owner {
     pub(crate) fn obey(&mut self) -> Result<&mut Recorder> {
         if self.ending.is_none() {
             let outcome = match self.board.order() {
-                Some(Order::Stop) => self.close().map(|()| {
-                    let region = self.recorder.rescue.name.clone();
-                    self.leave(Error::Stopped { region });
-                }),
+                Some(Order::Stop) => self.close().map(|()| self.stop()),
                 Some(Order::HandOver { generation }) if generation == self.recorder.primary.generation() => {
                     self.hand_over()
                 }
@@ -134,26 +128,26 @@ impl Owner {
     fn hand_over(&mut self) -> Result<()> {
         self.close()?;
         self.ending = None;
-        let Recorder { primary, rescue, .. } = &self.recorder;
-        let is_vacant = || {
-            let region = rescue.session.describe(&rescue.name);
-            region.is_ok_and(|region| region.generation == primary.generation())
-        };
-        let began = Instant::now();
-        while began.elapsed() < SUCCESSOR_WITHIN && is_vacant() {
-            thread::sleep(LOOKS_FOR_SUCCESSOR);
+        if let Err(error) = handover::watch(&mut self.recorder, &self.board) {
+            tracing::warn!(heap = self.recorder.rescue.name, %error, "cannot watch the successor");
         }
         match self.recorder.reopen() {
+            Err(_) if self.board.order() == Some(Order::Stop) => self.stop(),
             Err(fenced @ Error::Region(outlive::Error::Fenced { .. })) => self.leave(fenced),
             Err(error) => return Err(error),
             Ok(()) => {
                 let heap = &self.recorder.rescue.name;
-                tracing::warn!(heap, "no standby has taken over, so this process stays the owner");
+                tracing::warn!(heap, "no successor serves, so this process stays the owner");
                 self.recorder.primary.outlast_outages(self.outlasts_outages);
                 self.post();
             }
         }
         Ok(())
+    }
+
+    fn stop(&mut self) {
+        let region = self.recorder.rescue.name.clone();
+        self.leave(Error::Stopped { region });
     }
 
     /// Ends on an operator's order. The program's next call gets the `reason`.

@@ -101,6 +101,9 @@ impl Recorder {
 
     /// Takes the region back after a close, unless another process has opened it.
     pub(crate) fn reopen(&mut self) -> Result<()> {
+        if self.primary.ended().is_none() {
+            return Ok(());
+        }
         let lineage = self.primary.lineage();
         self.primary.reopen()?;
         self.prepare_rescue();
@@ -108,6 +111,14 @@ impl Recorder {
             drop(self.save()?);
         }
         Ok(())
+    }
+
+    /// Continues after other owners, whose commits up to this one have changed no byte.
+    pub(crate) fn resume(&mut self, primary: Primary, commit: u64, owes_snapshot: bool) {
+        self.primary = primary;
+        self.image().header.commit = commit;
+        self.owes_snapshot |= owes_snapshot;
+        self.prepare_rescue();
     }
 
     /// After a loss in the region, the image may be the only intact copy.

@@ -161,7 +161,8 @@ fn a_paused_service_starts_again_after_a_restart_of_everything() {
 fn a_switchover_to_a_program_that_fails_at_once_is_an_error() {
     let server = Server::in_memory("16MiB");
     let session = server.session();
-    let (_heap, standby) = service(&session);
+    let (mut heap, standby) = service(&session);
+    *count(&mut heap) = 2;
     let operator = session.clone();
     let operator = thread::spawn(move || operator.switchover("h", PATIENCE));
     let successor = standby.own().unwrap();
@@ -169,4 +170,48 @@ fn a_switchover_to_a_program_that_fails_at_once_is_an_error() {
     eventually(|| session.status().unwrap().pairs[0].members.iter().any(serves));
     successor.abandon().unwrap();
     assert!(operator.join().unwrap().is_err());
+    commit(&mut heap);
+    heap.close().unwrap();
+    assert_eq!(*count(&mut own(&session, &options("next"))), 2);
+}
+
+/// Switches over to a successor that does its `work` and is killed. Returns the former owner.
+fn deploy_badly(server: &Server, newer: &Options, work: impl FnOnce(&mut Heap)) -> Heap {
+    let (session, process) = (server.session(), server.process());
+    let mut heap = own(&session, &options("old"));
+    *count(&mut heap) = 1;
+    commit(&mut heap);
+    let standby = Heap::open(&process.session(), "h", newer).unwrap();
+    eventually(|| heap.status().unwrap().standbys == Some(1));
+    let operator = thread::spawn(move || session.switchover("h", PATIENCE));
+    let mut successor = standby.own().unwrap();
+    work(&mut successor);
+    process.kill();
+    assert!(operator.join().unwrap().is_err());
+    heap
+}
+
+#[test]
+fn the_former_owner_comes_back_after_commits_that_changed_nothing() {
+    for size in [512 << 10, 1 << 20] {
+        let (server, mut newer) = (Server::in_memory("32MiB"), options("new"));
+        newer.size = size;
+        let mut heap = deploy_badly(&server, &newer, commit);
+        let standby = open(&server.session(), "next");
+        *count(&mut heap) += 1;
+        commit(&mut heap);
+        heap.close().unwrap();
+        assert_eq!(*count(&mut standby.own().unwrap()), 2);
+    }
+}
+
+#[test]
+fn the_former_owner_does_not_undo_a_commit_of_its_successor() {
+    let server = Server::in_memory("16MiB");
+    let mut heap = deploy_badly(&server, &options("new"), |successor| {
+        *count(successor) = 7;
+        commit(successor);
+    });
+    assert_eq!(heap.status().unwrap_err().exit_code(), 8);
+    assert_eq!(*count(&mut own(&server.session(), &options("old"))), 7);
 }

@@ -114,7 +114,11 @@ impl Pairs {
         // The member that serves, and since when.
         let mut serving: Option<(String, Instant)> = None;
         let arrives = self.until(name, timeout, |pair| {
+            // A heap's former owner stays for as long as it would take the heap back.
+            let may_return = old.kind() == MemberKind::Heap
+                && pair.is_some_and(|it| it.living().any(|member| member.status.id == old.id));
             if serving.is_some()
+                && !may_return
                 && pair.is_some_and(|it| it.last_primary.known_conditions().contains(&Condition::Finished))
             {
                 return Some(Ok(()));
@@ -128,7 +132,7 @@ impl Pairs {
                 .filter(|(it, _)| *it == new)
                 .map_or_else(Instant::now, |(_, since)| since);
             serving = Some((new, since));
-            (since.elapsed() >= settles).then_some(Ok(()))
+            (since.elapsed() >= settles && !may_return).then_some(Ok(()))
         });
         arrives.await.transpose()?;
         let Some((new_primary, since)) = serving else {
@@ -428,7 +432,7 @@ impl Pair {
 
 /// The address of the member that became primary after `old`, or `None` while there is none.
 fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Result<String, ControlError>> {
-    // A heap's former owner does not follow its successor, so it cannot come back.
+    // A heap's former owner leaves once its successor has changed the heap.
     let may_serve = |it: &Member| !it.has_stopped && (old.kind() != MemberKind::Heap || it.is_present());
     let Some(pair) = pair.filter(|pair| pair.members.iter().any(may_serve)) else {
         return Some(Err(no_pair(format!(
