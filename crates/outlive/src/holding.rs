@@ -1,37 +1,14 @@
-//! Compares the states that processes hold in memory with a region's history.
+//! What a member adds to its reports, and the orders that it gets in return.
 
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outlive_fabric::RegionId;
 use outlive_proto::v1;
 
-use crate::status::{ClientAccess, Condition, MemberKind, region_id};
+use crate::status::{ClientAccess, Condition, HeldState, MemberKind, hexadecimal};
 
 /// The [words](Condition::words) of [`Condition::Forked`]. Decide by the condition itself.
 pub const HISTORIES_PART: &str = Condition::Forked.words();
-
-/// A position in a region's history: the last set that is part of a state. A higher generation is
-/// newer; within a generation, a higher sequence is newer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Place {
-    /// The region.
-    pub region: RegionId,
-    /// Generation of that set.
-    pub generation: u64,
-    /// Its sequence.
-    pub sequence: u64,
-}
-
-/// The state that a member of a pair holds in memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldState {
-    /// The last set that is part of it.
-    pub place: Place,
-    /// The member was primary in that generation, so its state contains everything that was
-    /// acknowledged in it. Also set by a backup whose region has lost commits that it has read.
-    pub served: bool,
-}
 
 /// A pair whose state was written to another region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -179,30 +156,6 @@ fn in_brief(text: &str) -> String {
     text
 }
 
-impl From<HeldState> for v1::HeldState {
-    fn from(held: HeldState) -> Self {
-        Self {
-            region: held.place.region.0.to_vec(),
-            generation: held.place.generation,
-            sequence: held.place.sequence,
-            served: held.served,
-        }
-    }
-}
-
-impl From<v1::HeldState> for HeldState {
-    fn from(held: v1::HeldState) -> Self {
-        Self {
-            place: Place {
-                region: region_id(&held.region),
-                generation: held.generation,
-                sequence: held.sequence,
-            },
-            served: held.served,
-        }
-    }
-}
-
 impl From<v1::ReportMemberResponse> for MemberOrders {
     fn from(answer: v1::ReportMemberResponse) -> Self {
         Self {
@@ -220,9 +173,4 @@ impl From<v1::ReportMemberResponse> for MemberOrders {
             pause: answer.pause,
         }
     }
-}
-
-/// An identity in hexadecimal digits, for people.
-pub(crate) fn hexadecimal(id: &[u8]) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -102,7 +102,7 @@ pub use context::Context;
 pub use declaration::Declaration;
 pub use error::Error;
 pub use forking::each_inherited_connection;
-pub use holding::{HISTORIES_PART, HeldState, MemberNotes, MemberOrders, Place, RehomeView};
+pub use holding::{HISTORIES_PART, MemberNotes, MemberOrders, RehomeView};
 pub use primary::{
     Ceiling, Commit, Confirm, Extender, Growth, JournalUsage, Obstacle, OpenOptions, OwnerReader, Primary,
     Progress, Reshape, SaveOptions, Setback,
@@ -118,10 +118,10 @@ pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
     AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
-    Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, ManagerView,
-    ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, PurposeView, RdmaBinding,
-    RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy, StandbyView, StatusView,
-    SwitchoverView, TakeoverView, TrustFault, UnitView,
+    Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, HeldState,
+    ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, Place,
+    PurposeView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy,
+    StandbyView, StatusView, SwitchoverView, TakeoverView, TrustFault, UnitView,
 };
 
 pub use primary::{Approval, Saving};

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use outlive_proto::MANAGERS_QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::transport::MANAGERS;
-
+/// Most managers that a session learns of. Beyond that it forgets those that the site has dropped.
+pub(crate) const MANAGERS: usize = 16;
 /// Least time between two questions to one address, and the longest wait for its answer.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 /// Longest answer that is read.

@@ -2,36 +2,33 @@
 
 mod grants;
 mod next_login;
+mod opening;
 mod pairs;
 mod probes;
 mod promotion;
 mod purpose;
+mod reach;
 mod units;
 mod unreported;
 mod upgrade;
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
-use crate::backup::Reaches;
 use crate::control::{Answer, Control};
-use crate::holding::Place;
-use crate::raw;
 use crate::status::{AddressContext, RegionView, StatusView};
 use crate::transport::Transport;
-use crate::{
-    Backup, BackupOptions, CatalogView, Context, Declaration, Error, OpenOptions, Primary, RawOptions,
-    RawRegion, RegionId, RegionSpec, Result,
-};
+use crate::{Context, Declaration, Error, RegionId, RegionSpec, Result};
 
 pub(crate) use self::grants::label;
 pub use self::pairs::{Directed, PairOrder};
 pub use self::promotion::Promotion;
 pub(crate) use self::purpose::content;
+pub(crate) use self::reach::{Reach, Reaches};
 pub use self::units::UnitSpec;
 
 /// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.
@@ -209,7 +206,7 @@ impl Session {
         self.described(name, false).map(RegionView::from)
     }
 
-    /// The size up to which a region can [grow](Primary::grow) now.
+    /// The size up to which a region can [grow](crate::Primary::grow) now.
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`]; [`Error::NoAccess`] if this identity may not grow it.
@@ -254,7 +251,7 @@ impl Session {
     }
 
     /// Renames a region without a live owner. To replace another region with it, see
-    /// [`Primary::replace_with`].
+    /// [`Primary::replace_with`](crate::Primary::replace_with).
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`]; [`Error::Owned`] while its primary is alive;
@@ -287,88 +284,6 @@ impl Session {
             client.status(v1::StatusRequest {}).await
         });
         answer.result.map(StatusView::from)
-    }
-
-    /// Opens a checkpoint region for writing.
-    ///
-    /// # Errors
-    /// [`Error::Owned`] while another primary is alive and `take_over` is not set;
-    /// [`Error::NoSuchRegion`]; [`Error::NotCheckpoint`]; [`Error::Corrupt`]; [`Error::Level`] if
-    /// the medium cannot promise the level; [`Error::OtherContent`].
-    pub fn primary(&self, name: &str, options: &OpenOptions) -> Result<Primary> {
-        Primary::open(self, name, options).inspect_err(|error| self.report_if_damage(name, error))
-    }
-
-    /// Opens a checkpoint region for writing, for a process that already holds its state up to
-    /// `place`. The new generation and its sets are newer than `place`, whatever the region
-    /// contains.
-    ///
-    /// So readers that have read the region up to `place` accept the new sets as newer. This holds
-    /// even if the unit lost sets, serves an older copy of its medium, or has a new region.
-    ///
-    /// # Errors
-    /// As for [`primary`](Self::primary); [`Error::NoSuchRegion`] also if another region has that
-    /// name; [`Error::LostRace`] if another process was faster.
-    pub fn primary_beyond(&self, name: &str, options: &OpenOptions, place: &Place) -> Result<Primary> {
-        Primary::open_beyond(self, name, options, place, None)
-    }
-
-    /// Like [`primary_beyond`](Self::primary_beyond), for a state with this lineage.
-    ///
-    /// [`Primary::found`] then says whether the region has that state. If it is missing, either
-    /// save it before anything else, or close the primary without writing. After such a save, other
-    /// processes find both that state and the region's former one contained, and follow.
-    ///
-    /// # Errors
-    /// As for [`primary_beyond`](Self::primary_beyond).
-    pub fn primary_holding(
-        &self,
-        name: &str,
-        options: &OpenOptions,
-        place: &Place,
-        lineage: &crate::Lineage,
-    ) -> Result<Primary> {
-        Primary::open_beyond(self, name, options, place, Some(lineage))
-    }
-
-    /// Opens a checkpoint region for reading, with default options.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchRegion`]; [`Error::NotCheckpoint`].
-    pub fn backup(&self, name: &str) -> Result<Backup> {
-        self.backup_with(name, &BackupOptions::default())
-    }
-
-    /// Opens a checkpoint region for reading.
-    ///
-    /// # Errors
-    /// As for [`backup`](Self::backup).
-    pub fn backup_with(&self, name: &str, options: &BackupOptions) -> Result<Backup> {
-        Backup::open(self, name, options)
-    }
-
-    /// Opens a raw region for writing and reading.
-    ///
-    /// # Errors
-    /// As for [`primary`](Self::primary); [`Error::Range`] if it is a checkpoint region.
-    pub fn raw(&self, name: &str, options: &RawOptions) -> Result<RawRegion> {
-        raw::open(self, name, options)
-    }
-
-    /// Opens a region of any kind for raw reads.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchRegion`].
-    pub fn raw_reader(&self, name: &str) -> Result<RawRegion> {
-        raw::open_reader(self, name)
-    }
-
-    /// Opens the unit's catalog for one-sided reading.
-    ///
-    /// # Errors
-    /// [`Error::NoAccess`].
-    pub fn catalog(&self) -> Result<CatalogView> {
-        CatalogView::open(self)
     }
 }
 

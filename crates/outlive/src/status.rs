@@ -18,6 +18,7 @@ mod certificates;
 mod clients;
 mod condition;
 mod damage;
+mod held;
 mod json;
 mod managers;
 mod members;
@@ -30,6 +31,7 @@ pub use certificates::{CertificateHolder, ExpiryView, TrustFault};
 pub use clients::{ClientAccess, SecretMark};
 pub use condition::Condition;
 pub use damage::{DamagePlace, DamagedPart};
+pub use held::{HeldState, Place};
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
 pub use pair::{
@@ -545,4 +547,9 @@ impl From<v1::UnitStatus> for UnitView {
             }),
         }
     }
+}
+
+/// An identity in hexadecimal digits, for people.
+pub(crate) fn hexadecimal(id: &[u8]) -> String {
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }

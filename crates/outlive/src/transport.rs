@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
 use crate::Context;
-use crate::referrals::Referrals;
+use crate::referrals::{MANAGERS, Referrals};
 use crate::rekeying::{Endable, Shown};
 
 /// How long one manager may take to answer before the next one is tried, too.
@@ -23,8 +23,6 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// Pause before a manager that has refused a connection is tried again, while another one is
 /// silent.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Most managers that a session learns of. Beyond that it forgets those that the site has dropped.
-pub(crate) const MANAGERS: usize = 16;
 
 /// One control connection: an ordered byte stream in both directions.
 pub trait ControlStream: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -7,10 +7,10 @@ use outlive_fabric::Pulse;
 use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, FloorRecord, WORD_OFFSET};
 use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 
-use super::reach::Reach;
 use crate::control::{Backoff, StandbyReader};
 use crate::link::{FirstReads, Link, LinkError};
 use crate::mirror::{self, Detached, ViewCheck, read_around_damage};
+use crate::session::Reach;
 use crate::{Content, Error, RegionView, Result, Session};
 
 /// How often one read switches to another mirror without a pause, before that counts as a retry.

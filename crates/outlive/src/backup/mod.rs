@@ -8,7 +8,6 @@ mod lineage;
 mod liveness;
 mod marks;
 mod options;
-mod reach;
 mod snapshots;
 mod spare;
 mod takeover;
@@ -17,7 +16,6 @@ pub use direct::DirectRead;
 pub use following::{Fresh, Overrun};
 pub(crate) use marks::Marks;
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
-pub(crate) use reach::Reaches;
 pub use takeover::TakenOver;
 
 use std::collections::VecDeque;

@@ -13,6 +13,7 @@ use super::choice::{choose, counting_view};
 use super::dialling::Dialling;
 use super::staleness::{self, is_named, is_stale};
 use super::timeouts::{ASK_AGAIN, FOR_INTACT_MIRROR};
+use super::view_check::ViewCheck;
 use crate::link::{FirstReads, Link, LinkError};
 use crate::{Error, RegionView, Result, Session, Transport};
 
@@ -94,7 +95,7 @@ pub(crate) fn may_be_damage(error: &ReadError<LinkError>) -> bool {
     }
 }
 
-pub(super) fn mirrors_of(view: &View) -> impl Iterator<Item = &ViewMember> {
+fn mirrors_of(view: &View) -> impl Iterator<Item = &ViewMember> {
     view.members
         .iter()
         .filter(|member| member.role == MemberRole::Mirror)
@@ -158,7 +159,7 @@ impl Copies {
     }
 
     /// Takes the mirrors out of the connected `members`.
-    pub(super) fn among(region: RegionView, view: &View, members: &mut Vec<Arrival>) -> Self {
+    fn among(region: RegionView, view: &View, members: &mut Vec<Arrival>) -> Self {
         let stale = members.iter().filter(|member| is_stale(view, member, members));
         let stale: Vec<_> = stale.map(|member| member.unit).collect();
         let copy = |member: Arrival| {
@@ -299,4 +300,22 @@ fn connect_each(
     staleness::measure(&view, &mut dialling.found);
     let region = opened.region.unwrap_or_default().into();
     Ok(Copies::among(region, &view, &mut dialling.found))
+}
+
+impl ViewCheck {
+    /// Runs a function with the connections to the other mirrors.
+    fn with_copies<T>(&mut self, region: &RegionView, read: impl FnOnce(&mut Copies) -> T) -> T {
+        self.others.take_late(Some(self.unit()));
+        let mut copies = Copies::among(region.clone(), &self.view, &mut self.others.members);
+        let done = read(&mut copies);
+        let lent = copies.mirrors.into_iter();
+        let lent = lent.map(|copy| Arrival::of_reader(copy.unit, copy.round_trip, copy.link));
+        self.others.members.extend(lent);
+        done
+    }
+
+    /// Mirrors of the region, in sync or not.
+    fn mirrors(&self) -> usize {
+        mirrors_of(&self.view).count()
+    }
 }

@@ -6,7 +6,6 @@ use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 
 use super::arrival::Arrival;
-use super::copies::Copies;
 use super::member_links::MemberLinks;
 use super::staleness::remembers;
 use super::timeouts::READER_SILENCE;
@@ -20,8 +19,8 @@ pub(crate) struct ViewCheck {
     unit: UnitId,
     round_trip: Duration,
     /// The view by which it was chosen.
-    view: View,
-    others: MemberLinks,
+    pub(super) view: View,
+    pub(super) others: MemberLinks,
 }
 
 /// A reader that has left its mirror. It is still connected to the members.
@@ -66,22 +65,6 @@ impl ViewCheck {
     /// The unit that is read.
     pub(crate) fn unit(&self) -> UnitId {
         self.unit
-    }
-
-    /// Runs a function with the connections to the other mirrors.
-    pub(super) fn with_copies<T>(&mut self, region: &RegionView, read: impl FnOnce(&mut Copies) -> T) -> T {
-        self.others.take_late(Some(self.unit));
-        let mut copies = Copies::among(region.clone(), &self.view, &mut self.others.members);
-        let done = read(&mut copies);
-        let lent = copies.mirrors.into_iter();
-        let lent = lent.map(|copy| Arrival::of_reader(copy.unit, copy.round_trip, copy.link));
-        self.others.members.extend(lent);
-        done
-    }
-
-    /// Mirrors of the region, in sync or not.
-    pub(super) fn mirrors(&self) -> usize {
-        super::copies::mirrors_of(&self.view).count()
     }
 
     /// How many copies had every committed set when the reader began.

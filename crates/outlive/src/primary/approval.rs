@@ -10,16 +10,12 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::commit::{Commit, Pending};
-use super::payload::Payload;
+use super::payload::{CHANGED, Payload};
 use super::shared::PrimaryShared;
 use super::state::State;
 use super::target::Target;
 use super::{Primary, SaveOptions};
 use crate::Result;
-
-/// Why a save of changed memory fails.
-pub(super) const CHANGED: &str =
-    "its memory changed while it was sent; save a copy, or wait for the commit before changing it";
 
 /// The last step of a [lent save](Primary::save_lent). Dropping it withdraws the save.
 #[must_use = "the save is committed only after `decide`"]

@@ -23,9 +23,9 @@ use super::bounds::{APPENDS_GO_ON, CONFIRM_BYTES, CONFIRMS_IN_FLIGHT, LARGE_SET_
 use super::channel::{Channel, Op, SnapshotStep, broken};
 use super::flush_policy::FlushPolicy;
 use super::incarnations::Incarnations;
-use super::lineage::Tenure;
 use super::resend_buffer::SetWrite;
 use super::target::{Reached, Target};
+use super::tenure::Tenure;
 use super::waiters::Waiters;
 use super::window::Window;
 use crate::clock::{TimeOfDay, now_ns};

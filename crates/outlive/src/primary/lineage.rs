@@ -1,77 +1,14 @@
-//! An owner's epoch in its region's lineage, and what the owner does if the region goes back.
+//! The lineage of an owner's commits, and what the owner does if the region goes back.
 
-use std::hash::{BuildHasher, RandomState};
-
-use outlive_layout::lineage::{Original, RECORDS, Record, Records};
-use outlive_layout::{Recovery, Source as _, Writer};
+use outlive_layout::Source as _;
+use outlive_layout::lineage::{Original, RECORDS, Records};
 
 use super::Primary;
 use super::engine::Engine;
 use super::shared::PrimaryShared;
-use crate::clock::now_ns;
+use super::tenure::Setback;
 use crate::link::Link;
-use crate::{Backup, Epoch, Error, Level, Lineage, Place, Relation, Result};
-
-/// A state that a process has when it opens a region.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Brought<'a> {
-    /// New sets get higher sequences than this one.
-    pub(crate) sequence: u64,
-    /// If the region has lost this state, the process writes it back before anything else.
-    pub(crate) lineage: Option<&'a Lineage>,
-    /// The same holds if the history has forked.
-    pub(crate) replaces_fork: bool,
-}
-
-/// An owner's part in the lineage.
-pub(super) struct Tenure {
-    pub(super) record: Record,
-    /// The lineage that the region had when it was opened.
-    found: Lineage,
-    /// The lineage of the owner's state before its first commit.
-    before: Lineage,
-    rescue: Option<Box<dyn FnOnce(Setback) + Send>>,
-}
-
-/// A region lacks commits of its owner; see [`Primary::on_setback`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Setback {
-    /// Whether those commits are lost or the history has forked.
-    pub relation: Relation,
-    /// The last set that the owner has begun.
-    pub place: Place,
-    /// The lineage of its commits.
-    pub lineage: Lineage,
-}
-
-impl Tenure {
-    /// For a writer that has planned nothing but its takeover set.
-    pub(super) fn begin(recovery: &Recovery, writer: &Writer, level: Level, brought: Brought<'_>) -> Self {
-        // A forked process has the random keys of its parent.
-        let random = RandomState::new().hash_one((now_ns(), std::process::id()));
-        let epoch = Epoch::new(random, writer.generation(), writer.last_sequence());
-        let record = recovery
-            .records
-            .next(recovery.end, epoch, level == Level::Persistent);
-        let found = recovery.records.lineage(recovery.end);
-        let written_back = brought.lineage.filter(|held| match found.relate(held) {
-            Relation::Lost => true,
-            Relation::Forked => brought.replaces_fork,
-            Relation::Contained | Relation::Unknown => false,
-        });
-        let (record, before) = match written_back {
-            Some(held) => (record.writing_back(held), held.clone()),
-            None => (record, found.clone()),
-        };
-        Self {
-            record,
-            found,
-            before,
-            rescue: None,
-        }
-    }
-}
+use crate::{Backup, Error, Lineage, Place, Relation, Result};
 
 impl Engine {
     fn lineage(&self) -> Lineage {

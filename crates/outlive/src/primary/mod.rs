@@ -31,6 +31,7 @@ mod shared;
 mod snapshots;
 mod state;
 mod target;
+mod tenure;
 mod wait_queue;
 mod waiters;
 mod wakers;
@@ -40,11 +41,11 @@ mod window;
 pub use approval::Approval;
 pub use commit::{Commit, Confirm, Progress};
 pub use growth::{Ceiling, Extender, Growth, Obstacle};
-pub use lineage::Setback;
 pub use options::{OpenOptions, SaveOptions};
 pub use raw_part::OwnerReader;
 pub use reshape::Reshape;
 pub use saving::Saving;
+pub use tenure::Setback;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -59,8 +60,8 @@ use self::shared::PrimaryShared;
 use self::target::Target;
 use crate::{Error, Result, Sets};
 
-pub(crate) use lineage::Brought;
 pub(crate) use open::{Known, Recovered, give_up, recover, start};
+pub(crate) use tenure::Brought;
 
 /// How full the journal is, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

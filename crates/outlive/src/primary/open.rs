@@ -11,8 +11,8 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::engine::Engine;
 use super::inspect::read;
-use super::lineage::{Brought, Tenure};
 use super::shared::PrimaryShared;
+use super::tenure::{Brought, Tenure};
 use super::{OpenOptions, Primary, driver};
 use crate::backup::Marks;
 use crate::clock::now_ns;

@@ -11,6 +11,10 @@ use outlive_layout::checksum::{Behind, Checksum};
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::state::{Slices, State};
 
+/// Why a save of changed memory fails.
+pub(super) const CHANGED: &str =
+    "its memory changed while it was sent; save a copy, or wait for the commit before changing it";
+
 /// The payload of a snapshot, in chunks.
 pub(super) enum Payload {
     Whole(State),

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::lineage::{Brought, relate};
+use super::lineage::relate;
+use super::tenure::Brought;
 use super::{OpenOptions, Primary};
 use crate::session::label;
 use crate::{Error, Lineage, Place, RegionId, RegionView, Relation, Result, Session};

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
+use super::Reaches;
 use super::Session;
 use super::probes::Port;
 #[cfg(doc)]
 use crate::Error;
 use crate::Result;
-use crate::backup::Reaches;
-use crate::holding::{HeldState, MemberNotes, MemberOrders, RehomeView};
-use crate::status::{MemberReport, MemberState, SwitchoverView};
+use crate::holding::{MemberNotes, MemberOrders, RehomeView};
+use crate::status::{HeldState, MemberReport, MemberState, SwitchoverView};
 
 /// How much longer than its own timeout a request to a pair may take before the call gives up.
 const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);

@@ -7,7 +7,6 @@ use outlive_fabric::PersistMethod;
 use serde::{Serialize, Serializer};
 
 use super::RdmaBinding;
-use crate::holding;
 
 pub(super) fn text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
@@ -27,7 +26,7 @@ pub(super) fn is_one(value: &u32) -> bool {
 }
 
 pub(super) fn hexadecimal<S: Serializer>(id: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&holding::hexadecimal(id))
+    serializer.serialize_str(&super::hexadecimal(id))
 }
 
 pub(super) fn none_if_empty<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {

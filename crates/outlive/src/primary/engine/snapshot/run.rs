@@ -9,11 +9,10 @@ use std::time::Instant;
 use outlive_layout::checksum::Checksum;
 use outlive_layout::{RegionWrite, SealedSnapshot, SnapshotPlan};
 
-use crate::primary::approval::CHANGED;
 use crate::primary::bounds::{
     FLUSHES_IN_FLIGHT, PIECE_CHUNKS_STREAMED, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT,
 };
-use crate::primary::payload::Payload;
+use crate::primary::payload::{CHANGED, Payload};
 use crate::primary::pieces::Pieces;
 use crate::{Error, Level, Result};
 

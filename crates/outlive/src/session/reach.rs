@@ -9,14 +9,14 @@ use outlive_proto::v1;
 
 /// The members of a mirrored region that answer one backup.
 #[derive(Default)]
-pub(super) struct Reach(Mutex<Vec<UnitId>>);
+pub(crate) struct Reach(Mutex<Vec<UnitId>>);
 
 /// The reach of a session's newest standby backup, for each region.
 #[derive(Default)]
 pub(crate) struct Reaches(Mutex<HashMap<String, Weak<Reach>>>);
 
 impl Reach {
-    pub(super) fn set(&self, units: impl Iterator<Item = UnitId>) {
+    pub(crate) fn set(&self, units: impl Iterator<Item = UnitId>) {
         let mut known = lock(&self.0);
         known.clear();
         known.extend(units);
@@ -25,7 +25,7 @@ impl Reach {
 
 impl Reaches {
     /// The reach of a new backup. Forgets those that have ended, which bounds the table.
-    pub(super) fn add(&self, region: &str) -> Arc<Reach> {
+    pub(crate) fn add(&self, region: &str) -> Arc<Reach> {
         let (reach, mut all) = (Arc::default(), lock(&self.0));
         all.retain(|_, reach| reach.strong_count() > 0);
         all.insert(region.to_owned(), Arc::downgrade(&reach));
