@@ -18,10 +18,9 @@ use crate::access::rights::{MayStay, Sight};
 use crate::catalog::{Catalog, CatalogWriter, CommitError, Recovered, RegionRecord, now_ms};
 use crate::membership::identity_entry::initial_administrator;
 use crate::ownership::succession::Succession;
-use crate::unit::growth::UnitGrowth;
 use crate::unit::link::UnitLink;
 use crate::unit::live::region_of;
-use crate::unit::managed_unit::{Attachment, ManagedUnit};
+use crate::unit::managed_unit::{Attachment, ManagedUnit, UnitGrowth};
 use crate::unit::probes::Probes;
 use crate::{AttachError, ManagerOptions};
 

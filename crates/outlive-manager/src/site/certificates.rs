@@ -6,16 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_identity::{
-    Authority, Caller, Folder, INVITATION, IdentityError, Party, Predecessors, ServerTls, Validity,
-    authority_marks, fixed_end, follow_authorities, marks_differ,
+    Authority, Caller, Folder, IdentityError, Party, Predecessors, ServerTls, Validity, authority_marks,
+    fixed_end, follow_authorities, marks_differ,
 };
 use outlive_layout::UnitId;
-use outlive_layout::catalog::IdentityEntry;
+use outlive_layout::catalog::{IdentityEntry, UnitEntry};
 use outlive_proto::v1::{CertificateEnd, CertificateHolder, PairStatus, StandbyManagers};
 
 use crate::names::hex;
-use crate::site::trust_faults::TrustFaults;
-use crate::site::units::Units;
+use crate::site::trust_faults::{TrustFaults, plain};
 
 /// Most clients in a status; those that end first.
 const CLIENTS_SHOWN: usize = 100;
@@ -27,8 +26,6 @@ const REPORT_LASTS: Duration = Duration::from_secs(3 * 3600);
 const STANDBY_LASTS: Duration = Duration::from_secs(10);
 /// An older report of a standby may have been followed by one to another unit.
 const STANDBY_CURRENT: Duration = Duration::from_secs(1);
-/// Longest reason that a client or unit can put into a status.
-const OBSTACLE_CHARS: usize = 300;
 
 /// The authority that signs, and all that are trusted.
 #[derive(Debug)]
@@ -220,6 +217,36 @@ impl Certificates {
         known.renewals.remove(identity);
     }
 
+    /// The certificates of one identity that end soon.
+    pub(super) fn ends_of(&self, name: &str, listed: &[IdentityEntry]) -> Vec<CertificateEnd> {
+        self.lock().clients(listed, Some(name), SystemTime::now())
+    }
+
+    /// The certificates of all servers, and those of clients that end soon.
+    pub(super) fn ends(&self, units: &[UnitEntry], identities: &[IdentityEntry]) -> Vec<CertificateEnd> {
+        let now = SystemTime::now();
+        let known = self.lock();
+        let files = known.files.iter();
+        let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));
+        let for_etcd = known.for_etcd.iter();
+        let files = files.chain(for_etcd.map(|(name, it)| it.end(CertificateHolder::Manager, name, now)));
+        let standbys = known
+            .standbys
+            .iter()
+            .filter(|(_, (_, at))| at.elapsed() < STANDBY_LASTS);
+        let standbys = standbys.map(|(address, (it, _))| it.end(CertificateHolder::Standby, address, now));
+        let units = units.iter().filter_map(|unit| {
+            Some(
+                known
+                    .units
+                    .get(&unit.unit)?
+                    .end(CertificateHolder::Unit, &unit.address, now),
+            )
+        });
+        let clients = known.clients(identities, None, now);
+        files.chain(standbys).chain(units).chain(clients).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Known> {
         // Every change leaves the tables valid, so a poisoned lock is harmless.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
@@ -286,40 +313,6 @@ impl Known {
     }
 }
 
-impl Units {
-    /// The certificates for a status: all, or `only` those of one identity.
-    pub(crate) fn certificate_ends(&self, only: Option<&str>) -> Vec<CertificateEnd> {
-        let now = SystemTime::now();
-        if let Some(name) = only {
-            let identity = self.identity(name);
-            return self.certificates.lock().clients(identity.as_slice(), only, now);
-        }
-        let units = self.all().iter().map(|unit| unit.entry()).collect::<Vec<_>>();
-        let mut identities = self.identities();
-        identities.retain(|entry| !entry.name.starts_with(INVITATION));
-        let known = self.certificates.lock();
-        let files = known.files.iter();
-        let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));
-        let for_etcd = known.for_etcd.iter();
-        let files = files.chain(for_etcd.map(|(name, it)| it.end(CertificateHolder::Manager, name, now)));
-        let standbys = known
-            .standbys
-            .iter()
-            .filter(|(_, (_, at))| at.elapsed() < STANDBY_LASTS);
-        let standbys = standbys.map(|(address, (it, _))| it.end(CertificateHolder::Standby, address, now));
-        let units = units.iter().filter_map(|unit| {
-            Some(
-                known
-                    .units
-                    .get(&unit.unit)?
-                    .end(CertificateHolder::Unit, &unit.address, now),
-            )
-        });
-        let clients = known.clients(&identities, None, now);
-        files.chain(standbys).chain(units).chain(clients).collect()
-    }
-}
-
 /// The certificates that members of `pairs` show to their clients. A member itself warns of one
 /// that has expired.
 pub(crate) fn member_ends(pairs: &[PairStatus]) -> Vec<CertificateEnd> {
@@ -339,12 +332,6 @@ pub(crate) fn member_ends(pairs: &[PairStatus]) -> Vec<CertificateEnd> {
         }
     }
     ends.into_values().collect()
-}
-
-/// Somebody else's text, as a status can show it.
-pub(super) fn plain(text: &str) -> String {
-    let plain = |it: char| if it.is_ascii_graphic() { it } else { ' ' };
-    text.chars().take(OBSTACLE_CHARS).map(plain).collect()
 }
 
 fn client(caller: &Caller) -> (String, Option<IpAddr>) {

@@ -15,4 +15,5 @@ pub(crate) mod placement;
 mod purpose;
 pub(crate) mod store;
 pub(crate) mod trust_faults;
+mod trust_status;
 pub(crate) mod units;

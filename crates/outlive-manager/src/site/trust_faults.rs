@@ -9,12 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use outlive_identity::{Caller, Folder, Rejected};
-use outlive_proto::v1::{CertificateHolder, LiveConnection, ReportMemberRequest, Role, TrustFault};
+use outlive_proto::v1::{CertificateHolder, LiveConnection, TrustFault};
 
-use crate::access::call::Call;
-use crate::site::certificates::plain;
-use crate::site::units::Units;
-
+/// Longest reason that a client or unit can put into a status.
+const OBSTACLE_CHARS: usize = 300;
 /// Most faults in each table.
 const FAULTS: usize = 100;
 /// A fault that lasts is found again several times within this time.
@@ -66,8 +64,32 @@ impl TrustFaults {
     /// Records a failed handshake whose cause was a certificate.
     pub(crate) fn rejected(&self, rejected: &Rejected) {
         let name = rejected.claimed.as_ref().map_or("", |name| name.as_str());
-        self.refused
-            .set(client(name, Some(rejected.source)), Some(&rejected.reason));
+        self.refused(name, Some(rejected.source), &rejected.reason);
+    }
+
+    pub(super) fn refused(&self, name: &str, source: Option<SocketAddr>, why: &str) {
+        self.refused.set(client(name, source), Some(why));
+    }
+
+    /// The faults that last. A refused client's name is only a claim, so it counts only if a unit
+    /// has admitted it from the same address, or if the catalog lists it.
+    pub(super) fn lasting(
+        &self,
+        is_admitted: impl Fn(&Who) -> bool,
+        is_listed: impl Fn(&str) -> bool,
+    ) -> Vec<TrustFault> {
+        let lagging = self.lagging.recent().clone();
+        let mut refused = self.refused.recent().clone();
+        refused.retain(|_, found| found.last - found.first >= PERSISTS);
+        let refused = refused.into_iter().filter_map(|(who, found)| {
+            let is_idle = !is_admitted(&who);
+            (!is_idle || is_listed(&who.1)).then(|| TrustFault {
+                is_refused: true,
+                is_idle,
+                ..shown((who, found))
+            })
+        });
+        lagging.into_iter().map(shown).chain(refused).collect()
     }
 }
 
@@ -88,50 +110,6 @@ impl Table {
     }
 }
 
-impl Units {
-    /// Records a primary that calls under a name without the right, as after a new login. No report
-    /// of its pair may arrive then. The fault counts only if the owner is connected from there.
-    pub(crate) fn note_renamed_primary(&self, caller: &Caller, report: &ReportMemberRequest) {
-        if report
-            .member
-            .as_ref()
-            .is_some_and(|it| it.role() == Role::Primary)
-            && let Some(region) = self.named(&report.pair)
-            && region.owner_identity() != caller.name.as_str()
-            && region.owner_is_alive()
-            && self.authorise(caller, &report.want()).is_err()
-        {
-            let why = format!(
-                "its context is for {} now, who may not own region {} without a `region grant`",
-                caller.name, region.name
-            );
-            self.certificates
-                .faults
-                .refused
-                .set(client(region.owner_identity(), caller.source), Some(&why));
-        }
-    }
-
-    /// The faults for an administrator's status.
-    pub(crate) fn trust_faults(&self) -> Vec<TrustFault> {
-        let faults = &self.certificates.faults;
-        let lagging = faults.lagging.recent().clone();
-        let mut refused = faults.refused.recent().clone();
-        refused.retain(|_, found| found.last - found.first >= PERSISTS);
-        let refused = refused.into_iter().filter_map(|(who, found)| {
-            // The name is only a claim. It counts if a unit has admitted it from the same address.
-            let is_idle = !self.all().iter().any(|unit| unit.live.has(|it| is_of(it, &who)));
-            let is_known = !is_idle || self.identity(&who.1).is_some_and(|it| !it.revoked);
-            is_known.then(|| TrustFault {
-                is_refused: true,
-                is_idle,
-                ..shown((who, found))
-            })
-        });
-        lagging.into_iter().map(shown).chain(refused).collect()
-    }
-}
-
 fn client(name: &str, source: Option<SocketAddr>) -> Who {
     (
         CertificateHolder::Client,
@@ -141,7 +119,7 @@ fn client(name: &str, source: Option<SocketAddr>) -> Who {
 }
 
 /// A client that distrusts the manager shows no name.
-fn is_of(connection: &LiveConnection, (_, name, host): &Who) -> bool {
+pub(super) fn is_of(connection: &LiveConnection, (_, name, host): &Who) -> bool {
     let peer = connection
         .peer
         .parse()
@@ -158,4 +136,10 @@ fn shown(((holder, name, host), found): (Who, Found)) -> TrustFault {
         why: found.why,
         ..TrustFault::default()
     }
+}
+
+/// Somebody else's text, as a status can show it.
+pub(super) fn plain(text: &str) -> String {
+    let plain = |it: char| if it.is_ascii_graphic() { it } else { ' ' };
+    text.chars().take(OBSTACLE_CHARS).map(plain).collect()
 }

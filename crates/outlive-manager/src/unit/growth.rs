@@ -1,6 +1,6 @@
 //! Finds space on a unit, and has the unit grow if it can and must.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use outlive_layout::catalog::{MAX_EXTENTS, footprint};
 use outlive_proto::ControlError;
@@ -9,24 +9,6 @@ use outlive_proto::v1::ErrorCode;
 use super::managed_unit::{Attachment, ManagedUnit};
 use crate::catalog::{RegionRecord, Reservation};
 use crate::limits;
-
-/// What the manager knows of a unit that grows by itself.
-#[derive(Debug)]
-pub(crate) struct UnitGrowth {
-    /// As the unit said last. Other files on its disk change that.
-    growable_bytes: AtomicU64,
-    /// Held during a reservation, so that no other takes the space for which the unit has grown.
-    turn: tokio::sync::Mutex<()>,
-}
-
-impl UnitGrowth {
-    pub(crate) fn new(growable_bytes: u64) -> Self {
-        Self {
-            growable_bytes: growable_bytes.into(),
-            turn: tokio::sync::Mutex::default(),
-        }
-    }
-}
 
 impl ManagedUnit {
     /// Bytes by which the unit could grow when it was last asked. `None` if it does not grow by

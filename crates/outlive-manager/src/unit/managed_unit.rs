@@ -1,6 +1,6 @@
 //! One of the manager's units: the connection to it, its catalog, and what is live there.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use crate::catalog::{Catalog, CatalogWriter, Change, CommitError};
 use crate::limits;
-use crate::unit::growth::UnitGrowth;
 use crate::unit::link::{Loss, UnitLink};
 use crate::unit::live::Live;
 use crate::unit::probes::Probes;
@@ -435,6 +434,24 @@ impl ManagedUnit {
                 let message = format!("the unit did not come back within {} s", bound.as_secs());
                 Err(ControlError::new(ErrorCode::UnitUnreachable, message))
             }
+        }
+    }
+}
+
+/// What the manager knows of a unit that grows by itself.
+#[derive(Debug)]
+pub(crate) struct UnitGrowth {
+    /// As the unit said last. Other files on its disk change that.
+    pub(super) growable_bytes: AtomicU64,
+    /// Held during a reservation, so that no other takes the space for which the unit has grown.
+    pub(super) turn: tokio::sync::Mutex<()>,
+}
+
+impl UnitGrowth {
+    pub(crate) fn new(growable_bytes: u64) -> Self {
+        Self {
+            growable_bytes: growable_bytes.into(),
+            turn: tokio::sync::Mutex::default(),
         }
     }
 }

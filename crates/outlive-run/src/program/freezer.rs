@@ -8,10 +8,11 @@ use std::time::Duration;
 use nix::sys::signal::{SigEvent, SigevNotify, Signal, kill};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
+use nix::unistd::Pid;
 use outlive_directory::clock;
 
-use super::init::EVERY_OTHER;
-
+/// To `kill`, every process of the namespace except the caller.
+pub(super) const EVERY_OTHER: Pid = Pid::from_raw(-1);
 /// What the kernel sends the init when the lease ends. Only this signal wakes a stopped process.
 pub(super) const ALARM: Signal = Signal::SIGCONT;
 /// Interval at which a frozen program is stopped again, since anybody may continue it.

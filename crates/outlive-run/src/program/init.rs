@@ -21,7 +21,7 @@ use rustix::process::{
 
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Order, Report, Step};
-use super::freezer::{ALARM, Freezer};
+use super::freezer::{ALARM, EVERY_OTHER, Freezer};
 use super::syncs::Syncs;
 use crate::fork;
 
@@ -33,9 +33,6 @@ pub(super) const FORWARDED: [Signal; 5] = [
     Signal::SIGUSR1,
     Signal::SIGUSR2,
 ];
-
-/// To `kill`, every process of the namespace except the caller.
-pub(super) const EVERY_OTHER: Pid = Pid::from_raw(-1);
 
 pub(super) struct Init<'a> {
     assignment: &'a Assignment,

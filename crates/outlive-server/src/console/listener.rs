@@ -1,7 +1,6 @@
 //! Accepts browsers' connections, within bounds.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -17,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::gate::Gate;
-use super::stream::MAX_STREAMS;
+use super::stream::{Keep, MAX_STREAMS};
 
 /// Most concurrent connections. A further one closes the oldest that carries no stream of events.
 const MAX_CONNECTIONS: usize = 4 * MAX_STREAMS;
@@ -27,20 +26,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const STALLED_MS: u32 = 30_000;
 /// Bounds the head of a request, and the events that wait for the socket.
 const BUFFER_BYTES: usize = 64 << 10;
-
-/// Marks a connection that must not make room for a new one. Each of its requests carries this.
-#[derive(Clone, Default)]
-pub(super) struct Keep(Arc<AtomicBool>);
-
-impl Keep {
-    pub(super) fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-
-    fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// Serves until the process ends; over TLS if there is a gate.
 pub(super) async fn serve(mut listener: TcpListener, gate: Option<Arc<Gate>>, routes: Router) {

@@ -13,10 +13,9 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 
 use super::gate::Gate;
-use super::listener::Keep;
 use super::page;
 use super::selection::Selection;
-use super::stream::{HEARTBEAT, Streams};
+use super::stream::{HEARTBEAT, Keep, Streams};
 
 /// Carries the code of a login. Another site cannot make a browser send this header.
 const CODE: &str = "outlive-code";

@@ -4,6 +4,7 @@
 //! room, so a slow browser skips samples and delays no other.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +18,6 @@ use tokio::time::timeout;
 
 use super::frames::{Frame, Frames};
 use super::gate::Gate;
-use super::listener::Keep;
 use super::sampler::Scene;
 use super::selection::Selection;
 use super::{lock, page, unix_ms};
@@ -164,5 +164,19 @@ impl Refusal {
             Self::Login(why) => json!({"phase": "login", "why": why}).to_string(),
             Self::Busy => json!({"phase": "busy"}).to_string(),
         }
+    }
+}
+
+/// Marks a connection that must not make room for a new one. Each of its requests carries this.
+#[derive(Clone, Default)]
+pub(super) struct Keep(Arc<AtomicBool>);
+
+impl Keep {
+    fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
     }
 }

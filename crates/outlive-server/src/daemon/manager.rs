@@ -1,17 +1,16 @@
 //! `outlive manager`: the manager of units in other processes, alone or as one of several.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 
 use outlive::Context;
-use outlive_identity::{Folder, Name, Party};
-use outlive_manager::EtcdOptions;
+use outlive_identity::{Folder, Party};
 use outlive_proto::KnownHosts;
 use outlive_proto::v1::{HostList, ManagerGroup};
 
 use super::control::{ControlFiles, supervise};
 use super::fitness::Fitness;
 use super::signals::Signals;
+pub use super::site_config::SiteConfig;
 use super::standby::Peer;
 use super::unit_trust::UnitTrust;
 use super::watchdog::Watchdog;
@@ -21,40 +20,6 @@ use crate::election::roles::alternate;
 use crate::election::{Candidates, Ended, Roles};
 use crate::node::ActiveManager;
 use crate::node::introduction::introduce;
-
-/// The units of a manager, and the other managers of these units.
-#[non_exhaustive]
-pub struct SiteConfig {
-    /// `host:port` of each unit's admin listener. Without etcd, at least one.
-    pub units: Vec<String>,
-    /// The identity that the units' certificates must have.
-    pub unit_name: Name,
-    /// Control addresses (`host:port`) of all managers. Empty for a single manager.
-    pub managers: Vec<String>,
-    /// Without etcd, the units elect the active manager.
-    pub etcd: Option<EtcdOptions>,
-    /// The trust folder.
-    pub trust: PathBuf,
-}
-
-impl SiteConfig {
-    /// The only manager of `units`.
-    #[must_use]
-    pub fn new(units: Vec<String>, unit_name: Name, trust: PathBuf) -> Self {
-        Self {
-            units,
-            unit_name,
-            managers: Vec::new(),
-            etcd: None,
-            trust,
-        }
-    }
-
-    /// Whether this manager becomes active as soon as it starts, and is never a standby.
-    fn is_alone(&self) -> bool {
-        self.managers.is_empty() && self.etcd.is_none()
-    }
-}
 
 /// The role that a manager has just taken.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 
 use super::control::{ControlFiles, IN_USE};
 use super::fitness::{self, Fitness};
-use super::manager::SiteConfig;
 use super::signals::{Asked, Signals};
+use super::site_config::SiteConfig;
 use super::standby_port::{self, Port};
 use super::unit_trust::UnitTrust;
 use super::{ControlConfig, hosts, maintenance_ticks, probes};

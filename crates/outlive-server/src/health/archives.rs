@@ -7,7 +7,7 @@ use outlive::{ArchiveView, PurposeView, StatusView, WHOLE_SITE};
 use outlive_identity::date;
 
 use super::kind::BACKUP_OLD;
-use super::problem::NAMED;
+use super::views::NAMED;
 use super::{Kind, Problem};
 use crate::text::age_text;
 

@@ -2,7 +2,7 @@
 
 use outlive::{BuildView, MemberState, StatusView};
 
-use super::problem::NAMED;
+use super::views::NAMED;
 use super::{Kind, Problem, managers, views};
 
 /// A running process whose build is known.

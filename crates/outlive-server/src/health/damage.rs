@@ -2,7 +2,7 @@
 
 use outlive::{DamagedPart, RegionKind, RegionView, StatusView, UnitView};
 
-use super::units::name;
+use super::views::name;
 use super::{Kind, Problem};
 use crate::text::count;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use outlive::{CertificateHolder, ExpiryView, StatusView};
 use outlive_identity::date;
 
-use super::problem::NAMED;
+use super::views::NAMED;
 use super::{Kind, Problem};
 use crate::text::age_text;
 

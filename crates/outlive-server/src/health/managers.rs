@@ -156,7 +156,7 @@ fn closed_unit(status: &StatusView, managers: &[Manager], unit: &UnitView) -> Op
         let why = standby.missed.strip_prefix(&unit.address)?.strip_prefix(": ")?;
         let text = format!(
             "no standby on another host is known to reach {}, so clients may not either; {} says: {why}",
-            super::units::name(unit),
+            super::views::name(unit),
             standby.manager.address
         );
         let advice = "Let other hosts reach its admin port and its data port";

@@ -6,11 +6,8 @@ use outlive_layout::catalog::valid_name;
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 
-use super::views::LABEL;
+use super::views::{LABEL, NAMED};
 use super::{Kind, Severity};
-
-/// Most subjects that one line names, and that get a command.
-pub(super) const NAMED: usize = 3;
 
 /// One thing that needs attention. `Display` gives its line in `outlive status`, and `Serialize`
 /// its entry in `outlive status --json`.

@@ -2,7 +2,7 @@
 
 use outlive::{CertificateHolder, StatusView, TrustFault};
 
-use super::problem::NAMED;
+use super::views::NAMED;
 use super::{Kind, Problem};
 
 const NEW_CONTEXT: &str = "Check its clock, or replace its context file with a renewed one, as in `outlive access issue --help`; it needs no restart";

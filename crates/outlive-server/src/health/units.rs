@@ -8,7 +8,7 @@ use outlive_layout::catalog::footprint;
 use outlive_layout::view::WITNESS_BYTES;
 
 use super::kind::{SLOW_WRITE, UNIT_NEARLY_FULL_PERCENT, exceeds};
-use super::views::{named, unit_name};
+use super::views::{name, named};
 use super::{Kind, Problem};
 use crate::text::size;
 
@@ -158,12 +158,4 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
         add(Kind::UnitNearlyFull, text);
     }
     problems
-}
-
-/// How a problem or note names the unit.
-pub(super) fn name(unit: &UnitView) -> String {
-    match unit.host.as_str() {
-        "" => "the unit".to_owned(),
-        host => format!("{} on {host}", unit_name(unit)),
-    }
 }

@@ -3,9 +3,10 @@
 use outlive::{MemberState, MemberView, PairView, RegionView, Role, UnitView};
 pub use outlive_proto::sentences::COPY_OWNER;
 
-use super::problem::NAMED;
 use crate::text::age_text;
 
+/// Most subjects that one line names, and that get a command.
+pub(super) const NAMED: usize = 3;
 /// Width of the label at the start of a problem's line.
 pub const LABEL: usize = 12;
 
@@ -70,4 +71,12 @@ pub fn lag(pair: &PairView) -> Option<u64> {
     let backups = pair.members.iter().filter(|member| member.role == Role::Backup);
     let slowest = backups.map(|member| member.sequence).min()?;
     Some(primary.sequence.saturating_sub(slowest))
+}
+
+/// How a problem or note names the unit.
+pub(super) fn name(unit: &UnitView) -> String {
+    match unit.host.as_str() {
+        "" => "the unit".to_owned(),
+        host => format!("{} on {host}", unit_name(unit)),
+    }
 }

@@ -11,6 +11,7 @@
 //! 4. The record says that the host is a member. Only then does its manager stand for election.
 
 mod addresses;
+mod asking;
 mod enrolment;
 mod manager;
 mod membership;
@@ -37,6 +38,7 @@ use self::membership::Membership;
 use self::record::Stage;
 use self::recovery::StoredCatalog;
 use super::control::ControlFiles;
+pub use super::host_folder::is_host;
 use super::served::ServedMedium;
 use super::unit::{AdminConfig, Running};
 use super::unit_trust::UnitTrust;
@@ -110,13 +112,6 @@ pub struct Serving<'a> {
     pub contacts: Contacts<'a>,
     /// Of a new site: the tokens for the next hosts, each with its file.
     pub tokens: &'a [(PathBuf, Token)],
-}
-
-/// Whether this is the trust folder of a host. It must then not be served alone, which would
-/// supersede the site's manager.
-#[must_use]
-pub fn is_host(trust: &Path) -> bool {
-    trust.join(record::FILE).exists()
 }
 
 /// Whether a host has begun to join with this trust folder. Served alone, the folder would get

@@ -9,9 +9,9 @@ use outlive_proto::v1::{Host, HostList};
 use serde::{Deserialize, Serialize};
 
 use super::addresses::Given;
+use crate::daemon::host_folder::FILE;
 use crate::{ServerError, SiteError};
 
-pub(super) const FILE: &str = "site.json";
 const VERSION: u32 = 1;
 
 /// How far a host has come. Each start repeats what the next stage still lacks.

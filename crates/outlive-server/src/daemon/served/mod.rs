@@ -19,7 +19,7 @@ use outlive_media::{DaxMedia, Media, MediaSpec, Trap, UnitId, file_system};
 
 use self::record::{Record, Served};
 use super::context_file::ContextFile;
-use super::host::is_host;
+use super::host_folder::is_host;
 use crate::files::{folder_of, home_folder};
 use crate::{ServerError, SiteError};
 

@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::daemon::host::moving::ask_host;
+use crate::daemon::host::asking::ask_host;
 use crate::election::JoinedHost;
 
 /// Well below the second for which returning hosts wait before they elect a manager.

@@ -27,7 +27,7 @@ use outlive_proto::{Epoch, KnownHosts};
 
 pub use self::inventory::{Condition, Found};
 pub(super) use self::stored_catalog::StoredCatalog;
-use super::moving::ask_hosts;
+use super::asking::ask_hosts;
 use super::record::{Record, Stage};
 use super::{HostConfig, addresses};
 use crate::check::fsck;
