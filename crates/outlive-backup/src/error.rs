@@ -82,6 +82,9 @@ pub enum Error {
     /// A region with a raw part holds no valid directory.
     #[error(transparent)]
     Directory(#[from] outlive_directory::BadRecord),
+    /// A key or a certificate for the site's clients cannot be made.
+    #[error(transparent)]
+    Identity(#[from] outlive_identity::IdentityError),
     /// A region cannot be read or written.
     #[error(transparent)]
     Region(#[from] outlive::Error),

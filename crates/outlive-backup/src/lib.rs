@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `take` | reads regions, commits spans, removes expired objects |
 //! | `restore`, `verify`, `catalog` | read a backup |
+//! | `site` | describes a site, and restores its settings and identities |
 //! | `family`, `places`, `source` | what regions hold: ranks, chunks, seals and sets |
 //! | `store` | objects, heads, indexes and stripes in a store |
 //! | `format` | the bytes; no I/O and no clock |
@@ -25,6 +26,7 @@ mod family;
 mod format;
 mod places;
 mod restore;
+mod site;
 mod source;
 mod store;
 mod take;
@@ -38,6 +40,7 @@ pub use format::Doubt;
 #[doc(hidden)]
 pub use format::fuzzing;
 pub use restore::{Copied, Restore, Restored, copy_directory};
+pub use site::{Access, Describer, Outcome, Target};
 pub use store::Store;
 pub use take::{Event, Job, Summary, forget};
 pub use verify::{Verified, verify};

@@ -7,6 +7,7 @@ mod regions;
 mod staging;
 
 pub use self::copy::{Copied, copy_directory};
+pub(crate) use self::staging::Staging;
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,7 @@ use crate::format::{Content, Entry, Image, Part, Set, Span};
 use crate::places::{Chunk, Places};
 use crate::source::journal_bytes;
 use crate::store::{index, stripes};
-use crate::{Catalog, Error, Progress, Result, Store};
+use crate::{Catalog, Contents, Error, Progress, Result, Store};
 
 /// One moment of a backup.
 pub struct Restore {
@@ -102,6 +103,23 @@ impl Restore {
         snapshots.chain(segments).fold(0, u64::saturating_add)
     }
 
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The names of the originals, the named region first.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.parts
+            .iter()
+            .map(|(part, _)| format!("{}{}", self.name, part.suffix))
+            .collect()
+    }
+
+    /// The moment, unless it is the newest by default.
+    pub(crate) fn chosen_ms(&self) -> Option<u64> {
+        (self.limit_ms != u64::MAX).then_some(self.at_ms)
+    }
+
     fn restored(&self, commit_ms: u64) -> Restored {
         Restored {
             at_ms: self.at_ms,
@@ -165,7 +183,7 @@ impl Restore {
     /// Tells damage from the removal of a span that has expired during the restore.
     fn explain(&self, error: Error) -> Error {
         let Error::Damaged(what) = error else { return error };
-        match Catalog::read(&self.store) {
+        match Contents::read(&self.store).and_then(|it| it.region(&self.name)) {
             Ok(now) if now.kept_from_ms > self.at_ms => Error::NoSuchTime {
                 before_ms: None,
                 after_ms: Some(now.kept_from_ms),

@@ -31,6 +31,20 @@ impl Restore {
         adjust: impl Fn(RegionSpec) -> RegionSpec,
         progress: Progress<'_>,
     ) -> Result<Restored> {
+        self.to_finished_regions(session, name, |_, spec| adjust(spec), |_, _| Ok(()), progress)
+    }
+
+    /// The same. Both functions get the name of a region's original. `finish` also gets the
+    /// temporary name of the new one, which is whole and closed by then.
+    pub(crate) fn to_finished_regions(
+        &self,
+        session: &Session,
+        name: &str,
+        adjust: impl Fn(&str, RegionSpec) -> RegionSpec,
+        finish: impl Fn(&str, &str) -> Result<()>,
+        progress: Progress<'_>,
+    ) -> Result<Restored> {
+        let originals = self.names();
         let names = self
             .parts
             .iter()
@@ -50,7 +64,7 @@ impl Restore {
                 part.0.reach.generation,
                 part.0.reach.sequence.max(self.last_sequence),
             );
-            let create = |shape: Shape| staging.create(at, &adjust(shape.spec()), beyond);
+            let create = |shape: Shape| staging.create(at, &adjust(&originals[at], shape.spec()), beyond);
             let filled = match self.content {
                 Content::Directory => self.fill_directory(part, create, progress),
                 _ => self.fill(part, create, (name, &mut sequences), progress),
@@ -59,7 +73,11 @@ impl Restore {
             primaries.push(primary);
             commit_ms = commit_ms.max(last_ms);
         }
-        staging.publish(primaries)?;
+        primaries.into_iter().try_for_each(Primary::close)?;
+        for (at, original) in originals.iter().enumerate() {
+            finish(original, &staging.staged(at))?;
+        }
+        staging.publish(Vec::new())?;
         Ok(self.restored(commit_ms))
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{Content, Declaration, OpenOptions, Place, Primary, RegionSpec, Session};
+use outlive::{Content, Declaration, OpenOptions, Place, Primary, RegionSpec, RegionView, Session};
 use outlive_layout::catalog::{RESTORING, valid_name};
 
 use crate::format::Shape;
@@ -68,9 +68,7 @@ impl<'a> Staging<'a> {
         spec: &RegionSpec,
         (generation, sequence): (u64, u64),
     ) -> Result<Primary> {
-        let name = format!("{}{RESTORING}", self.names[at]);
-        let region = self.session.create_and_wait(&name, spec)?.id;
-        self.made.push(name.clone());
+        let RegionView { name, id: region, .. } = self.create_empty(at, spec)?;
         let place = Place {
             region,
             generation,
@@ -81,6 +79,18 @@ impl<'a> Staging<'a> {
             .session
             .declaring(Declaration::replacing(self.content).part_of(parent))
             .primary_beyond(&name, &OpenOptions::default(), &place)?)
+    }
+
+    /// Creates that region without an owner.
+    pub(crate) fn create_empty(&mut self, at: usize, spec: &RegionSpec) -> Result<RegionView> {
+        let region = self.session.create_and_wait(&self.staged(at), spec)?;
+        self.made.push(self.staged(at));
+        Ok(region)
+    }
+
+    /// That region's name until it is published.
+    pub(crate) fn staged(&self, at: usize) -> String {
+        format!("{}{RESTORING}", self.names[at])
     }
 
     /// Closes the regions, and gives them their names.

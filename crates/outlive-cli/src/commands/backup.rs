@@ -1,4 +1,6 @@
-//! `outlive backup`: keeps a region's past in a folder or an object store, and inspects it there.
+//! `outlive backup`: keeps the past of a region or a site in a folder or an object store.
+
+mod inspect;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,55 +8,72 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
-use outlive_backup::{Catalog, Error, Event, Job, Store, Stretch, Summary};
+use outlive::{RegionView, WHOLE_SITE};
+use outlive_backup::{Describer, Error, Event, Plan, Scope, Store, Summary};
 use outlive_server::daemon::service;
-use serde_json::{Value, json};
+use serde_json::json;
 use signal_hook::consts::SIGINT;
 
-use crate::backup_store::{self, PLACES};
+use self::inspect::Stored;
+pub(super) use self::inspect::chosen;
+use crate::backup_store::{self, Keep, KeyFile, PLACES};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::ending_signals;
 use crate::invocation::Invocation;
 use crate::output::{Output, count, size, time};
 use crate::progress;
-use crate::quantity::Retention;
+use crate::quantity::{Retention, parse_interval};
 
-/// Back a region up to a folder or an object store, with its history
+const SITE: &str = "the site";
+
+/// Back a region or the whole site up to a folder or an object store, with its history
 ///
 /// Works for programs, pairs, checkpoints, and training runs with all their ranks, while they run.
 /// Only what has changed is sent, compressed. With --follow, `outlive restore` reaches every
-/// commit. Without it, commits that the region overwrites between two runs cannot be restored.
+/// commit. Without it, commits that a region overwrites between two runs cannot be restored.
 ///
 /// If two of these commands have the same target, the one that started later writes. An earlier one
-/// with --follow waits until the later one exits, or is silent for 45 s.
+/// with --follow waits until the later one exits or falls silent.
 ///
 /// Missing objects are noticed at the start, at least hourly and at the end, and all objects are
-/// reread once a week. If the newest stored state is damaged, it is copied again. Stored backups
-/// are not encrypted.
+/// reread once a week. If the newest stored state is damaged, it is copied again.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Backup {
     #[command(subcommand)]
     action: Option<Action>,
     /// The region
-    #[arg(required = true)]
+    #[arg(required_unless_present = "all")]
     name: Option<String>,
-    /// The target: a folder, or s3://BUCKET/PATH, gs://… or az://…. Each region needs its own
+    /// All regions, also later ones, with their settings and rights, and the site's identities.
+    /// Needs an administrator, which becomes a reader of every region
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
+    /// The target: a folder, or s3://BUCKET/PATH, gs://… or az://…. It holds one region or one site
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
     /// Keep running and store each new commit, also through outages. Unless you stop it with
     /// Ctrl-C, `outlive status` warns when it is gone
     #[arg(long)]
     follow: bool,
-    /// How far back a restore must reach, such as 30d; older data is deleted, but never the newest
-    /// state; default: keep everything
-    #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
-    keep_for: Option<Duration>,
-    /// From now on, `outlive status` warns when the region's newest backup is older than this, such
-    /// as 25h for a daily job. `outlive backup forget` ends that
+    /// With --follow: how often new commits are sent, up to 30s. Each time costs one request;
+    /// default: 1s
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = parse_interval)]
+    every: Option<Duration>,
+    #[command(flatten)]
+    keep: Keep,
+    #[command(flatten)]
+    key: KeyFile,
+    /// From now on, `outlive status` warns when the newest backup is older than this, such as 25h
+    /// for a daily job. `outlive backup forget` ends that
     #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
     max_age: Option<Duration>,
+    /// Continue the backup of another site, such as the lost one that this site replaces. That site
+    /// is refused from then on. One run is enough
+    #[arg(long)]
+    take_over: bool,
     /// End the warning WENT BACK of `outlive status`; the commits that the region has lost stay in
     /// the backup
     #[arg(long, conflicts_with = "follow")]
@@ -63,66 +82,81 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List the times that can be restored, and the gaps; needs no server
+    /// List the regions, the times that can be restored, and the gaps; needs no server
     #[command(after_long_help = PLACES)]
-    Ls {
-        /// The backup's folder or URL
-        place: String,
-    },
+    Ls(Stored),
     /// Read and check all that a restore would; needs no server, and ends with code 13 for damage
     #[command(after_long_help = PLACES)]
-    Verify {
-        /// The backup's folder or URL
-        place: String,
-    },
-    /// Stop the warnings about a region's stored backups that are no longer updated; deletes
-    /// nothing
+    Verify(Stored),
+    /// Stop the warnings about stored backups that are no longer updated; deletes nothing
     Forget {
         /// The region
-        name: String,
+        #[arg(required_unless_present = "all")]
+        name: Option<String>,
+        /// The backups of the whole site, from `outlive backup --all`
+        #[arg(long, conflicts_with = "name")]
+        all: bool,
     },
+    ChangeKey(super::change_key::ChangeKey),
 }
 
 impl Backup {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let open = |place| backup_store::open(place, invocation);
+        let open = |place: &str| backup_store::open(place, &self.key, invocation);
         match (&self.action, &self.name, &self.to) {
-            (None, Some(name), Some(place)) => self.take(invocation, name, &open(place)?),
-            (Some(Action::Ls { place }), None, None) => list(&open(place)?, invocation.output),
-            (Some(Action::Verify { place }), None, None) => verify(&open(place)?, invocation.output),
-            (Some(Action::Forget { name }), None, None) => forget(name, invocation),
+            (None, _, Some(place)) => self.take(invocation, &open(place)?),
+            (Some(Action::Ls(it)), None, None) => it.list(&open(&it.place)?, invocation.output),
+            (Some(Action::Verify(it)), None, None) => it.verify(&open(&it.place)?, invocation.output),
+            (Some(Action::Forget { name, .. }), None, None) => forget(name.as_deref(), invocation),
+            (Some(Action::ChangeKey(it)), None, None) => it.run(&self.key, invocation),
             _ => Err(Failure::usage(
-                "`ls`, `verify` and `forget` take only one argument, and no --to",
+                "`ls`, `verify`, `forget` and `change-key` come before their arguments, and take no --to",
             )),
         }
     }
 
-    fn take(&self, invocation: &Invocation, name: &str, store: &Store) -> Result<(), Failure> {
+    fn take(&self, invocation: &Invocation, store: &Store) -> Result<(), Failure> {
         let accident = watch_for_accident()?;
         if self.follow {
             crate::spool::start();
         }
-        let session = &invocation.session()?;
-        if let Some(age) = self.max_age {
-            session.expect_backups(name, age)?;
-        }
+        let (session, name) = (&invocation.session()?, self.name.as_deref());
         let printer = Printer {
             output: invocation.output,
             bar: progress::bytes("backing up", None),
             name,
+            follows: self.follow,
             store,
         };
-        let job = Job {
+        let warn = |text: &str| printer.warn(text);
+        let tell = |region: &str, event| printer.event(region, event);
+        let describer = self
+            .all
+            .then(|| Describer::new(session, store, &warn))
+            .transpose()?;
+        let describe = |regions: &[RegionView]| match &describer {
+            Some(describer) => describer.site(regions),
+            None => Ok(Describer::regions(regions)),
+        };
+        if let Some(age) = self.max_age {
+            session.expect_backups(name.unwrap_or(WHOLE_SITE), age)?;
+        } else if self.all && !self.follow && session.describe_site(&[])?.max_backup_age_s == 0 {
+            invocation
+                .output
+                .note("give a scheduled backup --max-age, so that `outlive status` notices when it stops");
+        }
+        let mut plan = Plan::new(
             session,
-            name,
+            name.map_or(Scope::Site(&describe), Scope::Region),
             store,
-            keep_for: self.keep_for,
-            tell: &|event| printer.event(event),
-        };
+            &tell,
+        );
+        (plan.keep_for, plan.shorten) = (self.keep.keep_for, self.keep.shorten);
+        (plan.takes_over, plan.accepts_loss) = (self.take_over, self.accept_loss);
+        plan.interval = self.every.unwrap_or(plan.interval);
         let (event, summary) = match self.follow {
-            true => ("ended", job.follow_minding(accident)),
-            false if self.accept_loss => ("backed_up", job.once_accepting_loss().map(Some)),
-            false => ("backed_up", job.once().map(Some)),
+            true => ("ended", plan.follow(accident)),
+            false => ("backed_up", plan.once().map(Some)),
         };
         printer.bar.finish_and_clear();
         let summary = summary.map_err(|error| match error {
@@ -136,9 +170,7 @@ impl Backup {
             error => error.into(),
         });
         let Some(summary) = summary? else {
-            invocation
-                .output
-                .warn("this process has sent no last commits: `outlive backup ls` shows what the backup has");
+            warn("this process has sent no last commits: `outlive backup ls` shows what the backup has");
             return Ok(());
         };
         printer.summary(event, summary)
@@ -160,13 +192,26 @@ fn watch_for_accident() -> Result<impl FnOnce() -> Option<String>, Failure> {
 struct Printer<'a> {
     output: Output,
     bar: ProgressBar,
-    name: &'a str,
+    /// `None` for the whole site.
+    name: Option<&'a str>,
+    follows: bool,
     store: &'a Store,
 }
 
 impl Printer<'_> {
-    fn event(&self, event: Event) {
-        let (name, place) = (self.name, self.store.name());
+    /// `region` is empty for an event of the whole place.
+    fn event(&self, region: &str, event: Event) {
+        let name = if region.is_empty() {
+            self.name.unwrap_or(SITE)
+        } else {
+            region
+        };
+        let place = self.store.name();
+        let of = if self.name.is_none() && !region.is_empty() {
+            format!(" of {region}")
+        } else {
+            String::new()
+        };
         let warning = match event {
             Event::Read(bytes) => return self.bar.inc(bytes),
             // The first copy may take hours, which a service manager would not wait for.
@@ -185,7 +230,7 @@ impl Printer<'_> {
             Event::WentBack => {
                 format!("region {name} has lost commits, as with an older medium; they stay in the backup")
             }
-            Event::Skipped(why) => format!("an older snapshot is left out: {why}"),
+            Event::Skipped(why) => format!("an older snapshot{of} is left out: {why}"),
             Event::Renewing(what) => {
                 format!("the backup is damaged ({what}), so all of {name} is copied anew")
             }
@@ -195,10 +240,15 @@ impl Printer<'_> {
                     "another process backs up to {place}; this one goes on when that one ends or falls silent"
                 )
             }
-            Event::Failing(why) => format!("{why}; the backup keeps trying"),
-            Event::Recovered => "the backup works again".to_owned(),
+            Event::Failing(why) if self.follows => format!("{why}; the backup{of} keeps trying"),
+            Event::Failing(why) => format!("the backup{of} has failed: {why}"),
+            Event::Recovered => format!("the backup{of} works again"),
         };
-        self.bar.suspend(|| self.output.warn(&warning));
+        self.warn(&warning);
+    }
+
+    fn warn(&self, text: &str) {
+        self.bar.suspend(|| self.output.warn(text));
     }
 
     fn summary(&self, event: &str, Summary { until_ms, regions }: Summary) -> Result<(), Failure> {
@@ -212,7 +262,11 @@ impl Printer<'_> {
             "sent_bytes": sent,
         });
         self.output.result(&value, || {
-            let (event, what) = (event.replace('_', " "), with_ranks(self.name, regions));
+            let event = event.replace('_', " ");
+            let what = match self.name {
+                Some(name) => with_ranks(name, regions),
+                None => format!("{SITE} ({})", count(regions as u64, "region")),
+            };
             format!(
                 "{event}: {what} up to {} in {place} ({} sent)",
                 time(until_ms),
@@ -230,92 +284,14 @@ pub(super) fn with_ranks(name: &str, regions: usize) -> String {
     }
 }
 
-fn forget(name: &str, invocation: &Invocation) -> Result<(), Failure> {
-    let targets = outlive_backup::forget(&invocation.session()?, name)?;
+fn forget(name: Option<&str>, invocation: &Invocation) -> Result<(), Failure> {
+    let targets = outlive_backup::forget(&invocation.session()?, name.unwrap_or(WHOLE_SITE))?;
     let value = json!({"region": name, "forgotten": targets});
     invocation.output.result(&value, || {
         let backups = count(targets.len() as u64, "backup");
-        format!("forgot {backups} of {name}; one that still runs reports again")
-    })
-}
-
-fn list(store: &Store, output: Output) -> Result<(), Failure> {
-    let catalog = Catalog::read(store)?;
-    let stretches = catalog.stretches()?;
-    if let Some(what) = catalog.damage() {
-        output.warn(&format!(
-            "some of these times are damaged ({what}): `outlive backup verify` lists those that are whole"
-        ));
-    }
-    let value = json!({
-        "region": catalog.name(),
-        "content": catalog.content(),
-        "times": stretches.iter().map(times).collect::<Vec<_>>(),
-    });
-    output.result(&value, || {
-        let lines: Vec<_> = stretches.iter().map(|it| line("restorable", it)).collect();
-        let lines = lines.join("\nGAP         the times in between are missing\n");
         format!(
-            "backup of {} {} in {}\n{lines}",
-            catalog.content(),
-            catalog.name(),
-            store.name()
+            "forgot {backups} of {}; one that still runs reports again",
+            name.unwrap_or(SITE)
         )
     })
-}
-
-fn verify(store: &Store, output: Output) -> Result<(), Failure> {
-    let bar = progress::bytes("verifying", None);
-    let verified =
-        Catalog::read(store).and_then(|catalog| outlive_backup::verify(&catalog, &|bytes| bar.inc(bytes)));
-    bar.finish_and_clear();
-    let verified = verified.map_err(|error| match error {
-        Error::Damaged(_) => Failure::from_error(Exit::Found, &error),
-        error => error.into(),
-    })?;
-    let damaged = verified.damaged.iter().map(|(stretch, what)| {
-        let mut value = times(stretch);
-        value["message"] = json!(what);
-        value
-    });
-    let is_ok = verified.damaged.is_empty();
-    let value = json!({
-        "ok": is_ok,
-        "bytes": verified.bytes,
-        "times": verified.whole.iter().map(times).collect::<Vec<_>>(),
-        "damaged": damaged.collect::<Vec<_>>(),
-    });
-    let printed = output.result(&value, || {
-        let whole = verified.whole.iter().map(|it| line("verified", it));
-        let damaged = verified
-            .damaged
-            .iter()
-            .map(|(it, what)| format!("{}: {what}", line("DAMAGED", it)));
-        let gaps = count(verified.whole.len().saturating_sub(1) as u64, "gap");
-        let ok = is_ok.then(|| {
-            format!(
-                "ok: these times can be restored ({} checked, {gaps})",
-                size(verified.bytes)
-            )
-        });
-        whole.chain(damaged).chain(ok).collect::<Vec<_>>().join("\n")
-    });
-    let advice = "the backup is damaged: keep it for the verified times, and back up to a new place";
-    if is_ok {
-        printed
-    } else {
-        Err(Failure::new(Exit::Found, advice))
-    }
-}
-
-fn times(stretch: &Stretch) -> Value {
-    json!({"from_unix_ms": stretch.from_ms, "until_unix_ms": stretch.until_ms})
-}
-
-fn line(label: &str, stretch: &Stretch) -> String {
-    format!(
-        "{label:12}{} to {}",
-        time(stretch.from_ms),
-        time(stretch.until_ms)
-    )
 }

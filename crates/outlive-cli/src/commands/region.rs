@@ -422,7 +422,8 @@ impl Rename {
                 return Err(Failure::from(error).and("--replace deletes it"));
             }
         };
-        let before = session.describe(&self.name)?.purpose;
+        // Fails before the question, and before the replaced region is opened.
+        session.describe(&self.name)?;
         let region = match replaced {
             None => session.rename(&self.name, &self.new_name)?,
             Some(replaced) => {

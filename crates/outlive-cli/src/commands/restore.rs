@@ -1,32 +1,39 @@
-//! `outlive restore`: makes a region or a folder from one moment of a backup.
+//! `outlive restore`: makes a region, a folder or a site from one moment of a backup.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use outlive_backup::{Catalog, Doubt, Restore, Restored};
+use outlive_backup::{Catalog, Contents, Doubt, Outcome, Restore, Restored, Target};
 use serde_json::json;
 
-use super::backup::with_ranks;
-use crate::backup_store::{self, PLACES};
+use super::backup::{chosen, with_ranks};
+use crate::backup_store::{self, KeyFile, PLACES};
 use crate::creation::Copies;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::moment::Moment;
-use crate::output::{Output, time};
+use crate::output::{Output, count, table, time};
 use crate::progress;
 
-/// Restore any moment of a stored backup, as a new region or into a folder
+/// Restore any moment of a stored backup: a region, a program's files, or a whole site
 ///
 /// The result is what a crash at that moment would have left. Everything is verified, nothing is
 /// replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or
-/// FOLDER.outlive-restoring, which the same command removes when it is run again. A new region
-/// belongs to you; `outlive region grant` adds other identities.
+/// FOLDER.outlive-restoring, which the same command removes when it is run again. A single region
+/// belongs to you. Out of a site's backup, it also gets the original's copies and rights.
 #[derive(Debug, Args)]
 #[command(after_long_help = PLACES)]
 pub(crate) struct RestoreCommand {
     /// The backup's folder or URL
     place: String,
+    /// The region to take out of a site's backup
+    region: Option<String>,
+    /// Restore all regions with their settings and rights, and the identities, onto a new site.
+    /// From an encrypted backup, the clients' context files work there too. If it is interrupted,
+    /// the same command continues
+    #[arg(long, conflicts_with_all = ["region", "name", "into"])]
+    all: bool,
     /// The moment: "2026-12-26 14:05 +01:00", "3h ago" or @SECONDS, in UTC unless it has an offset;
     /// default: the newest
     #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
@@ -39,6 +46,8 @@ pub(crate) struct RestoreCommand {
     into: Option<PathBuf>,
     #[command(flatten)]
     copies: Copies,
+    #[command(flatten)]
+    key: KeyFile,
 }
 
 impl RestoreCommand {
@@ -46,34 +55,46 @@ impl RestoreCommand {
         if let Some(remark) = self.at.and_then(Moment::remark) {
             invocation.output.warn(&format!("--at {remark}"));
         }
-        let catalog = Catalog::read(&backup_store::open(&self.place, invocation)?)?;
-        let restore = Restore::at(&catalog, self.at.map(|at| at.unix_ms))?;
-        for doubt in self.at.iter().flat_map(|at| catalog.doubts(at.unix_ms)) {
-            invocation.output.warn(match doubt {
-                Doubt::Restart => "the unit restarted or changed before the backup had seen that time: if it got an older medium, or a mirror was promoted, the result lacks the commits that were lost then",
-                Doubt::Clock => "commits around that time were delayed, or their owner's clock was wrong, so the result may end at an earlier or later commit: check it",
-            });
+        let store = backup_store::open(&self.place, &self.key, invocation)?;
+        let contents = Contents::read(&store)?;
+        match (chosen(&contents, self.region.as_deref(), &store)?, self.all) {
+            (Some(catalog), false) => self.region(&contents, &catalog, invocation),
+            (None, true) => self.site(&contents, invocation),
+            (Some(catalog), true) => Err(Failure::usage(format!(
+                "{} has only region {}: leave --all out",
+                store.name(),
+                catalog.name()
+            ))),
+            (None, false) => Err(Failure::usage(format!(
+                "{} has a whole site: add --all, or the name of a region from `outlive backup ls`",
+                store.name()
+            ))),
         }
-        // Damage to an earlier time must not keep the newest state from being restored.
-        if self.at.is_none()
-            && let Ok(Some(before_ms)) = catalog.before_going_back()
-        {
-            invocation.output.warn(&format!(
-        "the region has gone back, as on an older medium, so its newest state may lack commits that this backup has: --at {} restores the state before that",
-        time(before_ms)
-    ));
-        }
-        let name = self.name.as_deref().unwrap_or(catalog.name());
+    }
+
+    fn at_ms(&self) -> Option<u64> {
+        self.at.map(|at| at.unix_ms)
+    }
+
+    fn region(&self, contents: &Contents, catalog: &Catalog, invocation: &Invocation) -> Result<(), Failure> {
+        let restore = Restore::at(catalog, self.at_ms())?;
         let bar = progress::bytes("restoring", Some(restore.bytes()));
         let progress = &|bytes| bar.inc(bytes);
+        let warn = |text: &str| bar.suspend(|| invocation.output.warn(text));
+        self.warn_of_doubts(catalog, warn);
+        if self.at.is_none() && contents.was_empty(catalog.name(), None) {
+            warn("the region was made anew and is empty, so this is the last state of the one before");
+        }
+        let name = self.name.as_deref().unwrap_or(catalog.name());
         let restored = match &self.into {
             Some(folder) => restore.to_folder(folder, progress),
-            None => restore.to_regions(
+            None => Target::new(
                 &invocation.session()?,
-                name,
-                |spec| self.copies.of(spec),
-                progress,
-            ),
+                contents,
+                &|spec| self.copies.of(spec),
+                &warn,
+            )?
+            .region(&restore, name, progress),
         };
         bar.finish_and_clear();
         let restored = restored.map_err(|error| match Failure::from(error) {
@@ -83,6 +104,103 @@ impl RestoreCommand {
             failure => failure,
         })?;
         self.print(invocation.output, name, restored)
+    }
+
+    fn site(&self, contents: &Contents, invocation: &Invocation) -> Result<(), Failure> {
+        let (session, output) = (invocation.session()?, invocation.output);
+        let bar = progress::bytes("restoring", None);
+        let warn = |text: &str| bar.suspend(|| output.warn(text));
+        let adjust = |spec| self.copies.of(spec);
+        let target = Target::new(&session, contents, &adjust, &warn)?;
+        let outcomes = target.all_regions(self.at_ms(), &|bytes| bar.inc(bytes));
+        bar.finish_and_clear();
+        let (outcomes, access) = (outcomes?, target.access()?);
+        let (mut rows, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, outcome) in outcomes {
+            let warn = |text: &str| warn(&format!("{name}: {text}"));
+            let (word, at_ms) = match outcome {
+                Ok(outcome) => self.explain(outcome, contents.region(&name).ok(), warn),
+                Err(error) => {
+                    let failure = Failure::from(error);
+                    warn(&failure.message);
+                    failed.push(failure.exit);
+                    ("failed", None)
+                }
+            };
+            values.push(json!({"region": name, "result": word, "at_unix_ms": at_ms}));
+            rows.push([name, word.replace('_', " "), at_ms.map_or("-".to_owned(), time)]);
+        }
+        let value = json!({"regions": values, "identities": access.identities, "admits_old_clients": access.admits_old_clients});
+        output.result(&value, || {
+            let regions = count((rows.len() - failed.len()) as u64, "region");
+            let clients = if access.admits_old_clients {
+                "; the clients' context files work here"
+            } else {
+                ""
+            };
+            format!(
+                "{}\nrestored: {regions} and the identities{clients}",
+                table(["region", "result", "as of"], rows)
+            )
+        })?;
+        if let Some(exit) = failed.first() {
+            let missing = format!("{} could not be restored", count(failed.len() as u64, "region"));
+            return Err(Failure::new(*exit, missing).and("remove the cause and repeat this command, or restore them by name, before their services start"));
+        }
+        output.note("unless this is a drill: run `outlive login --at HOST` on each client if the addresses are new, start the services, and run the backup once with --take-over");
+        Ok(())
+    }
+
+    /// The word for an outcome, and the time that the region has.
+    fn explain(
+        &self,
+        outcome: Outcome,
+        catalog: Option<Catalog>,
+        warn: impl Fn(&str),
+    ) -> (&'static str, Option<u64>) {
+        match (outcome, catalog) {
+            (Outcome::Raw, _) => warn("a backup has no bytes of a raw region, so it holds zeros"),
+            (Outcome::Restored(_) | Outcome::Done, Some(catalog)) => self.warn_of_doubts(&catalog, warn),
+            (Outcome::Empty, Some(catalog)) => warn(&format!(
+                "the region was empty at that time, but the backup has other states of that name, the last at {}",
+                time(catalog.until_ms())
+            )),
+            (_, None) => {}
+        }
+        match outcome {
+            Outcome::Restored(restored) => ("restored", Some(restored.at_ms)),
+            Outcome::Empty | Outcome::Raw => ("empty", None),
+            Outcome::Done => ("restored_earlier", None),
+        }
+    }
+
+    /// Says why the result may not be the state that the user expects.
+    fn warn_of_doubts(&self, catalog: &Catalog, warn: impl Fn(&str)) {
+        for doubt in self.at.iter().flat_map(|at| catalog.doubts(at.unix_ms)) {
+            warn(match doubt {
+                Doubt::Restart => {
+                    "the unit restarted or changed before the backup had seen that time: if it got an older medium, or a mirror was promoted, the result lacks the commits that were lost then"
+                }
+                Doubt::Clock => {
+                    "commits around that time were delayed, or their owner's clock was wrong, so the result may end at an earlier or later commit: check it"
+                }
+            });
+        }
+        // Damage to an earlier time must not keep this one from being restored.
+        if self.at.is_none()
+            && let Ok(Some(before_ms)) = catalog.before_going_back()
+        {
+            warn(&format!(
+                "the region has gone back, as on an older medium, so its newest state may lack commits that this backup has: --at {} restores the state before that",
+                time(before_ms)
+            ));
+        }
+        if let Ok(Some(before_ms)) = catalog.before_replacement(self.at_ms()) {
+            warn(&format!(
+                "this region has replaced another one of its name: --at {} restores the last state of that one",
+                time(before_ms)
+            ));
+        }
     }
 
     fn print(&self, output: Output, name: &str, restored: Restored) -> Result<(), Failure> {

@@ -196,7 +196,9 @@ fn grant_first(health: &mut Health, status: &StatusView, session: &Session, invo
 /// Keeps only the pair and the region of this name.
 fn narrow(status: &mut StatusView, session: &Session, name: &str) -> Result<(), Failure> {
     status.pairs.retain(|pair| pair.name == name);
-    status.archives.retain(|archive| archive.region == name);
+    status
+        .archives
+        .retain(|archive| [name, outlive::WHOLE_SITE].contains(&archive.region.as_str()));
     // The status lists only the first regions, so ask for this one.
     status.regions = match session.describe(name) {
         Ok(region) => vec![region],

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod s3;
+mod whole_site;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -57,6 +57,7 @@ guides! {
     a_server_for_python_starts: "python.md" with Shell::with(&[]);
     a_heap_survives_its_process: "heap.md" with shell_with_c_library();
     a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);
+    a_site_that_has_burnt_down_is_restored: "lost-site.md" with Shell::with(&["redis-cli"]);
     a_mistake_is_undone_from_a_backup: "backup.md" with
         Shell::with(&["pg_ctlcluster", "psql", "redis-cli", "runuser"]).filter(|_| can_run_programs());
 }

@@ -184,7 +184,7 @@ fn a_process_that_is_refused_for_the_content_is_no_member() {
 }
 
 #[test]
-fn a_rename_says_what_is_no_longer_expected() {
+fn a_rename_and_a_restore_keep_the_purpose() {
     let world = World::new();
     let _serve = world.serve();
     let (primary, _) = member(&world, "primary");
@@ -192,9 +192,16 @@ fn a_rename_says_what_is_no_longer_expected() {
     end(primary);
     let place = &world.path("backup").display().to_string();
     world.ok(&["backup", "cache", "--to", place, "--max-age", "1h"]);
-    let said = world.run(&["region", "rename", "cache", "old"]).stderr;
-    assert!(
-        said.contains("no members of cache") && said.contains("--max-age again"),
-        "{said}"
-    );
+    let before = purpose(&world, "cache");
+    assert_eq!(before["max_backup_age_s"], 3600);
+    assert_eq!(world.run(&["region", "rename", "cache", "old"]).stderr, "");
+    assert_eq!(purpose(&world, "old"), before);
+    world.ok(&["restore", place]);
+    assert_eq!(purpose(&world, "cache"), before);
+    world.ok(&["restore", place, "--as", "trial"]);
+    assert_eq!(purpose(&world, "trial")["members"], 0);
+    world.ok(&["region", "rename", "trial", "cache", "--replace", "--yes"]);
+    for expected in ["content", "members", "max_backup_age_s"] {
+        assert_eq!(purpose(&world, "cache")[expected], before[expected]);
+    }
 }

@@ -65,6 +65,7 @@ impl Observer {
                 .collect(),
             pairs: shared.pairs.status(|_| true),
             archives: shared.inspector.all_archives(),
+            site_purpose: crate::site::purpose::shown(&shared.units.site_purpose()),
             listening_ms: Some(shared.pairs.listening_ms()),
             etcd: shared.units.store.status(),
             build: Some(Build::current()),

@@ -1,0 +1,11 @@
+//! What a backup keeps beside the regions' data, and how a site is made from both.
+
+mod access;
+mod describe;
+mod description;
+mod restore;
+mod settings;
+
+pub use self::access::Access;
+pub use self::describe::Describer;
+pub use self::restore::{Outcome, Target};

@@ -1,0 +1,83 @@
+//! Takes a region's settings from the original, and gives them to the restored region.
+
+use std::time::Duration;
+
+use outlive::{AccessRight, Content, Duty, RegionKind, RegionSpec, RegionView, Session};
+use outlive_proto::v1::RegionPurpose;
+
+use super::description::{Layout, Purpose, Settings};
+use crate::Result;
+use crate::format::layer;
+
+impl Settings {
+    pub(super) fn of(region: &RegionView) -> Self {
+        let is_chosen = region.copies > 1 || region.single_copy.as_ref().is_some_and(|it| it.is_intended);
+        let purpose = &region.purpose;
+        Self {
+            id: region.id.0,
+            is_raw: region.kind == RegionKind::Raw,
+            size: region.size,
+            slots: region.slots,
+            layout: Layout {
+                max_snapshot: region.max_snapshot,
+                ..Layout::default()
+            },
+            copies: if is_chosen { region.copies } else { 0 },
+            min_copies: region.min_copies,
+            owners: region.may_own.clone(),
+            readers: region.may_read.clone(),
+            purpose: Purpose {
+                content: purpose.content.map_or(0, Content::code),
+                parent: purpose.parent.clone(),
+                duty: purpose.duty.map_or(0, Duty::code),
+                members: purpose.members,
+                is_paused: purpose.is_paused,
+                max_backup_age_s: purpose.max_backup_age.map_or(0, |age| age.as_secs()),
+            },
+        }
+    }
+
+    /// An empty region like it.
+    pub(super) fn spec(&self) -> RegionSpec {
+        if self.is_raw {
+            return RegionSpec::raw(self.size);
+        }
+        RegionSpec::checkpoint(self.size)
+            .slots(self.slots)
+            .max_snapshot(self.layout.max_snapshot)
+            .raw_part(self.layout.raw_bytes)
+            .keep_for(Duration::from_secs(self.layout.keep_for_s))
+    }
+
+    /// Stands for the original and for the moment that is restored.
+    pub(super) fn restore_mark(&self, at_ms: Option<u64>) -> u64 {
+        layer::sum(&[&self.id[..], &at_ms.unwrap_or(0).to_le_bytes()].concat()).max(1)
+    }
+
+    pub(super) fn purpose(&self, restore_mark: u64) -> RegionPurpose {
+        let purpose = &self.purpose;
+        RegionPurpose {
+            content: purpose.content,
+            parent: purpose.parent.clone(),
+            duty: purpose.duty,
+            members: purpose.members,
+            paused: purpose.is_paused,
+            max_backup_age_s: purpose.max_backup_age_s,
+            restore_mark,
+            ..RegionPurpose::default()
+        }
+    }
+
+    /// Gives its owners and readers their rights to the region `name`.
+    pub(super) fn grant(&self, session: &Session, name: &str) -> Result<()> {
+        for (identities, right) in [
+            (&self.owners, AccessRight::Owner),
+            (&self.readers, AccessRight::Reader),
+        ] {
+            for identity in identities {
+                session.grant(name, identity, right)?;
+            }
+        }
+        Ok(())
+    }
+}

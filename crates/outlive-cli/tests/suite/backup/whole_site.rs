@@ -1,0 +1,252 @@
+//! `outlive backup --all` and `outlive restore --all`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::UNIX_EPOCH;
+
+use outlive::{Context, Session};
+use outlive_server::health::Kind;
+use serde_json::{Value, json};
+
+use crate::health::{await_ok, await_problem, kinds, paste_remedy};
+use crate::support::host::Host;
+use crate::support::site::eventually;
+use crate::support::{Outcome, Process, World};
+
+/// What outlasts the sites: the backup, its key, and the clients' context files.
+struct Outside(World);
+
+impl Outside {
+    fn new() -> Self {
+        let world = World::new();
+        fs::write(
+            world.path("key"),
+            "r2mYc0Vw7kq1Zb8Ht5Jx3Ln6Pd9Sf4Ga+Ue/Oi0CyA8=\n",
+        )
+        .unwrap();
+        fs::set_permissions(world.path("key"), fs::Permissions::from_mode(0o600)).unwrap();
+        Self(world)
+    }
+
+    /// Runs a line in which `~/` stands for this folder.
+    fn run(&self, site: &World, line: &str) -> Outcome {
+        let here = self.0.path("").display().to_string();
+        let words: Vec<_> = line.split(' ').map(|word| word.replace("~/", &here)).collect();
+        site.run(&words.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    fn ok(&self, site: &World, line: &str) -> Outcome {
+        let outcome = self.run(site, line);
+        assert_eq!(outcome.code, 0, "{line}: {}", outcome.stderr);
+        outcome
+    }
+
+    fn fails(&self, site: &World, line: &str, text: &str) {
+        let Outcome { code, stderr, .. } = self.run(site, line);
+        assert!(code != 0 && stderr.contains(text), "{line}: {code} {stderr}");
+    }
+
+    fn is_admitted(&self, client: &str, site: &World) -> bool {
+        let control = Context::load(&site.path("context.json"))
+            .unwrap()
+            .control()
+            .to_owned();
+        Session::connect(&Context::load(&self.0.path(client)).unwrap().moved_to(control)).is_ok()
+    }
+}
+
+const BACK_UP: &str = "backup --all --to ~/site --key-file ~/key";
+const RESTORE: &str = "restore ~/site --all --key-file ~/key";
+
+fn settings(site: &World, name: &str) -> [Value; 10] {
+    let region = site.json(&["region", "show", name]).remove(0);
+    [
+        "kind",
+        "size",
+        "slots",
+        "max_snapshot",
+        "keep_for_s",
+        "copies",
+        "min_copies",
+        "may_own",
+        "may_read",
+        "purpose",
+    ]
+    .map(|field| region[field].clone())
+}
+
+fn results(restored: &Outcome) -> Value {
+    let value: Value = serde_json::from_str(restored.text().lines().next().unwrap()).unwrap();
+    let regions = value["regions"].as_array().unwrap().iter();
+    regions
+        .map(|it| (it["region"].as_str().unwrap(), it["result"].clone()))
+        .collect()
+}
+
+fn join(first: &Host, next: &Host) -> Process {
+    next.join(first.world.run(&["host", "invite"]).text().trim())
+}
+
+#[test]
+fn a_drill_has_everything_and_leaves_production_alone() {
+    let (out, production, drill) = (Outside::new(), &World::new(), &World::new());
+    let _servers = [production.serve(), drill.serve()];
+    for line in [
+        "access issue shop --output ~/shop",
+        "access issue thief --output ~/thief",
+        "access issue guest --administrator --valid 1h --output ~/guest",
+        "region create shop --size 1MiB --owner shop --reader thief",
+        "region create later --size 1MiB --slots 4 --keep-for 1d",
+        "region create files --size 16MiB --directory",
+        "region create raw --size 64KiB --raw --owner shop",
+        "--context ~/shop save shop -- echo first",
+        BACK_UP,
+    ] {
+        out.ok(production, line);
+    }
+    let at = format!("--at @{:.3}", UNIX_EPOCH.elapsed().unwrap().as_secs_f64());
+    for line in [
+        "access revoke thief --yes",
+        "region create last --size 1MiB",
+        "--context ~/shop save shop -- echo second",
+        BACK_UP,
+    ] {
+        out.ok(production, line);
+    }
+    out.fails(
+        production,
+        &format!("--context ~/shop {BACK_UP}"),
+        "not an administrator",
+    );
+    out.fails(production, &format!("--context ~/guest {BACK_UP}"), "fixed time");
+    out.fails(production, RESTORE, "needs a new site");
+    out.fails(
+        drill,
+        &format!("{RESTORE} --at @1000000000"),
+        "does not have that time",
+    );
+    assert!(!out.is_admitted("shop", drill));
+
+    let restored = out.ok(drill, &format!("--json {RESTORE} {at}"));
+    assert_eq!(
+        results(&restored),
+        json!({"files": "empty", "later": "empty", "raw": "empty", "shop": "restored"})
+    );
+    assert!(restored.stderr.contains("holds zeros"), "{}", restored.stderr);
+    for name in ["files", "later", "raw", "shop"] {
+        assert_eq!(settings(drill, name), settings(production, name), "{name}");
+    }
+    assert_eq!(drill.ok(&["load", "shop"]), b"first\n");
+    assert!(out.is_admitted("shop", drill) && !out.is_admitted("thief", drill));
+    out.fails(drill, RESTORE, "another --at");
+
+    out.ok(drill, "access issue administrator --renew --output ~/tester");
+    assert!(!out.is_admitted("tester", production));
+    out.fails(drill, BACK_UP, "--take-over");
+    out.ok(production, BACK_UP);
+    out.fails(production, "restore ~/site --key-file ~/key", "add --all");
+    out.ok(production, "restore ~/site shop --as again --key-file ~/key");
+    assert_eq!(
+        out.ok(production, "--context ~/shop load again").text(),
+        "second\n"
+    );
+    await_ok(production);
+}
+
+#[test]
+fn a_restore_goes_on_where_it_ended_and_a_plain_backup_admits_nobody() {
+    let (out, lost, new) = (Outside::new(), &World::new(), &World::new());
+    let _servers = [lost.serve(), new.serve()];
+    out.ok(lost, "access issue shop --output ~/shop");
+    for name in ["a", "b", "c"] {
+        lost.create_small(name);
+        lost.ok_with_input(&["save", name], name.as_bytes());
+    }
+    out.ok(lost, "backup --all --to ~/site");
+    let restore = "--json restore ~/site --all";
+    assert!(out.ok(new, restore).stderr.contains("not encrypted"));
+    assert!(!out.is_admitted("shop", new));
+    // As after a kill while `b` was written, and a service that has created `c` too early.
+    for line in [
+        "save a -- echo new",
+        "region rename b b+restoring",
+        "region rm c --yes",
+        "region create c --size 1MiB",
+    ] {
+        out.ok(new, line);
+    }
+    let partly = out.run(new, restore);
+    assert_ne!(partly.code, 0);
+    assert_eq!(
+        results(&partly),
+        json!({"a": "restored_earlier", "b": "restored", "c": "failed"})
+    );
+    out.ok(new, "region rm c --yes");
+    out.ok(new, restore);
+    assert_eq!(
+        ["a", "b", "c"].map(|name| new.run(&["load", name]).text()),
+        ["new\n", "b", "c"]
+    );
+}
+
+#[test]
+fn hosts_that_join_after_the_restore_get_the_copies_and_admit_the_old_clients() {
+    let (out, [a, b, c, x, y, z]) = (Outside::new(), [1, 2, 3, 4, 5, 6].map(Host::new));
+    let lost = [a.start(&["--site", &a.name]).0, join(&a, &b), join(&a, &c)];
+    for line in [
+        "access issue shop --output ~/shop",
+        "region create shop --size 1MiB --copies 3 --owner shop",
+        "--context ~/shop save shop -- echo paid",
+        BACK_UP,
+    ] {
+        out.ok(&a.world, line);
+    }
+    let before = settings(&a.world, "shop");
+    drop(lost);
+
+    let first = x.start(&["--site", &x.name]).0;
+    assert!(out.ok(&x.world, RESTORE).stderr.contains("too few hosts"));
+    let _others = [join(&x, &y), join(&x, &z)];
+    out.ok(&x.world, RESTORE);
+    await_ok(&x.world);
+    assert_eq!(settings(&x.world, "shop"), before);
+    eventually(|| {
+        [&y, &z]
+            .iter()
+            .all(|it| it.world.trust().join("predecessors.pem").exists())
+    });
+    out.ok(&x.world, &format!("--context ~/shop login --at {}", x.name));
+    first.kill();
+    assert_eq!(
+        out.ok(&y.world, "--context ~/shop --retry-for 60s load shop")
+            .text(),
+        "paid\n"
+    );
+}
+
+#[test]
+fn a_backup_of_the_site_that_stops_is_one_problem_under_every_manager() {
+    let (out, world) = (Outside::new(), &World::new());
+    let server = world.serve();
+    for name in ["a", "b"] {
+        world.create_small(name);
+        world.ok_with_input(&["save", name], b"state");
+    }
+    out.ok(world, "backup --all --to ~/site --max-age 1h");
+    let server = world.serve_again(&server.kill());
+    await_ok(world);
+    out.ok(world, "backup --all --to ~/site --max-age 1s");
+    let server = world.serve_again(&server.kill());
+    eventually(|| kinds(world) == [Kind::BackupOld.name()]);
+    paste_remedy(world, Kind::BackupOld);
+    await_ok(world);
+
+    let mut follow = world.command(["--json", "backup", "--all", "--follow", "--to"]);
+    follow.arg(out.0.path("site"));
+    let follower = Process::start(follow);
+    eventually(|| super::status(world)["backups"][0]["follows"] == true);
+    follower.kill();
+    let _server = world.serve_again(&server.kill());
+    await_problem(world, Kind::BackupOld);
+    eventually(|| kinds(world) == [Kind::BackupOld.name()]);
+}
