@@ -24,7 +24,7 @@ mod state;
 
 pub use access::{AccessList, AccessRight};
 pub use allocator::{Allocator, NoSpace};
-pub use encoding::CatalogDecodeError;
+pub use encoding::snapshot::CatalogDecodeError;
 pub use error::{CatalogError, Violation};
 pub use followers::{BackupPlace, Followers};
 pub use identity::{CertificateSpan, IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
