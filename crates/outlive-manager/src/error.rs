@@ -57,7 +57,7 @@ impl AttachError {
     }
 }
 
-pub(crate) fn invalid(message: String) -> ControlError {
+pub(crate) fn invalid(message: impl Into<String>) -> ControlError {
     ControlError::new(ErrorCode::Invalid, message)
 }
 

@@ -683,3 +683,20 @@ fn keeps(before: &[Extent], now: &[Extent]) -> bool {
         && now[front.len()].start == last.start
         && now[front.len()].len >= last.len
 }
+
+impl RegionEntry {
+    /// The record that names a new region, or a part of one, in a catalog.
+    pub fn creation(&self) -> Record {
+        Record::RegionCreated {
+            region: self.region,
+            name: self.name.clone(),
+            kind: self.kind,
+            size: self.size,
+            slots: self.slots,
+            max_snapshot: self.max_snapshot,
+            extents: self.extents.clone(),
+            created_ms: self.created_ms,
+            access: self.access.clone(),
+        }
+    }
+}

@@ -247,9 +247,11 @@ impl Inner {
     }
 
     /// Whether a region may get its first purpose. The last eighth stays reserved for takeovers.
-    pub(super) fn has_room_for_purpose(&self) -> bool {
-        self.snapshot_bytes + self.state.name_list().bytes() + self.state.followers().bytes()
-            < self.max_snapshot / 8 * 7
+    pub(super) fn takes_new(&self, purpose: &Purpose) -> bool {
+        purpose.revision > 0
+            && self.state.format_level() >= outlive_proto::formats::PURPOSES
+            && self.snapshot_bytes + self.state.name_list().bytes() + self.state.followers().bytes()
+                < self.max_snapshot / 8 * 7
     }
 
     /// The cheap part of the checks that `apply` makes. The other rules hold because of how changes

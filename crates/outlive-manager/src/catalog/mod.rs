@@ -17,8 +17,8 @@ use outlive_layout::catalog::{
     Catalog as State, CopyRule, Directory, Extent, Followers, IdentityEntry, Members, NameList, Purpose,
     Record,
 };
+use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
-use outlive_proto::{ControlError, formats};
 use tokio::sync::watch;
 
 use crate::access::rights::{self, MayStay, Sight};
@@ -121,18 +121,18 @@ impl Catalog {
             .unwrap_or_default()
     }
 
+    /// Whether a region without a purpose can get this one.
+    pub(crate) fn takes_new(&self, purpose: &Purpose) -> bool {
+        self.read().takes_new(purpose)
+    }
+
     /// The record that gives a region this purpose. `None` if the catalog has it, or a later one.
     /// Below its format level, or in a full catalog, the region stays undeclared.
     pub(crate) fn purpose_change(&self, region: RegionId, purpose: &Purpose) -> Option<Record> {
         let (inner, region) = (self.read(), layout_id(region));
         let is_due = match inner.state.purposes().get(&region) {
             Some(known) => known < purpose,
-            None => {
-                purpose.revision > 0
-                    && inner.state.format_level() >= formats::PURPOSES
-                    && inner.state.can_have_purpose(region)
-                    && inner.has_room_for_purpose()
-            }
+            None => inner.state.region(region).is_some() && inner.takes_new(purpose),
         };
         is_due.then(|| Record::PurposeSet {
             region,

@@ -27,7 +27,7 @@ impl Membership {
     pub(super) fn host_network(&self) -> Result<HostLinks, ControlError> {
         let hosts = self.network.as_ref().and_then(UnitNetwork::links);
         hosts.ok_or_else(|| {
-            invalid("hosts can join only a server that was started with `outlive serve --site`".to_owned())
+            invalid("hosts can join only a server that was started with `outlive serve --site`")
         })
     }
 
@@ -42,7 +42,7 @@ impl Membership {
     ) -> Result<HostList, ControlError> {
         let network = self.host_network()?;
         let host = request.host.filter(|host| !host.manager.is_empty());
-        let host = host.ok_or_else(|| invalid("a host needs a manager".to_owned()))?;
+        let host = host.ok_or_else(|| invalid("a host needs a manager"))?;
         let address = &host.unit;
         label::check("a host's address", address)?;
         // Before attaching, which would supersede this manager at one of its own units.

@@ -77,14 +77,14 @@ impl Membership {
             self.host_network()?;
         }
         if validity.is_zero() || validity > LONGEST_VALIDITY {
-            return Err(invalid("a token lasts from a second to 30 days".to_owned()));
+            return Err(invalid("a token lasts from a second to 30 days"));
         }
         let listed = self.units.manager_group().unwrap_or_default().listed;
         if !listed.is_empty() {
             managers = listed;
         }
         if managers.is_empty() {
-            return Err(invalid("a token needs the address of a manager".to_owned()));
+            return Err(invalid("a token needs the address of a manager"));
         }
         managers
             .iter()
@@ -177,7 +177,7 @@ impl Membership {
 
     fn signer(&self) -> Result<std::sync::Arc<Signer>, ControlError> {
         let signer = self.units.certificates.signer();
-        signer.ok_or_else(|| invalid("tokens need a manager that holds the authority's key".to_owned()))
+        signer.ok_or_else(|| invalid("tokens need a manager that holds the authority's key"))
     }
 }
 

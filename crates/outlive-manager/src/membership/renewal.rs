@@ -39,7 +39,7 @@ impl Membership {
         let refused = |error: outlive_identity::IdentityError| invalid(error.to_string());
         let shown = Certificate::from_pem(&request.certificate).map_err(refused)?;
         if (&shown.name, &shown.serial) != (&caller.name, &caller.serial) {
-            return Err(invalid("it is not the certificate of this connection".to_owned()));
+            return Err(invalid("it is not the certificate of this connection"));
         }
         if caller.name.is_system() {
             // No administrator can revoke such a name, so a stolen key has to expire.

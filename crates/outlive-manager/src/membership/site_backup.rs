@@ -146,7 +146,7 @@ impl Membership {
 
     fn set_predecessors(&self, pem: &str) -> Result<(), ControlError> {
         let listener = self.units.certificates.listener.get();
-        let listener = listener.ok_or_else(|| invalid("this manager has no trust folder".to_owned()))?;
+        let listener = listener.ok_or_else(|| invalid("this manager has no trust folder"))?;
         listener
             .set_predecessors(pem)
             .map_err(|error| invalid(outlive_proto::with_causes(&error)))

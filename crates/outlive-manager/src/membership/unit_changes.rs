@@ -159,8 +159,7 @@ impl Membership {
         let Some(network) = &self.network else {
             return Err(invalid(
                 "this manager runs in the process of its unit: for several units, run `outlive unit` for each, and \
-                 `outlive manager`"
-                    .to_owned(),
+                 `outlive manager`",
             ));
         };
         check(&wanted.address, "address")?;
@@ -359,14 +358,12 @@ impl Membership {
         let _locked = self.directory_lock.lock().await;
         let all = self.units.all();
         if all.len() == 1 {
-            return Err(invalid(
-                "a manager needs a unit, and this is its only one".to_owned(),
-            ));
+            return Err(invalid("a manager needs a unit, and this is its only one"));
         }
         let has_manager = |unit: &Arc<ManagedUnit>| !unit.entry().manager.is_empty();
         if has_manager(&unit) && all.iter().filter(|unit| has_manager(unit)).count() == 1 {
             return Err(invalid(
-                "the site needs a manager, and this is its only host with one".to_owned(),
+                "the site needs a manager, and this is its only host with one",
             ));
         }
         let _excluded = self.replacement.placement.exclude(id).ok_or_else(|| {
@@ -436,7 +433,7 @@ impl Membership {
 
     fn unit_of(&self, id: &[u8]) -> Result<Arc<ManagedUnit>, ControlError> {
         let unit = id.try_into().ok().and_then(|id| self.units.unit(id));
-        unit.ok_or_else(|| invalid("there is no unit with this id".to_owned()))
+        unit.ok_or_else(|| invalid("there is no unit with this id"))
     }
 
     /// Has exactly the units that the newest list names.

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use self::lines::{Line, Lines};
 use self::member::Member;
 use self::orders::Asking;
+use crate::error::invalid;
 use crate::limits;
 
 mod jobs;
@@ -502,10 +503,6 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
         )));
     }
     crate::label::check("a member's address", &status.address)
-}
-
-fn invalid(message: impl Into<String>) -> ControlError {
-    ControlError::new(ErrorCode::Invalid, message)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::names::{check_name, layout_id, no_such_region};
 use crate::regions::creations::{Awaited, Begun};
 use crate::regions::resize::{changed_meanwhile, rounded};
 use crate::site::majority::{every, too_few};
-use crate::site::new_part::{NewPart, PAGE_BYTES, created, members, rule_change, view_writes};
+use crate::site::new_part::{NewPart, PAGE_BYTES, members, rule_change, view_writes};
 use crate::site::placement::{can_mirror, promises_mirrors};
 use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
@@ -137,7 +137,7 @@ impl Regions {
             attachment.prepare(&reservation, writes).await?;
             // Preparing may take minutes, so check again that the caller is an administrator.
             self.units.authorise(caller, &Want::Administer)?;
-            let mut change = vec![created(&entry)];
+            let mut change = vec![entry.creation()];
             if plan.declines_mirror {
                 change.extend(rule_change(entry.region, CopyRule::TWO, plan.rule));
             }
@@ -276,7 +276,7 @@ pub(crate) fn copy_rule(copies: u32, min_copies: u32, is_checkpoint: bool) -> Re
     };
     match CopyRule::new(copies, min_copies) {
         Ok(rule) if is_checkpoint || rule == CopyRule::ONE => Ok(rule),
-        Ok(_) => Err(invalid("only checkpoint regions can have several copies".into())),
+        Ok(_) => Err(invalid("only checkpoint regions can have several copies")),
         Err(_) if (1..=3).contains(&copies) => Err(invalid(format!(
             "a commit cannot be on {min_copies} copies if the region has {copies}: ask for more copies, or a lower minimum"
         ))),
@@ -315,13 +315,12 @@ impl Plan {
                     || (request.max_snapshot, request.raw_part) != (0, 0) =>
             {
                 return Err(invalid(
-                    "a raw region has no slots: leave slots, max_snapshot, keep_for_s and raw_part out"
-                        .into(),
+                    "a raw region has no slots: leave slots, max_snapshot, keep_for_s and raw_part out",
                 ));
             }
             RegionKind::Raw => None,
             RegionKind::Unspecified => {
-                return Err(invalid("the request names no kind: checkpoint or raw".into()));
+                return Err(invalid("the request names no kind: checkpoint or raw"));
             }
         };
         let could_mirror = can_mirror(units) && geometry.is_some();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use outlive_layout::catalog::{CopyRule, Members, Purpose, Record, RegionEntry};
 use outlive_layout::view::{VIEW_OFFSETS, View, WITNESS_BYTES};
 use outlive_layout::{MemberRole, RegionKind, UnitId};
+use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
-use outlive_proto::{ControlError, formats};
 
 use crate::catalog::{RegionRecord, Reservation, unit_extents};
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
@@ -21,8 +21,7 @@ pub(crate) struct NewPart {
     attachment: Arc<Attachment>,
     reservation: Reservation,
     entry: RegionEntry,
-    /// Whether the unit has the format level for a purpose.
-    may_declare: bool,
+    unit: Arc<ManagedUnit>,
 }
 
 impl NewPart {
@@ -54,7 +53,7 @@ impl NewPart {
             attachment,
             reservation,
             entry,
-            may_declare: unit.catalog.format_level() >= formats::PURPOSES,
+            unit,
         })
     }
 
@@ -66,9 +65,9 @@ impl NewPart {
         purpose: Purpose,
     ) -> Result<(), ControlError> {
         let region = self.entry.region;
-        let mut change = vec![created(&self.entry), Record::MembersSet { region, members }];
+        let mut change = vec![self.entry.creation(), Record::MembersSet { region, members }];
         change.extend(rule_change(region, CopyRule::TWO, rule));
-        if self.may_declare && purpose.revision > 0 {
+        if self.unit.catalog.takes_new(&purpose) {
             change.push(Record::PurposeSet { region, purpose });
         }
         let outcome = self.attachment.try_commit(change).await;
@@ -123,21 +122,6 @@ pub(crate) fn members(before: u64, units: impl IntoIterator<Item = (UnitId, Memb
 /// so it is written only where it is needed.
 pub(crate) fn rule_change(region: outlive_layout::RegionId, from: CopyRule, to: CopyRule) -> Option<Record> {
     (from != to).then_some(Record::CopiesSet { region, rule: to })
-}
-
-/// The record that names a new region, or a part of one, in a catalog.
-pub(crate) fn created(entry: &RegionEntry) -> Record {
-    Record::RegionCreated {
-        region: entry.region,
-        name: entry.name.clone(),
-        kind: entry.kind,
-        size: entry.size,
-        slots: entry.slots,
-        max_snapshot: entry.max_snapshot,
-        extents: entry.extents.clone(),
-        created_ms: entry.created_ms,
-        access: entry.access.clone(),
-    }
 }
 
 impl Attachment {

@@ -219,6 +219,6 @@ fn revised(before: &Purpose, change: impl FnOnce(&mut Purpose)) -> Purpose {
 fn check_parent(parent: &str) -> Result<(), ControlError> {
     match parent.is_empty() || valid_name(parent) {
         true => Ok(()),
-        false => Err(invalid("the parent is no valid name of a region".to_owned())),
+        false => Err(invalid("the parent is no valid name of a region")),
     }
 }

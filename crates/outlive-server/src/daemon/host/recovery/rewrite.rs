@@ -29,7 +29,7 @@ pub(super) fn regions(catalog: &Catalog, found: &[Found]) -> Vec<Record> {
         records.push(Record::Deleted { region });
         if found.condition != Condition::Absent {
             let rule = catalog.copy_rule(region);
-            records.extend([created(entry), Record::CopiesSet { region, rule }]);
+            records.extend([entry.creation(), Record::CopiesSet { region, rule }]);
             let purpose = catalog.purposes().get(&region).cloned();
             records.extend(purpose.map(|purpose| Record::PurposeSet { region, purpose }));
             records.extend(ownership(entry, found.unrecorded_generation));
@@ -99,20 +99,6 @@ pub(super) fn erase_views(medium: &Arc<Medium>, catalog: &Catalog) -> Result<(),
         }
     }
     medium.settle()
-}
-
-fn created(entry: &RegionEntry) -> Record {
-    Record::RegionCreated {
-        region: entry.region,
-        name: entry.name.clone(),
-        kind: entry.kind,
-        size: entry.size,
-        slots: entry.slots,
-        max_snapshot: entry.max_snapshot,
-        extents: entry.extents.clone(),
-        created_ms: entry.created_ms,
-        access: entry.access.clone(),
-    }
 }
 
 /// The next owner's generation must be above that of every set.
