@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{Backup, BackupOptions, Content, RegionKind, RegionView, Session};
+use outlive::{Backup, BackupOptions, Content, Error, RegionKind, RegionView, Session};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -20,22 +20,21 @@ pub(crate) fn refuse(session: &Session, region: &RegionView, overwrite: Option<&
         }
         None => {}
     }
-    match session
-        .content(region)?
-        .filter(|held| held.excludes(Content::Checkpoints))
-    {
+    let is_written = region.kind == RegionKind::Checkpoint && region.generation > 0;
+    let (content, raw_part_bytes) = match is_written.then(|| session.backup(name)) {
+        Some(Ok(mut reader)) => (reader.content()?, reader.raw_part_bytes().unwrap_or(0)),
+        Some(Err(error @ (Error::Unreachable { .. } | Error::Limit { .. }))) => return Err(error.into()),
+        // The open reports what else prevents a look.
+        _ => (region.purpose.content, 0),
+    };
+    match content.filter(|held| held.excludes(Content::Checkpoints)) {
         Some(held) => Err(unconfirmed(name, held)),
-        None if has_raw_part(session, region) => Err(unconfirmed(name, Content::Directory)),
+        // A snapshot may refer to data beside the sets.
+        None if raw_part_bytes > 0 => Err(unconfirmed(name, Content::Directory)),
         // Members may wait to write their state to a new region.
         None if has_members(session, name)? => Err(unconfirmed(name, Content::Pair)),
         None => Ok(()),
     }
-}
-
-/// Whether a snapshot may refer to data beside the sets. The open reports what prevents a look.
-fn has_raw_part(session: &Session, region: &RegionView) -> bool {
-    let bytes = || session.backup(&region.name)?.raw_part_bytes();
-    region.kind == RegionKind::Checkpoint && region.generation > 0 && bytes().is_ok_and(|bytes| bytes > 0)
 }
 
 /// The refusal of a region with this content.
