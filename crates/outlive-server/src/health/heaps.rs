@@ -11,7 +11,7 @@ pub(crate) fn is_heap(pair: &PairView) -> bool {
 
 /// Whether none of its processes is named as a service.
 pub(super) fn is_job(pair: &PairView) -> bool {
-    is_heap(pair) && members(pair).all(|member| member.has(Condition::Job))
+    members(pair).next().is_some() && members(pair).all(|member| member.has(Condition::Job))
 }
 
 /// Whether a later owner has closed the region, as `outlive takeover` does.

@@ -82,13 +82,8 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     };
     let mut problems: Vec<_> = status.pairs.iter().flat_map(of).collect();
     if managers::spans_machines(status) {
-        problems.extend(
-            status
-                .pairs
-                .iter()
-                .filter(|pair| !heaps::is_job(pair))
-                .filter_map(|pair| one_machine(pair, regions.get(&pair.name)?)),
-        );
+        let services = status.pairs.iter().filter(|pair| !heaps::is_job(pair));
+        problems.extend(services.filter_map(|pair| one_machine(pair, regions.get(&pair.name)?)));
     }
     let is_partial = status.region_count > status.regions.len() as u64;
     let unlisted = status
@@ -111,10 +106,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
 pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
     let stopped = status.pairs.iter().filter(|pair| pair.is_stopped);
     let stopped = stopped.map(|pair| format!("pair {} was stopped by an operator", pair.name));
-    let services = status
-        .pairs
-        .iter()
-        .filter(|pair| heaps::is_heap(pair) && !heaps::is_job(pair));
+    let services = status.pairs.iter().filter(|pair| !heaps::is_job(pair));
     let alone = services.filter(|pair| {
         let region = status.regions.iter().find(|region| region.name == pair.name);
         primary(pair).is_some() && heaps::runs_alone(pair, region)
