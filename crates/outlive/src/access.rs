@@ -82,18 +82,15 @@ impl Session {
 
     pub(crate) fn introduce(&self) -> Result<Introduction> {
         let transport = std::sync::Arc::clone(self.control().transport());
-        let answer = self.call("", move |mut client| {
-            let transport = std::sync::Arc::clone(&transport);
-            async move {
-                let response = client.who_am_i(v1::WhoAmIRequest {}).await?;
-                let joined = learn_managers(&*transport, &response);
-                let marks = authority_marks(&response);
-                Ok(response.map(|identity| Introduction {
-                    identity,
-                    marks,
-                    joined,
-                }))
-            }
+        let answer = self.call("", |mut client| async move {
+            let response = client.who_am_i(v1::WhoAmIRequest {}).await?;
+            let joined = learn_managers(&*transport, &response);
+            let marks = authority_marks(&response);
+            Ok(response.map(|identity| Introduction {
+                identity,
+                marks,
+                joined,
+            }))
         });
         answer.result
     }
@@ -142,10 +139,10 @@ impl Session {
             name: name.to_owned(),
             administrator,
         };
-        let answer = self.call("", move |mut client| {
-            let request = request.clone();
-            async move { client.admit_identity(request).await }
-        });
+        let answer = self.call(
+            "",
+            |mut client| async move { client.admit_identity(request).await },
+        );
         answer.result.map(IdentityView::from)
     }
 
@@ -161,10 +158,10 @@ impl Session {
         let request = v1::RevokeIdentityRequest {
             name: name.to_owned(),
         };
-        let answer = self.call(name, move |mut client| {
-            let request = request.clone();
-            async move { client.revoke_identity(request).await }
-        });
+        let answer = self.call(
+            name,
+            |mut client| async move { client.revoke_identity(request).await },
+        );
         answer.result.map(|answer| answer.stopped)
     }
 
@@ -203,9 +200,8 @@ impl Session {
             renew: options.renew,
             self_renewing,
         };
-        let answer: Answer<_> = self.control().call("", Duration::ZERO, move |mut client| {
-            let request = request.clone();
-            async move { client.issue_identity(request).await }
+        let answer: Answer<_> = self.control().call("", Duration::ZERO, |mut client| async move {
+            client.issue_identity(request).await
         });
         let issued = answer.result?;
         let credentials = signing
@@ -233,10 +229,10 @@ impl Session {
             right: right.to_proto().into(),
             allow,
         };
-        let answer = self.call(region, move |mut client| {
-            let request = request.clone();
-            async move { client.change_access(request).await }
-        });
+        let answer = self.call(
+            region,
+            |mut client| async move { client.change_access(request).await },
+        );
         answer.result.map(RegionView::from)
     }
 }

@@ -73,14 +73,7 @@ impl CatalogView {
                     source: LinkError::Lost(error),
                     ..
                 }) => {
-                    let Some(pause) = backoff.next() else {
-                        return Err(Error::Unreachable {
-                            what: "the unit",
-                            address: link.address.clone(),
-                            tried: backoff.tried(),
-                            reason: describe(&error),
-                        });
-                    };
+                    let pause = backoff.for_unit(&link.address, describe(&error))?;
                     std::thread::sleep(pause);
                 }
                 Err(error) => return Err(link.read_error(error)),

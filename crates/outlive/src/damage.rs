@@ -27,11 +27,12 @@ impl Session {
             what: what.to_owned(),
             ..v1::ReportDamageRequest::default()
         };
-        let mirrors = self.control().mirrors();
-        let answer = self.control().call_within(name, Duration::ZERO, CALL, move |_| {
-            let (mut mirrors, request) = (mirrors.clone(), request.clone());
-            async move { mirrors.report_damage(request).await }
-        });
+        let mut mirrors = self.control().mirrors.clone();
+        let answer = self
+            .control()
+            .call_within(name, Duration::ZERO, CALL, |_| async move {
+                mirrors.report_damage(request).await
+            });
         let failed = |error: &Error| tracing::info!(region = name, %error, "cannot report damage");
         answer.result.inspect_err(failed).is_ok()
     }
@@ -50,9 +51,8 @@ impl Session {
         };
         let answer = self
             .control()
-            .call_within(name, Duration::ZERO, within, move |mut manager| {
-                let request = request.clone();
-                async move { manager.describe_region(request).await }
+            .call_within(name, Duration::ZERO, within, |mut manager| async move {
+                manager.describe_region(request).await
             });
         let region = answer.result.ok()?;
         Some(region.is_damaged || region.members.iter().any(|it| it.damage() != v1::Damage::None))

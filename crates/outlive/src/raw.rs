@@ -322,14 +322,7 @@ impl RawRegion {
                 }
                 Err(error) => return Err(link.error(error)),
             };
-            let Some(pause) = backoff.next() else {
-                return Err(Error::Unreachable {
-                    what: "the unit",
-                    address: link.address.clone(),
-                    tried: backoff.tried(),
-                    reason,
-                });
-            };
+            let pause = backoff.for_unit(&link.address, reason)?;
             drop(link);
             std::thread::sleep(pause);
         }

@@ -191,14 +191,7 @@ impl Scrubber {
             if self.pace.bytes() > before {
                 backoff = Backoff::new(self.session.options().retry_for);
             }
-            let Some(pause) = backoff.next() else {
-                return Err(Error::Unreachable {
-                    what: "the unit",
-                    address: link.address.clone(),
-                    tried: backoff.tried(),
-                    reason: lost,
-                });
-            };
+            let pause = backoff.for_unit(&link.address, lost)?;
             if progress(0).is_break() {
                 return Err(Error::Closed);
             }

@@ -135,10 +135,10 @@ impl Session {
             copies: spec.copies,
             min_copies: spec.min_copies,
         };
-        let answer = self.call(name, move |mut client| {
-            let request = request.clone();
-            async move { client.create_region(request).await }
-        });
+        let answer = self.call(
+            name,
+            |mut client| async move { client.create_region(request).await },
+        );
         match answer {
             // An attempt that broke off may have created the region. A manager of an earlier
             // release ignores the mark; then the region must be unused, and as requested.
@@ -220,9 +220,8 @@ impl Session {
             name: name.clone(),
             room,
         };
-        let answer = self.call(&name, move |mut client| {
-            let request = request.clone();
-            async move { client.describe_region(request).await }
+        let answer = self.call(&name, |mut client| async move {
+            client.describe_region(request).await
         });
         answer.result
     }
@@ -236,10 +235,10 @@ impl Session {
         let request = v1::DeleteRegionRequest {
             name: name.to_owned(),
         };
-        let answer = self.call(name, move |mut client| {
-            let request = request.clone();
-            async move { client.delete_region(request).await }
-        });
+        let answer = self.call(
+            name,
+            |mut client| async move { client.delete_region(request).await },
+        );
         match answer {
             // The attempt that broke off has deleted the region.
             Answer {
@@ -268,10 +267,10 @@ impl Session {
         let request = v1::AddressContextRequest {
             name: name.to_owned(),
         };
-        let answer = self.call(name, move |mut client| {
-            let request = request.clone();
-            async move { client.address_context(request).await }
-        });
+        let answer = self.call(
+            name,
+            |mut client| async move { client.address_context(request).await },
+        );
         answer.result.map(AddressContext::from)
     }
 
@@ -312,9 +311,8 @@ impl Session {
             generation,
             region_id: id.0.to_vec(),
         };
-        let answer = self.control.call(name, retry_for, move |mut client| {
-            let request = request.clone();
-            async move { client.resize_region(request).await }
+        let answer = self.control.call(name, retry_for, |mut client| async move {
+            client.resize_region(request).await
         });
         answer.result.map(RegionView::from)
     }
@@ -334,10 +332,10 @@ impl Session {
             replaced_generation: replaced.map_or(0, |(_, generation)| generation),
             replaced_id: replaced.map(|(id, _)| id.0.to_vec()).unwrap_or_default(),
         };
-        let answer = self.call(name, move |mut client| {
-            let request = request.clone();
-            async move { client.rename_region(request).await }
-        });
+        let answer = self.call(
+            name,
+            |mut client| async move { client.rename_region(request).await },
+        );
         match answer {
             // The attempt that broke off may have renamed the region.
             Answer {

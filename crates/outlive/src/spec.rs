@@ -81,15 +81,7 @@ impl RegionSpec {
     pub fn raw(size: u64) -> Self {
         Self {
             kind: RegionKind::Raw,
-            size,
-            slots: 0,
-            max_snapshot: 0,
-            owners: Vec::new(),
-            readers: Vec::new(),
-            keep_for: Duration::ZERO,
-            raw_part: 0,
-            copies: 0,
-            min_copies: 0,
+            ..Self::checkpoint(size)
         }
     }
 

@@ -34,11 +34,8 @@ impl Session {
             max_age_s: Some(crate::session::seconds(max_age).into()),
             ..v1::ArchiveStatus::default()
         };
-        let client = self.control().archives.clone();
-        let answer = self.call(name, move |_| {
-            let (mut client, report) = (client.clone(), report.clone());
-            async move { client.report_archive(report).await }
-        });
+        let mut client = self.control().archives.clone();
+        let answer = self.call(name, |_| async move { client.report_archive(report).await });
         answer.result.map(drop)
     }
 
@@ -61,10 +58,9 @@ impl Session {
 
     fn send_archive_status(&self, report: ArchiveStatus) -> Result<u64> {
         let (control, region) = (self.control(), report.region.clone());
-        let client = control.archives.clone();
-        let answer = control.call_within(&region, Duration::ZERO, ATTEMPT, move |_| {
-            let (mut client, report) = (client.clone(), report.clone());
-            async move { client.report_archive(report).await }
+        let mut client = control.archives.clone();
+        let answer = control.call_within(&region, Duration::ZERO, ATTEMPT, |_| async move {
+            client.report_archive(report).await
         });
         answer.result.map(|answer| answer.unix_ms)
     }

@@ -16,14 +16,11 @@ impl Session {
     /// [`Error::Unreachable`](crate::Error::Unreachable);
     /// [`Error::NoAccess`](crate::Error::NoAccess) for an identity that was revoked.
     pub fn console_link(&self) -> Result<Option<(String, Option<Duration>)>> {
-        let client = self.control().console.clone();
-        let answer = self.control().call("", self.options().retry_for, move |_| {
-            let mut client = client.clone();
-            async move {
-                match client.console_link(ConsoleLinkRequest {}).await {
-                    Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                    answer => answer.map(|link| link.map(Some)),
-                }
+        let mut client = self.control().console.clone();
+        let answer = self.control().call("", self.options().retry_for, |_| async move {
+            match client.console_link(ConsoleLinkRequest {}).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+                answer => answer.map(|link| link.map(Some)),
             }
         });
         Ok(answer

@@ -59,9 +59,9 @@ pub(crate) struct Control {
     /// `None` only during drop.
     runtime: Option<Runtime>,
     client: Client,
-    pairs: PairsClient<Channel>,
-    mirrors: MirrorsClient<Channel>,
-    units: UnitsClient<Channel>,
+    pub(crate) pairs: PairsClient<Channel>,
+    pub(crate) mirrors: MirrorsClient<Channel>,
+    pub(crate) units: UnitsClient<Channel>,
     archives: ArchivesClient<Channel>,
     site_backup: SiteBackupClient<Channel>,
     console: ConsoleClient<Channel>,
@@ -100,24 +100,17 @@ impl Control {
                 async move { connecting.await.map(TokioIo::new) }
             }))
         };
-        let pairs = PairsClient::new(channel.clone());
-        let mirrors = MirrorsClient::new(channel.clone());
-        let units = UnitsClient::new(channel.clone());
-        let archives = ArchivesClient::new(channel.clone());
-        let site_backup = SiteBackupClient::new(channel.clone());
-        let console = ConsoleClient::new(channel.clone());
-        let takeovers = TakeoversClient::new(channel.clone());
-        let client = ManagerClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
+        let client = ManagerClient::new(channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES);
         Ok(Self {
             runtime: Some(runtime),
             client,
-            pairs,
-            mirrors,
-            units,
-            archives,
-            site_backup,
-            console,
-            takeovers,
+            pairs: PairsClient::new(channel.clone()),
+            mirrors: MirrorsClient::new(channel.clone()),
+            units: UnitsClient::new(channel.clone()),
+            archives: ArchivesClient::new(channel.clone()),
+            site_backup: SiteBackupClient::new(channel.clone()),
+            console: ConsoleClient::new(channel.clone()),
+            takeovers: TakeoversClient::new(channel),
             transport,
             address: address.to_owned(),
             renewal_due: Arc::default(),
@@ -126,21 +119,6 @@ impl Control {
 
     pub(crate) fn transport(&self) -> &Arc<dyn Transport> {
         &self.transport
-    }
-
-    /// A client for the manager's service for process pairs.
-    pub(crate) fn pairs(&self) -> PairsClient<Channel> {
-        self.pairs.clone()
-    }
-
-    /// A client for the manager's service for mirrored regions.
-    pub(crate) fn mirrors(&self) -> MirrorsClient<Channel> {
-        self.mirrors.clone()
-    }
-
-    /// A client for the manager's service for its units.
-    pub(crate) fn units(&self) -> UnitsClient<Channel> {
-        self.units.clone()
     }
 
     pub(crate) fn address(&self) -> &str {

@@ -46,6 +46,16 @@ impl Backoff {
         (self.tried() + pause < self.retry_for).then_some(pause)
     }
 
+    /// The next pause before the unit at `address` is tried again, which has failed for `reason`.
+    pub(crate) fn for_unit(&mut self, address: &str, reason: String) -> Result<Duration> {
+        self.next().ok_or_else(|| Error::Unreachable {
+            what: "the unit",
+            address: address.to_owned(),
+            tried: self.tried(),
+            reason,
+        })
+    }
+
     /// Time since the first attempt.
     pub(crate) fn tried(&self) -> Duration {
         self.began.elapsed()

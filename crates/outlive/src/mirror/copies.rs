@@ -264,12 +264,11 @@ impl Copies {
             unit: unit.to_vec(),
             what: what.to_owned(),
         };
-        let mirrors = session.control().mirrors();
+        let mut mirrors = session.control().mirrors.clone();
         let answer = session
             .control()
-            .call_within(name, Duration::ZERO, REPORT, move |_| {
-                let (mut mirrors, request) = (mirrors.clone(), request.clone());
-                async move { mirrors.report_damage(request).await }
+            .call_within(name, Duration::ZERO, REPORT, |_| async move {
+                mirrors.report_damage(request).await
             });
         let failed =
             |error: &Error| tracing::warn!(region = name, %error, "cannot report damage to the manager");

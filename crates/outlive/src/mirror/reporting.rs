@@ -139,10 +139,9 @@ pub(crate) fn report_checks(
 
 fn call(session: &Session, name: &str, request: v1::TendRequest) -> Result<v1::TendResponse> {
     let control = session.control();
-    let mirrors = control.mirrors();
-    let answer = control.call_within(name, Duration::ZERO, CALL, move |_| {
-        let (mut mirrors, request) = (mirrors.clone(), request.clone());
-        async move { mirrors.tend(request).await }
+    let mut mirrors = control.mirrors.clone();
+    let answer = control.call_within(name, Duration::ZERO, CALL, |_| async move {
+        mirrors.tend(request).await
     });
     answer.result
 }

@@ -23,11 +23,10 @@ impl Scrubber {
                 rate: self.rate.unwrap_or(0),
                 scrub,
             };
-            let mirrors = control.mirrors();
+            let mut mirrors = control.mirrors.clone();
             // The manager answers when the scrub has ended, or after a moment.
-            let answer = control.call(name, self.session.options().retry_for, move |_| {
-                let (mut mirrors, request) = (mirrors.clone(), request.clone());
-                async move { mirrors.scrub_region(request).await }
+            let answer = control.call(name, self.session.options().retry_for, |_| async move {
+                mirrors.scrub_region(request).await
             });
             let answer = answer.result?;
             let since = answer.bytes_read.saturating_sub(read);

@@ -25,12 +25,15 @@ impl Session {
         }
     }
 
-    fn count_grant(&self, opened: &v1::Opened) {
-        if let (Some(known), Some(region)) = (&self.grants, &opened.region) {
+    /// Returns the region's id and the granted generation.
+    fn count_grant(&self, opened: &v1::Opened) -> Option<(Vec<u8>, u64)> {
+        let region = opened.region.as_ref()?;
+        if let Some(known) = &self.grants {
             let (before, now) = (region.generation.wrapping_sub(1), region.generation);
             // Fails if another process has had a generation in between.
             let _ = known.compare_exchange(before, now, Ordering::Relaxed, Ordering::Relaxed);
         }
+        Some((region.id.clone(), region.generation))
     }
 
     /// Connects as the primary of a new generation.
@@ -59,11 +62,7 @@ impl Session {
                 return self.reconnect_grant(name, region_id, (*generation, owner), left);
             }
             let opened = self.open(name, left, request.clone())?;
-            self.count_grant(&opened);
-            granted = opened
-                .region
-                .as_ref()
-                .map(|region| (region.id.clone(), region.generation));
+            granted = self.count_grant(&opened);
             Ok(opened)
         })
     }
@@ -176,16 +175,11 @@ impl Session {
                 return self.reconnect_grant(name, region_id, (*generation, owner), left);
             }
             let request = request.clone();
-            let answer = self.control.call(name, left, move |mut client| {
-                let request = request.clone();
-                async move { client.takeover_region(request).await }
+            let answer = self.control.call(name, left, |mut client| async move {
+                client.takeover_region(request).await
             });
             let opened = answer.result?;
-            self.count_grant(&opened);
-            granted = opened
-                .region
-                .as_ref()
-                .map(|region| (region.id.clone(), region.generation));
+            granted = self.count_grant(&opened);
             Ok(opened)
         })
     }
@@ -203,9 +197,8 @@ impl Session {
             generation,
             region_id: id.0.to_vec(),
         };
-        let answer = self.control.call(name, retry_for, move |mut client| {
-            let request = request.clone();
-            async move { client.close_region(request).await }
+        let answer = self.control.call(name, retry_for, |mut client| async move {
+            client.close_region(request).await
         });
         match answer {
             // The attempt that broke off has closed the region.
@@ -247,9 +240,8 @@ impl Session {
             mirrors: true,
             owner: label(owner),
         };
-        let answer = self.control.call(name, retry_for, move |mut client| {
-            let request = request.clone();
-            async move { client.reconnect_region(request).await }
+        let answer = self.control.call(name, retry_for, |mut client| async move {
+            client.reconnect_region(request).await
         });
         answer.result
     }
@@ -263,9 +255,8 @@ impl Session {
         let (began, mut waiting, mut may_be_granted) = (Instant::now(), None, false);
         loop {
             let sent = request.clone();
-            let answer = self.control.call(name, retry_for, move |mut client| {
-                let request = sent.clone();
-                async move { client.open_region(request).await }
+            let answer = self.control.call(name, retry_for, |mut client| async move {
+                client.open_region(sent).await
             });
             may_be_granted |= answer.ambiguous;
             // An attempt that broke off may have made this process the owner. The manager gives up

@@ -69,12 +69,14 @@ impl Session {
             timeout_ms: millis(timeout),
             order: order.into(),
         };
-        let (pairs, within) = (self.control.pairs(), timeout.saturating_add(SWITCHOVER_MARGIN));
+        let (mut pairs, within) = (
+            self.control.pairs.clone(),
+            timeout.saturating_add(SWITCHOVER_MARGIN),
+        );
         let answer = self
             .control
-            .call_within(pair, self.options.retry_for, within, move |_| {
-                let (mut pairs, request) = (pairs.clone(), request.clone());
-                async move { pairs.direct(request).await }
+            .call_within(pair, self.options.retry_for, within, |_| async move {
+                pairs.direct(request).await
             });
         answer
             .result
@@ -105,10 +107,7 @@ impl Session {
             pair,
             Duration::ZERO,
             timeout.saturating_add(SWITCHOVER_MARGIN),
-            move |mut client| {
-                let request = request.clone();
-                async move { client.switchover(request).await }
-            },
+            |mut client| async move { client.switchover(request).await },
         );
         answer.result.map(|done| SwitchoverView {
             old_primary: done.old_primary,
@@ -129,15 +128,12 @@ impl Session {
             pair: pair.to_owned(),
             timeout_ms: millis(timeout),
         };
-        let pairs = self.control.pairs();
+        let mut pairs = self.control.pairs.clone();
         let answer = self.control.call_within(
             pair,
             Duration::ZERO,
             timeout.saturating_add(SWITCHOVER_MARGIN),
-            move |_| {
-                let (mut pairs, request) = (pairs.clone(), request.clone());
-                async move { pairs.rehome(request).await }
-            },
+            |_| async move { pairs.rehome(request).await },
         );
         answer.result.map(|done| RehomeView {
             primary: done.primary,
@@ -225,10 +221,10 @@ impl Session {
             asks: true,
             ..v1::ReportMemberRequest::default()
         };
-        let answer = self.call(pair, move |mut client| {
-            let request = request.clone();
-            async move { client.report_member(request).await }
-        });
+        let answer = self.call(
+            pair,
+            |mut client| async move { client.report_member(request).await },
+        );
         answer.result.map(MemberOrders::from)
     }
 
@@ -252,9 +248,8 @@ impl Session {
                 member.reached = self.reaches.of(&pair);
             }
         }
-        let answer = self.control.call(&pair, Duration::ZERO, move |mut client| {
-            let request = request.clone();
-            async move { client.report_member(request).await }
+        let answer = self.control.call(&pair, Duration::ZERO, |mut client| async move {
+            client.report_member(request).await
         });
         if self.unreported.lasts(answer.result.is_err(), Instant::now())
             && let Err(error) = &answer.result

@@ -67,10 +67,7 @@ impl Session {
             host: unit.host.clone(),
             witness: unit.witness,
         };
-        let added = self.call_units(move |mut client| {
-            let request = request.clone();
-            async move { client.add_unit(request).await }
-        });
+        let added = self.call_units(|mut client| async move { client.add_unit(request).await });
         added.map(|member| member.id).map_err(|error| match error {
             Error::Unreachable {
                 what: UNIT_OF_MANAGER,
@@ -95,10 +92,7 @@ impl Session {
     /// [`Error::NoSpace`] if no other unit has room; [`Error::NoAccess`], [`Error::Invalid`].
     pub fn drain_unit(&self, id: &[u8]) -> Result<Vec<String>> {
         let request = v1::DrainUnitRequest { unit: id.to_vec() };
-        let drained = self.call_units(move |mut client| {
-            let request = request.clone();
-            async move { client.drain_unit(request).await }
-        });
+        let drained = self.call_units(|mut client| async move { client.drain_unit(request).await });
         drained.map(|answer| answer.regions)
     }
 
@@ -141,16 +135,13 @@ impl Session {
             unit: id.to_vec(),
             accept_loss,
         };
-        self.call_units(move |mut client| {
-            let request = request.clone();
-            async move {
-                let Err(status) = client.remove_unit(request).await else {
-                    return Ok(Response::new(None));
-                };
-                match status.control_error() {
-                    Some(why) if why.code == v1::ErrorCode::UnitInUse => Ok(Response::new(Some(why.message))),
-                    _ => Err(status),
-                }
+        self.call_units(|mut client| async move {
+            let Err(status) = client.remove_unit(request).await else {
+                return Ok(Response::new(None));
+            };
+            match status.control_error() {
+                Some(why) if why.code == v1::ErrorCode::UnitInUse => Ok(Response::new(Some(why.message))),
+                _ => Err(status),
             }
         })
     }
@@ -177,11 +168,8 @@ impl Session {
             copies,
             min_copies,
         };
-        let mirrors = self.control.mirrors();
-        let answer = self.call(name, move |_| {
-            let (mut mirrors, request) = (mirrors.clone(), request.clone());
-            async move { mirrors.mirror_region(request).await }
-        });
+        let mut mirrors = self.control.mirrors.clone();
+        let answer = self.call(name, |_| async move { mirrors.mirror_region(request).await });
         answer.result.map(RegionView::from)
     }
 
@@ -221,7 +209,7 @@ impl Session {
         F: FnOnce(UnitsClient<Channel>) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<Response<T>, Status>> + Send,
     {
-        let units = self.control.units();
-        self.call("", move |_| call(units.clone())).result
+        let units = self.control.units.clone();
+        self.call("", move |_| call(units)).result
     }
 }
