@@ -1,9 +1,10 @@
 //! Heaps, whose roots are numpy arrays. `outlive/_arrays.py` has the part that knows numpy.
 
+use std::ptr::NonNull;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use outlive_heap::{Finder, KeepMapped, Options};
+use outlive_heap::{Finder, KeepMapped, Options, RootType};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -80,6 +81,24 @@ impl Heap {
         done.map_err(|error| of_heap_with(error, &message))
     }
 
+    /// An array that shares the bytes of the root which `find` returns.
+    fn view<'py>(
+        &self,
+        shape: &Bound<'py, PyAny>,
+        dtype: Option<&Bound<'py, PyAny>>,
+        find: impl FnOnce(&mut outlive_heap::Heap, &RootType) -> outlive_heap::Result<NonNull<u8>> + Send,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let (form, wanted) = form(shape, dtype)?;
+        let root = self.with(shape.py(), |heap| {
+            Ok(Root {
+                address: find(heap, &wanted)?.as_ptr().expose_provenance(),
+                bytes: wanted.bytes,
+                _mapping: heap.keep_mapped(),
+            })
+        })?;
+        form.call_method1("view", (root,))
+    }
+
     /// Closes the heap, and returns whether that has discarded changes.
     fn end(&self, py: Python<'_>, has_failed: bool) -> PyResult<bool> {
         let close = |mut heap: outlive_heap::Heap| {
@@ -104,27 +123,39 @@ impl Heap {
         shape: &Bound<'py, PyAny>,
         dtype: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let py = shape.py();
-        let form = py
-            .import("outlive._arrays")?
-            .call_method1("Form", (shape, dtype))?;
-        let (bytes, fingerprint) = (
-            form.getattr("bytes")?.extract()?,
-            form.getattr("fingerprint")?.extract()?,
-        );
-        let root = self.with(py, |heap| {
-            let address = heap
-                .root(name, bytes, fingerprint)?
-                .start
-                .as_ptr()
-                .expose_provenance();
-            Ok(Root {
-                address,
-                bytes,
-                _mapping: heap.keep_mapped(),
-            })
+        self.view(shape, dtype, |heap, wanted| {
+            Ok(heap.typed_root(name, wanted)?.start)
+        })
+    }
+
+    /// If the heap has a layout of `migrates_from`, calls `convert(heap, layout)`, commits once
+    /// with the program's layout, and waits. An exception ends the heap without a commit.
+    fn migrate(slf: &Bound<'_, Self>, convert: &Bound<'_, PyAny>) -> PyResult<()> {
+        let (py, this) = (slf.py(), slf.get());
+        let Some(layout) = this.with(py, outlive_heap::Heap::begin_migration)? else {
+            return Ok(());
+        };
+        let Err(error) = convert.call1((slf, layout)) else {
+            return this.with(py, outlive_heap::Heap::finish_migration);
+        };
+        let cause = error.to_string();
+        this.with(py, |heap| {
+            heap.fail_migration(&cause);
+            Ok(())
         })?;
-        form.call_method1("view", (root,))
+        Err(error)
+    }
+
+    /// During a migration, removes an array from the heap, and returns a copy of it.
+    #[pyo3(signature = (name, shape, dtype=None))]
+    fn take_array<'py>(
+        &self,
+        name: &str,
+        shape: &Bound<'py, PyAny>,
+        dtype: Option<&Bound<'py, PyAny>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.view(shape, dtype, |heap, wanted| heap.take_root(name, wanted))?
+            .call_method0("copy")
     }
 
     /// Commits the changes to all arrays atomically, and waits. Returns a receipt.
@@ -221,6 +252,22 @@ impl Heap {
         let has_failed = !closing.call_method1("is_normal_end", (error,))?.is_truthy()?;
         after_block(self.end(kind.py(), has_failed).map(drop), error)
     }
+}
+
+/// An array's `Form`, and its type as a root.
+pub(crate) fn form<'py>(
+    shape: &Bound<'py, PyAny>,
+    dtype: Option<&Bound<'py, PyAny>>,
+) -> PyResult<(Bound<'py, PyAny>, RootType)> {
+    let form = shape
+        .py()
+        .import("outlive._arrays")?
+        .call_method1("Form", (shape, dtype))?;
+    let wanted = RootType::new(
+        form.getattr("bytes")?.extract()?,
+        form.getattr("fingerprint")?.extract()?,
+    );
+    Ok((form, wanted))
 }
 
 /// How full a heap is, and what protects it; see `Heap.status`.

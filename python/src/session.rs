@@ -276,10 +276,12 @@ impl Session {
     /// `suspect_after` seconds within one call is replaced, so a standby needs a longer `timeout`.
     /// The heap grows for new arrays, up to `max_size`. Without that, it grows only for an array
     /// that is at most four times as large as the heap, and not if release 0.1.0 created it.
+    /// `migrates_from` lists other layout numbers that `Heap.migrate` converts. `arrays` maps names
+    /// to `(shape, dtype)`, so that a heap with other arrays is refused before it is taken over.
     /// The rest is as for `open`.
     #[pyo3(signature = (
         name, *, size=None, layout=0, timeout=None, finder=None, check=false, suspect_after=3.0, copies=0,
-        owner="", level=None, max_size=None
+        owner="", level=None, max_size=None, migrates_from=None, arrays=None
     ))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn heap(
@@ -296,12 +298,21 @@ impl Session {
         owner: &str,
         level: Option<LevelName>,
         max_size: Option<Size>,
+        migrates_from: Option<Vec<u64>>,
+        arrays: Option<&Bound<'_, pyo3::types::PyMapping>>,
     ) -> PyResult<Heap> {
         self.warn_of_other_copies(py, name, copies, 0)?;
         let mut options = outlive_heap::Options::new(size.map_or(0, |size| size.0).try_into()?);
         options.max_size = max_size.map(|size| size.0.try_into()).transpose()?;
         options.retry_for = self.arguments.1.map(duration).transpose()?;
         options.layout = layout;
+        options.migrates_from = migrates_from.unwrap_or_default();
+        for array in arrays.map(|it| it.items()).transpose()?.into_iter().flatten() {
+            let (name, (shape, dtype)): (String, (Bound<'_, PyAny>, Bound<'_, PyAny>)) = array.extract()?;
+            options
+                .roots
+                .push((Some(name), crate::heap::form(&shape, Some(&dtype))?.1));
+        }
         options.finder = finder.map(|finder| finder.0);
         options.checks |= check;
         options.suspect_after = duration(suspect_after)?;

@@ -144,3 +144,29 @@ def test_a_service_that_ends_by_an_exception_is_missed(server, session, name):
     assert b"NO PRIMARY" in subprocess.check_output(status)
     session.heap(name, owner="grid").close()
     assert b"NO PRIMARY" not in subprocess.check_output(status)
+
+
+def test_a_changed_array_is_refused_before_the_fence_or_migrated(session, name):
+    with session.heap(name, size="1MiB") as heap:
+        heap.array("rows", 3, "int64")[:] = 7
+        heap.commit()
+    arrays = {"rows": (3, "float64")}
+    with pytest.raises(outlive.Invalid, match="another type"):
+        session.heap(name, arrays=arrays)
+    assert session.describe(name).generation == 1
+
+    def convert(heap, layout):
+        assert layout == 0
+        old = heap.take_array("rows", 3, "int64")
+        heap.array("rows", 3)[:] = old / 2
+
+    def fail(heap, layout):
+        convert(heap, layout)
+        raise KeyError
+
+    with pytest.raises(KeyError), session.heap(name, layout=1, migrates_from=[0]) as heap:
+        heap.migrate(fail)
+    for _ in range(2):
+        with session.heap(name, layout=1, migrates_from=[0], arrays=arrays) as heap:
+            heap.migrate(convert)
+            assert heap.array("rows", 3).tolist() == [3.5] * 3

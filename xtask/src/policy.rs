@@ -56,6 +56,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-fabric/src/verbs/sys/library.rs",
     "crates/outlive-fabric/src/verbs/sys/queue.rs",
     "crates/outlive-heap/src/sys/mapping.rs",
+    "crates/outlive-heap/src/sys/peek.rs",
     "crates/outlive-heap/src/sys/placeholders.rs",
     "crates/outlive-heap/src/sys/userfaultfd.rs",
     "crates/outlive-layout/src/checksum/x86_64.rs",

@@ -71,6 +71,10 @@ private:
     // Bids have negative prices, so both sides begin with their best.
     std::pmr::map<int64_t, Queue> sides[2];
     std::pmr::unordered_map<uint64_t, Resting> resting;
+
+public:
+    // With this list, a build whose Order or Resting has changed is refused.
+    using outlive_members = std::tuple<uint64_t, uint64_t, decltype(sides), decltype(resting)>;
 };
 
 int main() try {
@@ -89,5 +93,5 @@ int main() try {
     }
 } catch (const outlive::Error &error) {
     std::fprintf(stderr, "book: %s\n", error.what());
-    return error.code();
+    return error.code() == OUTLIVE_STOPPED ? 0 : error.code();
 }

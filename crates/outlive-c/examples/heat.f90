@@ -11,7 +11,7 @@ program heat
   real(c_double), pointer :: u(:, :)
 
   call get_command_argument(1, name)
-  call heap%own(name, size=2_c_size_t**20)
+  call heap%own(name, size=2_c_size_t**20, roots=[outlive_array('u', 0.0_c_double, [n, n])])
   call c_f_pointer(heap%root('step', 8_c_size_t), step)
   call c_f_pointer(heap%root('u', 8_c_size_t*n*n), u, [n, n])
   if (step == 0) u(:, 1) = 100

@@ -15,13 +15,17 @@ static void must(int code) {
 
 int main(int argc, char **argv) {
     outlive_heap_options options = {.struct_size = sizeof options, .size = 1 << 20, .layout = 1};
+    /* A build with another `struct word` is refused. */
+    outlive_root list = {.name = "newest", .size = sizeof(struct word *),
+                         .parts = {sizeof(struct word), offsetof(struct word, text)}};
+    options.roots = &list, options.root_count = 1;
     outlive_session *session;
     outlive_heap *heap;
     void *root;
     must(outlive_connect(NULL, &session));
     must(outlive_heap_open(session, "words", &options, &heap));
     must(outlive_heap_own(heap, OUTLIVE_FOREVER));
-    must(outlive_heap_root(heap, "newest", sizeof(struct word *), &root, NULL));
+    must(outlive_heap_root(heap, list.name, list.size, &root, NULL));
 
     struct word **newest = root;
     for (int i = 1; i < argc; i++) {

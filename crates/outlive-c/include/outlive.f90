@@ -7,7 +7,7 @@ module outlive
   use, intrinsic :: iso_fortran_env, only: error_unit
   implicit none
   private
-  public :: outlive_heap, outlive_heap_info, outlive_message
+  public :: outlive_heap, outlive_heap_info, outlive_message, outlive_root, outlive_array
 
   type, bind(c) :: outlive_heap_info
     integer(c_size_t) :: size = 0, used = 0
@@ -23,7 +23,35 @@ module outlive
     procedure :: own => heap_own, root => heap_root, touch => heap_touch, status => heap_status
     procedure :: commit => heap_commit, wait => heap_wait, set_layout => heap_set_layout
     procedure :: rollback => heap_rollback, trim => heap_trim, close => heap_close
+    procedure :: migrate => heap_migrate, take_root => heap_take_root
   end type
+
+  ! A root and its type; see outlive_array.
+  type :: outlive_root
+    character(128, c_char), private :: name = c_null_char, form = c_null_char
+    integer(c_size_t) :: size = 0
+  end type
+
+  type, bind(c) :: c_root
+    type(c_ptr) :: name = c_null_ptr
+    integer(c_size_t) :: size = 0, parts(16) = 0
+    type(c_ptr) :: language = c_null_ptr, type_name = c_null_ptr, form = c_null_ptr
+    type(c_ptr) :: caveat = c_null_ptr, guarded_resource = c_null_ptr
+  end type
+
+  abstract interface
+    subroutine converter(heap, layout)
+      import
+      type(outlive_heap), intent(inout) :: heap
+      integer, intent(in) :: layout
+    end subroutine
+  end interface
+
+  type :: conversion
+    procedure(converter), pointer, nopass :: convert => null()
+  end type
+
+  character(8, c_char), target :: language = 'Fortran'//c_null_char
 
   type, bind(c) :: heap_options
     integer(c_size_t) :: struct_size = 0, size = 0
@@ -33,6 +61,10 @@ module outlive
     integer(c_int32_t) :: level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0
     integer(c_int32_t) :: finder = 0, flags = 0
     integer(c_size_t) :: max_size = 0
+    type(c_ptr) :: migrates_from = c_null_ptr
+    integer(c_size_t) :: migrates_from_count = 0
+    type(c_ptr) :: roots = c_null_ptr
+    integer(c_size_t) :: root_count = 0
   end type
 
   integer(c_int), parameter :: forever = -1
@@ -71,6 +103,17 @@ module outlive
       type(c_ptr), value :: heap, is_new
       character(kind=c_char), intent(in) :: name(*)
       integer(c_size_t), value :: size
+      type(c_ptr), intent(inout) :: root
+    end function
+    integer(c_int) function outlive_heap_migrate(heap, convert, user) bind(c)
+      import
+      type(c_ptr), value :: heap, user
+      type(c_funptr), value :: convert
+    end function
+    integer(c_int) function outlive_heap_take_root(heap, wanted, root) bind(c)
+      import
+      type(c_ptr), value :: heap
+      type(c_root), intent(in) :: wanted
       type(c_ptr), intent(inout) :: root
     end function
     integer(c_int) function outlive_heap_touch(heap, bytes, size) bind(c)
@@ -117,7 +160,8 @@ contains
 
   ! Connects as the command does, and follows the heap's owner until this process owns it.
   ! Close the heap before another call.
-  subroutine heap_own(heap, name, size, layout, copies, stat, owner, max_size, retry_for_ms)
+  subroutine heap_own(heap, name, size, layout, copies, stat, owner, max_size, retry_for_ms, &
+                      migrates_from, roots)
     class(outlive_heap), intent(inout) :: heap
     character(*), intent(in) :: name
     integer(c_size_t), intent(in) :: size
@@ -125,11 +169,15 @@ contains
     integer, intent(out), optional :: stat
     character(*), intent(in), optional :: owner
     integer(c_size_t), intent(in), optional :: max_size
+    integer, intent(in), optional :: migrates_from(:)
+    type(outlive_root), intent(in), optional, target :: roots(:)
+    integer(c_int64_t), allocatable, target :: layouts(:)
+    type(c_root), allocatable, target :: declared(:)
     character(:, c_char), allocatable, target :: label
     type(heap_options) :: options
     type(c_ptr) :: session
     integer(c_int) :: code
-    integer :: ignored
+    integer :: ignored, i
     if (c_associated(heap%handle)) then
       ! The library refuses this, with its message.
       call conclude(outlive_heap_own(heap%handle, 0_c_int), stat)
@@ -145,6 +193,16 @@ contains
     if (present(owner)) then
       label = trim(owner)//c_null_char
       options%owner = c_loc(label)
+    end if
+    if (present(migrates_from)) options%migrates_from_count = ubound(migrates_from, 1)
+    if (options%migrates_from_count > 0) then
+      layouts = migrates_from
+      options%migrates_from = c_loc(layouts)
+    end if
+    if (present(roots)) options%root_count = ubound(roots, 1)
+    if (options%root_count > 0) then
+      declared = [(for_c(roots(i)), i = 1, ubound(roots, 1))]
+      options%roots = c_loc(declared)
     end if
     code = outlive_connect(c_null_ptr, session)
     if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
@@ -163,6 +221,67 @@ contains
     integer, intent(out), optional :: stat
     root = c_null_ptr
     call conclude(outlive_heap_root(heap%handle, trim(name)//c_null_char, size, root, c_null_ptr), stat)
+  end function
+
+  ! A root with elements like `mold`, for the `roots` of own. Without `extents` it is a scalar.
+  type(outlive_root) function outlive_array(name, mold, extents) result(root)
+    character(*), intent(in) :: name
+    class(*), intent(in) :: mold
+    integer, intent(in), optional :: extents(:)
+    character(128) :: element, dimensions
+    select type (mold)
+    type is (real(c_float)); element = 'real'
+    type is (real(c_double)); element = 'real'
+    type is (complex(c_float)); element = 'complex'
+    type is (complex(c_double)); element = 'complex'
+    class default; element = 'bits'
+    end select
+    root%size = storage_size(mold)/8
+    dimensions = ''
+    if (present(extents)) then
+      root%size = root%size*product(int(extents, c_size_t))
+      write (dimensions, '(*(:, " x ", i0))') extents
+    end if
+    write (root%form, '(a, i0, 2a)') trim(element), storage_size(mold), trim(dimensions), c_null_char
+    root%name = trim(name(:min(len(name), len(root%name) - 1)))//c_null_char
+  end function
+
+  type(c_root) function for_c(root)
+    type(outlive_root), intent(in), target :: root
+    for_c%name = c_loc(root%name)
+    for_c%size = root%size
+    for_c%language = c_loc(language)
+    for_c%form = c_loc(root%form)
+  end function
+
+  ! If the heap has a layout of `migrates_from`, calls `convert`, commits once, and waits.
+  subroutine heap_migrate(heap, convert, stat)
+    class(outlive_heap), intent(inout) :: heap
+    procedure(converter) :: convert
+    integer, intent(out), optional :: stat
+    type(conversion), target :: user
+    user%convert => convert
+    call conclude(outlive_heap_migrate(heap%handle, c_funloc(call_converter), c_loc(user)), stat)
+  end subroutine
+
+  integer(c_int) function call_converter(user, handle, layout) bind(c, name='')
+    type(c_ptr), value :: user, handle
+    integer(c_int64_t), value :: layout
+    type(conversion), pointer :: wanted
+    type(outlive_heap) :: heap
+    call c_f_pointer(user, wanted)
+    heap%handle = handle
+    call wanted%convert(heap, int(layout))
+    call_converter = 0
+  end function
+
+  ! In a conversion: finds a root and frees its name. Its data stay valid until the conversion ends.
+  type(c_ptr) function heap_take_root(heap, wanted, stat) result(root)
+    class(outlive_heap), intent(in) :: heap
+    type(outlive_root), intent(in), target :: wanted
+    integer, intent(out), optional :: stat
+    root = c_null_ptr
+    call conclude(outlive_heap_take_root(heap%handle, for_c(wanted), root), stat)
   end function
 
   ! For bytes that MPI has received by RDMA or from another process, or that a GPU has written.

@@ -26,7 +26,7 @@ extern "C" {
 /* The exit codes of the `outlive` command. */
 enum {
     OUTLIVE_FAILURE = 1,
-    OUTLIVE_USAGE = 2, /* also: the heap has another layout number */
+    OUTLIVE_USAGE = 2, /* also: the heap has another layout number, or a root another type */
     OUTLIVE_NO_SUCH_REGION = 3,
     OUTLIVE_EXISTS = 4,   /* the region holds something else than a heap */
     OUTLIVE_FULL = 5,     /* the journal or the heap is full, or the set is too large */
@@ -37,7 +37,7 @@ enum {
     OUTLIVE_UNREACHABLE = 10,
     OUTLIVE_CORRUPT = 11,
     OUTLIVE_MEDIA_FAILED = 12,
-    OUTLIVE_FOUND = 13,     /* a heap's check has findings */
+    OUTLIVE_FOUND = 13,     /* a heap's check has findings, or its guard refuses a commit */
     OUTLIVE_STOPPED = 19,   /* `outlive stop` has ended the heap: exit, and stay down */
     OUTLIVE_TIMED_OUT = 124 /* as of timeout(1); the commit goes on, so wait again */
 };
@@ -161,10 +161,22 @@ enum {
     /* A heap of 128 MiB or more starts the process `outlive-keeper`, so that a standby need not
      * wait while a killed owner's memory is freed. It shares this process's memory and keeps its
      * present rights, so do without it before setuid() or exec, and under Valgrind. */
-    OUTLIVE_HEAP_NO_KEEPER = 2
+    OUTLIVE_HEAP_NO_KEEPER = 2,
+    /* In C++, commits accept containers that allocate outside the heap; see outlive.hpp. */
+    OUTLIVE_HEAP_NO_GUARD = 4
 };
 
 enum { OUTLIVE_HEAP_LOCAL_SIZE = 65536 };
+
+/* A root and its type. The heap remembers the type, and refuses a program with another one. */
+typedef struct outlive_root {
+    const char *name;
+    size_t size;
+    size_t parts[16]; /* sizeof, alignof and offsetof of what the root holds or points to */
+    /* Only outlive.hpp and outlive.f90 set the rest. */
+    const char *language, *type_name, *form, *caveat;
+    const void *guarded_resource;
+} outlive_root;
 
 typedef struct outlive_heap_options {
     size_t struct_size;
@@ -182,6 +194,12 @@ typedef struct outlive_heap_options {
      * but not for a block that is more than four times as large as the heap. A heap that release
      * 0.1.0 created grows in use only if this is set. */
     size_t max_size;
+    /* Other layout numbers that are accepted, because outlive_heap_migrate can convert them. */
+    const uint64_t *migrates_from;
+    size_t migrates_from_count;
+    /* The roots that the program will ask for. Open or own refuse another type before the fence. */
+    const outlive_root *roots;
+    size_t root_count;
 } outlive_heap_options;
 
 typedef struct outlive_heap_info {
@@ -201,8 +219,11 @@ int outlive_heap_open(outlive_session *session, const char *name,
  * It does not take over during `outlive pause`, and returns OUTLIVE_STOPPED after a stop. */
 int outlive_heap_own(outlive_heap *heap, int timeout_ms);
 /* Finds the block with this name, or creates it filled with zeroes. It is aligned to 64 bytes,
- * keeps its size, and is never freed. */
+ * and keeps its size. Only a migration frees it. */
 int outlive_heap_root(outlive_heap *heap, const char *name, size_t size, void **root, bool *is_new);
+/* The same, for a root whose type is not among the options. */
+int outlive_heap_typed_root(outlive_heap *heap, const outlive_root *wanted, void **root,
+                            bool *is_new);
 /* NULL after a failure. An alignment of 0 is malloc's. The block is not zeroed. If it does not fit,
  * the call waits while the heap grows. No block moves, and the next commit is a snapshot. */
 void *outlive_heap_alloc(outlive_heap *heap, size_t size, size_t alignment);
@@ -215,7 +236,7 @@ int outlive_heap_touch(outlive_heap *heap, const void *bytes, size_t size);
 /* Begins to commit all changes atomically. The program may write again when this returns. It waits
  * only if the journal is full, or if the changes exceed half of it (a quarter of the heap). They
  * then become a snapshot, which standbys must load. An error ends the heap, and a standby takes
- * over, unless OUTLIVE_HEAP_CHECK has found a missed change or a damaged allocator. */
+ * over, except after OUTLIVE_FOUND, before a migration, or if a check finds a damaged allocator. */
 int outlive_heap_commit(outlive_heap *heap, uint64_t *sequence);
 /* As outlive_wait. Reply to a client only after this. It waits while fewer mirrors are in sync than
  * the region's --min-copies. */
@@ -234,7 +255,15 @@ int outlive_heap_trim(outlive_heap *heap);
  * Numbers, padding and freed blocks can look like such pointers, and unaligned or tagged ones are
  * not found. Damage to the allocator, as by a write after free, is an error. */
 int outlive_heap_check(outlive_heap *heap);
-/* To migrate: open with the old number, convert the data, set the new one, and commit. */
+/* Converts the data from this layout. It must not commit, throw or jump out. A result other than 0
+ * becomes that of the migration. */
+typedef int outlive_convert(void *user, outlive_heap *heap, uint64_t layout);
+/* Call this directly after outlive_heap_own. If the heap has a layout of `migrates_from`, it calls
+ * `convert`, commits once with the program's layout, and waits. An error ends the heap. */
+int outlive_heap_migrate(outlive_heap *heap, outlive_convert *convert, void *user);
+/* In a conversion: finds a root and frees its name. Its block is freed when `convert` returns. */
+int outlive_heap_take_root(outlive_heap *heap, const outlive_root *wanted, void **root);
+/* Changes the layout number with the next commit, and forgets the roots' types. Prefer migrate. */
 int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);
 /* Waits for all commits, unmaps the heap, and lets a standby take over. Does not commit.
  * In an outage it gives up after retry_for_ms, by default 10,000. */

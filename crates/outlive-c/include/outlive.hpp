@@ -2,11 +2,13 @@
 //
 // A container in a heap must be a std::pmr one that uses Heap::resource(). Roots and their members
 // get it, and pmr containers pass it on to pmr elements. An element of your own type that has a pmr
-// member needs an allocator_type, or else that member uses malloc. OUTLIVE_HEAP_CHECK=1 finds that.
+// member needs an allocator_type, or a member that is constructed with the resource. A commit that
+// finds a container with other memory commits nothing, and throws an Error with OUTLIVE_FOUND.
 #ifndef OUTLIVE_HPP
 #define OUTLIVE_HPP
 
 #include "outlive.h"
+#include "outlive_types.hpp"
 
 #include <cstdio>
 #include <cstdlib>
@@ -18,6 +20,7 @@
 #include <string>
 #include <type_traits>
 #include <utility>
+#include <vector>
 
 namespace outlive {
 
@@ -85,6 +88,29 @@ struct RestoreDefault {
     ~RestoreDefault() { std::pmr::set_default_resource(previous); }
 };
 
+// A constructor may throw, so one more byte of a root records that it has returned. Types that C
+// has, too, do without it.
+template <class T>
+inline constexpr bool is_plain = (std::is_scalar_v<T> || std::is_aggregate_v<T>) &&
+                                 std::is_trivially_copyable_v<T> &&
+                                 std::is_nothrow_default_constructible_v<T>;
+
+template <class T> outlive_root root_of(const char *name) {
+    const Type &type = type_of<T>();
+    return {name, sizeof(T) + !is_plain<T>, {}, "C++", type.name.c_str(), type.form.c_str(),
+            type.caveat.c_str(), type.needs_guard ? std::pmr::new_delete_resource() : nullptr};
+}
+
+// The types for which the program calls root() anywhere. They are known before main() begins.
+inline auto &root_types() {
+    static auto *const types = new std::set<outlive_root (*)(const char *)>;
+    return *types;
+}
+
+template <class T> struct Asked {
+    [[gnu::constructor(101)]] static void note() { root_types().insert(root_of<T>); }
+};
+
 } // namespace detail
 
 class Session {
@@ -100,6 +126,17 @@ private:
     std::unique_ptr<outlive_session, detail::Close> session_;
 };
 
+// Up to 16 layout numbers, as in {1, 2}.
+struct Layouts {
+    std::array<uint64_t, 16> numbers{};
+    size_t count = 0;
+
+    constexpr Layouts() = default;
+    constexpr Layouts(std::initializer_list<uint64_t> all) {
+        for (uint64_t number : all) numbers.at(count++) = number;
+    }
+};
+
 // See outlive_heap_options.
 struct HeapOptions {
     size_t size = 0;
@@ -108,6 +145,7 @@ struct HeapOptions {
     const char *owner = nullptr;
     uint32_t level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0, finder = 0, flags = 0;
     size_t max_size = 0;
+    Layouts migrates_from = {};
 };
 
 // Valid while its heap is.
@@ -133,12 +171,16 @@ public:
         return heap;
     }
 
-    // Opens the heap as a standby.
+    // Opens the heap as a standby. This or own_within() refuses it if a root's type has changed.
     Heap(const Session &session, const std::string &name, const HeapOptions &with = {}) {
+        is_guarded_ = !(with.flags & OUTLIVE_HEAP_NO_GUARD);
+        std::vector<outlive_root> roots;
+        for (auto root_of : detail::root_types()) roots.push_back(root_of(nullptr));
         outlive_heap_options options = {
             sizeof options, with.size, with.layout, with.address, with.owner, with.level,
             with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags,
-            with.max_size};
+            with.max_size, with.migrates_from.numbers.data(), with.migrates_from.count,
+            roots.data(), roots.size()};
         outlive_heap *heap;
         throw_if(outlive_heap_open(session.get(), name.c_str(), &options, &heap));
         heap_.reset(heap);
@@ -159,14 +201,13 @@ public:
     template <class T, class... Arguments> T &root(const std::string &name, Arguments &&...arguments) {
         static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
         static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
-        // A constructor may throw, so one more byte records that it has returned. Types that C
-        // has, too, do without it.
-        constexpr bool is_plain = (std::is_scalar_v<T> || std::is_aggregate_v<T>) &&
-                                  std::is_trivially_copyable_v<T> &&
-                                  std::is_nothrow_default_constructible_v<T>;
+        if (false) detail::Asked<T>::note(); // Compiling this call registers the type.
+        constexpr bool is_plain = detail::is_plain<T>;
+        outlive_root wanted = detail::root_of<T>(name.c_str());
+        if (!is_guarded_) wanted.guarded_resource = nullptr;
         void *place;
         bool is_new;
-        throw_if(outlive_heap_root(get(), name.c_str(), sizeof(T) + !is_plain, &place, &is_new));
+        throw_if(outlive_heap_typed_root(get(), &wanted, &place, &is_new));
         char *is_constructed = static_cast<char *>(place) + sizeof(T);
         if (is_plain ? is_new : !*is_constructed) {
             detail::RestoreDefault restore{std::pmr::set_default_resource(resource())};
@@ -174,6 +215,37 @@ public:
                 .construct(static_cast<T *>(place), std::forward<Arguments>(arguments)...);
             if (!is_plain) *is_constructed = 1;
         }
+        return *std::launder(static_cast<T *>(place));
+    }
+
+    // If the heap has a layout of `migrates_from`, calls convert(layout), commits once with the
+    // program's layout, and waits. An exception ends the heap, which then keeps its old layout.
+    template <class Convert> void migrate(Convert &&convert) {
+        std::exception_ptr thrown;
+        auto attempt = [&](uint64_t layout) -> int {
+            try {
+                convert(layout);
+                for (auto [root, destroy] : std::exchange(taken_, {})) destroy(root);
+                return 0;
+            } catch (...) {
+                thrown = std::current_exception();
+                return OUTLIVE_FAILURE;
+            }
+        };
+        auto call = [](void *user, outlive_heap *, uint64_t layout) {
+            return (*static_cast<decltype(attempt) *>(user))(layout);
+        };
+        int code = outlive_heap_migrate(get(), call, &attempt);
+        if (thrown) std::rethrow_exception(thrown);
+        throw_if(code);
+    }
+
+    // In a conversion: finds a root and frees its name. It is destroyed after the conversion.
+    template <class T> T &take_root(const std::string &name) {
+        outlive_root wanted = detail::root_of<T>(name.c_str());
+        void *place;
+        throw_if(outlive_heap_take_root(get(), &wanted, &place));
+        taken_.emplace_back(place, [](void *root) { std::destroy_at(static_cast<T *>(root)); });
         return *std::launder(static_cast<T *>(place));
     }
 
@@ -205,6 +277,8 @@ public:
 private:
     std::unique_ptr<outlive_heap, detail::Close> heap_;
     std::pmr::memory_resource *resource_ = nullptr;
+    bool is_guarded_ = true;
+    std::vector<std::pair<void *, void (*)(void *)>> taken_;
 };
 
 } // namespace outlive

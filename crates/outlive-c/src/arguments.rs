@@ -35,6 +35,18 @@ impl Text {
     }
 }
 
+/// `const T *`, followed by a `size_t` with their number.
+#[derive(Clone, Copy, Default)]
+#[repr(C)]
+pub(crate) struct List<T>(*const T, usize);
+
+impl<T> List<T> {
+    pub(crate) fn read(&self) -> Result<&[T]> {
+        // SAFETY: see the module.
+        unsafe { array(self.0, self.1) }
+    }
+}
+
 /// `T *` for a result.
 #[repr(transparent)]
 pub(crate) struct Out<'a, T>(Option<&'a mut MaybeUninit<T>>);

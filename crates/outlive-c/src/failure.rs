@@ -18,7 +18,7 @@ pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 pub(crate) struct Failure {
     code: c_int,
-    message: String,
+    pub(crate) message: String,
 }
 
 impl Failure {
@@ -65,6 +65,17 @@ pub(crate) fn code_of(body: impl FnOnce() -> Result<()>) -> c_int {
     // Destructors of static objects run after the thread's storage is gone.
     let _ = MESSAGE.try_with(|last| last.replace(message));
     failure.code
+}
+
+/// The outcome of a callback that returns a code. It keeps the message of a call that failed in it.
+pub(crate) fn of_callback(what: &str, callback: impl FnOnce() -> c_int) -> Result<()> {
+    let earlier = MESSAGE.take();
+    let code = callback();
+    match MESSAGE.replace(earlier).to_string_lossy() {
+        _ if code == 0 => Ok(()),
+        cause if cause.is_empty() => Err(Failure::new(code, format!("{what} has ended with code {code}"))),
+        cause => Err(Failure::new(code, cause)),
+    }
 }
 
 pub(crate) fn last_message() -> *const c_char {

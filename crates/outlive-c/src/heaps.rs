@@ -4,20 +4,22 @@
 //! Exported names begin with `outlive_`, so they replace no other symbol. Nothing else is unsafe.
 #![allow(unsafe_code)]
 
-use std::ffi::c_int;
+use std::ffi::{c_int, c_void};
 use std::ptr::NonNull;
 use std::sync::Mutex;
 
 use outlive::Session;
-use outlive_heap::{Address, Finder, Standby};
+use outlive_heap::{Address, Finder, RootType, Standby};
 
-use crate::arguments::{Growing, Out, Text, choice, duration, level, timeout};
+use crate::arguments::{Growing, List, Out, Text, choice, duration, level, timeout};
 use crate::commits::{Commits, Receipt};
-use crate::failure::{FOUND, Failure, Result, USAGE, code_of};
+use crate::failure::{FOUND, Failure, Result, USAGE, code_of, of_callback};
 use crate::handle::{self, Borrowed, Owned, lock, poisoned};
 
 const CHECKS: u32 = 1;
 const NO_KEEPER: u32 = 2;
+/// `outlive.hpp` acts on it.
+const NO_GUARD: u32 = 4;
 
 /// `outlive_heap_options`
 #[derive(Clone, Copy, Default)]
@@ -35,7 +37,26 @@ struct Options {
     finder: u32,
     flags: u32,
     max_size: usize,
+    migrates_from: List<u64>,
+    roots: List<Root>,
 }
+
+/// `outlive_root`
+#[derive(Clone, Copy, Default)]
+#[repr(C)]
+struct Root {
+    name: Text,
+    size: usize,
+    parts: [usize; 16],
+    language: Text,
+    type_name: Text,
+    form: Text,
+    caveat: Text,
+    guarded_resource: usize,
+}
+
+/// `outlive_convert`
+type Convert = Option<extern "C" fn(user: *mut c_void, heap: Borrowed<'_, Heap>, layout: u64) -> c_int>;
 
 /// `outlive_heap_info`
 #[derive(Default)]
@@ -111,6 +132,66 @@ extern "C" fn outlive_heap_root(
         let found = as_owner(heap, |heap| heap.root(name, size, 0))?;
         *root = Some(found.start);
         is_new.offer(found.is_new);
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_typed_root(
+    heap: Borrowed<'_, Heap>,
+    wanted: Option<&Root>,
+    root: Out<'_, Pointer>,
+    is_new: Out<'_, bool>,
+) -> c_int {
+    code_of(|| {
+        let (root, wanted) = (
+            root.required("root")?,
+            wanted.ok_or_else(|| Failure::null("wanted"))?,
+        );
+        let (name, its_type) = (wanted.name.name()?, wanted.convert()?);
+        let found = as_owner(heap, |heap| {
+            if wanted.guarded_resource != 0 {
+                heap.guard_containers(wanted.guarded_resource);
+            }
+            heap.typed_root(name, &its_type)
+        })?;
+        *root = Some(found.start);
+        is_new.offer(found.is_new);
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_migrate(heap: Borrowed<'_, Heap>, convert: Convert, user: *mut c_void) -> c_int {
+    code_of(|| {
+        let convert = convert.ok_or_else(|| Failure::null("convert"))?;
+        let Some(layout) = as_owner(heap, |heap| heap.begin_migration())? else {
+            return Ok(());
+        };
+        let Err(failure) = of_callback("the conversion", || convert(user, heap, layout)) else {
+            return as_owner(heap, |heap| heap.finish_migration());
+        };
+        as_owner(heap, |heap| {
+            heap.fail_migration(&failure.message);
+            Ok(())
+        })?;
+        Err(failure)
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_take_root(
+    heap: Borrowed<'_, Heap>,
+    wanted: Option<&Root>,
+    root: Out<'_, Pointer>,
+) -> c_int {
+    code_of(|| {
+        let (root, wanted) = (
+            root.required("root")?,
+            wanted.ok_or_else(|| Failure::null("wanted"))?,
+        );
+        let (name, its_type) = (wanted.name.name()?, wanted.convert()?);
+        *root = Some(as_owner(heap, |heap| heap.take_root(name, &its_type))?);
         Ok(())
     })
 }
@@ -222,12 +303,18 @@ extern "C" fn outlive_heap_abandon(heap: Owned<Heap>) -> c_int {
 
 impl Options {
     fn convert(&self) -> Result<outlive_heap::Options> {
-        if self.flags & !(CHECKS | NO_KEEPER) != 0 {
+        if self.flags & !(CHECKS | NO_KEEPER | NO_GUARD) != 0 {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
         }
         let mut options = outlive_heap::Options::new(self.size);
         options.max_size = Some(self.max_size).filter(|size| *size > 0);
         options.layout = self.layout;
+        options.migrates_from = self.migrates_from.read()?.to_vec();
+        for root in self.roots.read()? {
+            options
+                .roots
+                .push((root.name.optional("name")?.map(str::to_owned), root.convert()?));
+        }
         options.address = match self.address {
             0 => Address::Fixed,
             address => Address::At(address),
@@ -245,6 +332,19 @@ impl Options {
         options.checks |= self.flags & CHECKS != 0;
         options.starts_keeper = self.flags & NO_KEEPER == 0;
         Ok(options)
+    }
+}
+
+impl Root {
+    fn convert(&self) -> Result<RootType> {
+        let text = |text: Text| Result::Ok(text.optional("a root's type")?.unwrap_or_default().to_owned());
+        let mut it = RootType::new(self.size, 0);
+        (it.language, it.name) = (text(self.language)?, text(self.type_name)?);
+        (it.form, it.caveat) = (text(self.form)?, text(self.caveat)?);
+        if let Some(last) = self.parts.iter().rposition(|part| *part != 0) {
+            (it.language, it.form) = ("C".to_owned(), format!("{:?}", &self.parts[..=last]));
+        }
+        Ok(it)
     }
 }
 

@@ -278,3 +278,54 @@ fn a_service_that_ends_by_an_exception_is_missed() {
         );
     }
 }
+
+#[test]
+fn a_commit_refuses_containers_that_allocate_outside_the_heap() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        bench.run("c++ -std=c++20 -Icrate/include crate/tests/programs/outside.cpp liboutlive.so.0; ./a.out");
+    }
+}
+
+#[test]
+fn types_keep_their_descriptions() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        bench.run(
+            "c++ -std=c++17 -Wall -Wextra -Werror -Icrate/include crate/tests/programs/forms.cpp; ./a.out",
+        );
+    }
+}
+
+#[test]
+fn an_added_member_is_refused_before_the_fence() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        let build = "c++ -std=c++20 -Icrate/include crate/tests/programs/changes.cpp liboutlive.so.0";
+        assert_eq!(bench.run(&format!("{build}; ./a.out; ./a.out")), "");
+        let refusal = bench.run(&format!("{build} -DMORE; ./a.out"));
+        assert!(refusal.contains("(int64,int32,int32)"), "{refusal}");
+        assert_eq!(bench.server.session().describe("bank").unwrap().generation, 2);
+    }
+}
+
+#[test]
+fn a_changed_struct_behind_a_pointer_is_refused_in_c() {
+    let bench = Bench::new();
+    let build = "cc -Icrate/include words.c liboutlive.so.0";
+    bench.run(&format!("cp crate/examples/words.c .; {build}; ./a.out one"));
+    let refusal = bench.run(&format!(
+        "sed -i 's/char text/long count; &/' words.c; {build}; ! ./a.out 2>&1"
+    ));
+    assert!(refusal.contains("holds `[8, 8]`"), "{refusal}");
+    assert_eq!(bench.server.session().describe("words").unwrap().generation, 1);
+}
+
+#[test]
+fn an_array_in_fortran_is_refused_or_migrated() {
+    let bench = Bench::new();
+    if bench.has("gfortran", "gfortran --version") {
+        bench.run("gfortran crate/include/outlive.f90 crate/tests/programs/migrates.f90 liboutlive.so.0");
+        assert_eq!(bench.run("./a.out"), "2 42\n");
+    }
+}

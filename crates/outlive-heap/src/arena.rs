@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! heap:        span | first root | occupied classes (2) | first free block of each class |
-//!              edition | free bytes | blocks
+//!              types | edition | free bytes | blocks
 //! used block:  tag | the program's bytes, aligned to 16
 //! free block:  tag | next | previous | ... | size
 //! tag:         MARK | size | FOLLOWS_FREE | FREE
@@ -30,6 +30,8 @@ pub(crate) const FIRST_ROOT: usize = 8;
 /// Two words with a bit for each class that has a free block.
 const OCCUPIED: usize = 16;
 const LISTS: usize = 32;
+/// The word that leads to the [types](crate::types) of the roots, or is 0.
+pub(crate) const TYPES: usize = 2048 - 4 * WORD_BYTES;
 /// The word that says which defaults the heap has. Release 0.1.0 leaves it alone.
 pub(crate) const EDITION: usize = 2048 - 3 * WORD_BYTES;
 /// The word that counts the bytes of free blocks. Release 0.1.0 does not keep it, so no allocation
@@ -118,6 +120,18 @@ impl Arena<'_> {
             block = end;
         }
         Ok(())
+    }
+
+    /// Keeps those of the ascending `places` that lie in used blocks. It visits every block.
+    pub(crate) fn keep_used<T>(&mut self, places: &mut Vec<(usize, T)>) {
+        let (mut end, mut is_used) = (FIRST_BLOCK, false);
+        places.retain(|(offset, _)| {
+            while end <= *offset {
+                let Ok(tag) = self.tag(end) else { return false };
+                (end, is_used) = (end + (tag & SIZE), tag & FREE == 0);
+            }
+            is_used
+        });
     }
 
     pub(crate) fn read(&mut self, offset: usize) -> Result<usize> {

@@ -74,7 +74,7 @@ fn readable(line: &str) -> Option<(Range<usize>, &str)> {
     Some((range, name))
 }
 
-fn locate(view: &mut View, offset: usize) -> Location {
+pub(crate) fn locate(view: &mut View, offset: usize) -> Location {
     Location {
         address: view.mapping.address() + offset,
         root: Arena(view).root_at(offset),

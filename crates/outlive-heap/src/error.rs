@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::Findings;
+use crate::{Findings, Location};
 
 /// Every error of a heap.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -18,8 +18,8 @@ pub enum Error {
     NotAHeap { region: String },
     /// The heap has another [layout number](crate::Options::layout).
     #[error(
-        "heap {region} has layout {found}, and this program expects {expected}: open it with \
-         {found}, convert the data, set the new layout and commit"
+        "heap {region} has layout {found}, and this program expects {expected}: run a build for \
+         layout {found}, or one that migrates from it"
     )]
     Layout {
         region: String,
@@ -46,6 +46,13 @@ pub enum Error {
     /// [Checking](crate::Options::checks) has found changes that the finder missed.
     #[error("nothing was committed, and the next commit includes these changes: {0}")]
     Missed(Findings),
+    /// A C++ container in the heap uses other memory, so no successor would have its elements.
+    #[error(
+        "nothing was committed, because the {container} at {at} allocates outside the heap: use its \
+         std::pmr version, and construct it with the heap's resource() or give the class around it an \
+         allocator_type (if these are uninitialised bytes instead, initialise them)"
+    )]
+    Outside { container: &'static str, at: Location },
     /// An operator has run `outlive stop`. The program should exit, and not be restarted.
     #[error("an operator has stopped heap {region}, which keeps all its commits")]
     Stopped { region: String },
@@ -64,7 +71,7 @@ impl Error {
             Self::NotAHeap { .. } => 4,
             Self::Full { .. } => 5,
             Self::Unusable { .. } | Self::Overwritten { .. } => 11,
-            Self::Missed(_) => 13,
+            Self::Missed(_) | Self::Outside { .. } => 13,
             Self::Stopped { .. } => 19,
         }
     }
@@ -84,6 +91,11 @@ impl Error {
                     | Overwritten { .. }
             )
         )
+    }
+
+    /// Whether a commit with this error may have written something.
+    pub(crate) fn ends_heap(&self) -> bool {
+        !matches!(self, Self::Outside { .. })
     }
 
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {

@@ -12,6 +12,7 @@ use crate::format::{Fault, HEADER_BYTES, Header, Kind};
 use crate::image::Image;
 use crate::memory::Memory;
 use crate::rescue::Rescue;
+use crate::types::Types;
 use crate::{Error, Options, Result};
 
 /// How the image relates to the backup's cursor.
@@ -131,6 +132,17 @@ impl Follower {
             self.warned_of = self.reached;
         }
         Ok(is_at_end)
+    }
+
+    /// Fails if the image has a root that the program would misread. A migration checks its result.
+    pub(crate) fn check_types(&mut self) -> Result<()> {
+        let Options { layout, roots, .. } = &self.options;
+        match self.memory.as_mut().map(Memory::view) {
+            Some(view) if view.shape.layout == *layout && !roots.is_empty() => {
+                Types::load(view).check_all(view, roots)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Why the image may lack acknowledged commits.

@@ -1,19 +1,25 @@
 //! A heap that this process owns.
 
+mod migration;
+
 use std::ptr::NonNull;
 use std::sync::{Arc, Mutex};
 
 use outlive::{Commit, Confirm, SessionOptions};
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::migration::Migration;
 use crate::arena::{Arena, EDITION};
 use crate::growth::{Grower, Shortage};
+use crate::guard::Guard;
 use crate::member::Seat;
 use crate::memory::{self, View};
 use crate::owner::Owner;
 use crate::recorder::{Recorder, lock};
+use crate::root_type::{Expected, RootType};
 use crate::roots::ROOT_ALIGNMENT;
 use crate::sys::Reservation;
+use crate::types::Types;
 use crate::{Error, Finder, Findings, Location, Options, Result, check};
 
 /// Memory whose commits outlive this process.
@@ -28,6 +34,10 @@ pub struct Heap {
     grower: Grower,
     obstacle: Option<String>,
     checks: bool,
+    is_guarded: bool,
+    types: Types,
+    expected: Vec<Expected>,
+    migration: Option<Migration>,
     /// What the last commit's check has found, so that it is not logged again.
     logged_pointers: Vec<(Location, String)>,
     /// A root that no commit holds yet.
@@ -84,7 +94,13 @@ impl Heap {
         let grower = Grower::new(options, has_new_defaults);
         grower.post(&seat.board, view.shape.size);
         seat.board.post_used(Arena(&mut view).used());
+        let migration = Migration::between(view.shape.layout, options.layout);
+        seat.board.notes().migration = migration.as_ref().map(Migration::to_string);
         Ok(Self {
+            types: Types::load(&mut view),
+            expected: options.roots.clone(),
+            migration,
+            is_guarded: false,
             view,
             owner: Owner::start(
                 recorder,
@@ -155,7 +171,12 @@ impl Heap {
     pub fn slice<T: FromBytes + IntoBytes>(&mut self, name: &str, len: usize) -> Result<&mut [T]> {
         const { assert!(size_of::<T>() > 0 && align_of::<T>() <= ROOT_ALIGNMENT) };
         let bytes = len.saturating_mul(size_of::<T>());
-        let offset = self.root(name, bytes, 0)?.start.addr().get() - self.view.mapping.address();
+        // Programs ask for their slices in loops, and a description takes time.
+        let wanted = match self.types.has_accepted(name) {
+            true => RootType::new(bytes, 0),
+            false => RootType::of::<T>(len),
+        };
+        let offset = self.typed_root(name, &wanted)?.start.addr().get() - self.view.mapping.address();
         let data = &mut self.view.mapping.bytes_mut()[offset..offset + bytes];
         Ok(<[T]>::mut_from_bytes(data).unwrap_or_else(|_| unreachable!("size and alignment are checked")))
     }
@@ -175,16 +196,29 @@ impl Heap {
     /// then saved as a snapshot, which standbys must load.
     ///
     /// # Errors
-    /// [`Error::Missed`] or [`Error::Overwritten`] in the checking mode. Any other error ends the
-    /// heap, such as [`outlive::Error::Fenced`], and a standby takes over.
+    /// [`Error::Missed`] or [`Error::Overwritten`] in the checking mode; [`Error::Outside`];
+    /// [`outlive::Error::Invalid`] until a [migration](Self::migrate) is done. Any other error ends
+    /// the heap, such as [`outlive::Error::Fenced`], and a standby takes over.
     pub fn commit(&mut self) -> Result<Commit> {
         self.ensure_alive()?;
+        self.ensure_migrated()?;
         if self.checks {
             self.check_commit()?;
         }
-        self.new_root = None;
+        let has_types = self.types.store(&mut self.view);
         let committed = lock(&self.owner).commit(&mut self.view);
-        committed.inspect_err(|error| self.failure = Some(error.clone()))
+        self.seat.board.notes().mistake = match &committed {
+            Ok(_) => {
+                (self.new_root, self.types.is_committed) = (None, has_types);
+                None
+            }
+            Err(error) if error.ends_heap() => {
+                self.failure = Some(error.clone());
+                None
+            }
+            Err(refusal) => Some(refusal.to_string()),
+        };
+        committed
     }
 
     /// Like [`commit`](Self::commit), but returns `None` instead of beginning one in an outage.
@@ -204,6 +238,7 @@ impl Heap {
     /// roots, and later writes through those would be lost.
     pub fn rollback(&mut self) -> Result<()> {
         self.ensure_alive()?;
+        self.ensure_migrated()?;
         if let Some(name) = &self.new_root {
             return Err(Error::invalid(format!(
                 "a rollback would remove the new root {name:?}: commit after creating roots"
@@ -275,7 +310,8 @@ impl Heap {
     }
 
     /// Gives the heap another [layout number](Options::layout), atomically with the next commit.
-    /// Standbys with the old number then fail.
+    /// Standbys with the old number then fail, and the types of the roots are forgotten. Prefer
+    /// [`migrate`](Self::migrate).
     pub fn set_layout(&mut self, layout: u64) {
         self.view.shape.layout = layout;
     }
@@ -323,9 +359,9 @@ impl Heap {
     /// As there.
     pub fn abandon(mut self) -> Result<()> {
         let closed = self.give_up();
-        self.seat
-            .board
-            .leave(Some(&Error::invalid("its program has failed")));
+        let mistake = self.seat.board.notes().mistake.take();
+        let why = mistake.unwrap_or_else(|| "its program has failed".to_owned());
+        self.seat.board.leave(Some(&Error::invalid(why)));
         closed
     }
 
@@ -346,21 +382,54 @@ impl Heap {
 
 /// Access by pointers, for other languages.
 impl Heap {
-    /// Finds or creates the block with this name, of at most 104 bytes. A root is never freed.
+    /// Finds or creates the block with this name, of at most 104 bytes. Only a migration frees it.
     /// `fingerprint` identifies its type; 0 matches every type.
     ///
     /// # Errors
     /// [`outlive::Error::Invalid`] if the root has another size or fingerprint; otherwise as for
     /// [`allocate`](Self::allocate).
     pub fn root(&mut self, name: &str, bytes: usize, fingerprint: u64) -> Result<Root> {
-        let (offset, is_new) = self.with_room(|arena| arena.root(name, bytes, fingerprint))?;
-        if is_new {
-            self.new_root = Some(name.to_owned());
+        self.typed_root(name, &RootType::new(bytes, fingerprint))
+    }
+
+    /// Like [`root`](Self::root), and compares the type with that of the root's earlier users. A
+    /// type without a form has the one that was [declared](Options::roots).
+    ///
+    /// # Errors
+    /// As there.
+    pub fn typed_root(&mut self, name: &str, wanted: &RootType) -> Result<Root> {
+        if !self.is_converting() {
+            self.ensure_migrated()?;
         }
-        Ok(Root {
-            start: self.view.mapping.pointer(offset),
-            is_new,
-        })
+        let found = self.with_room(|arena| arena.root(name, wanted.bytes, wanted.fingerprint));
+        let root = found.and_then(|(offset, is_new)| {
+            if is_new {
+                self.new_root = Some(name.to_owned());
+            }
+            let declared = self.expected.iter().find(|(root, it)| {
+                wanted.language.is_empty() && root.as_deref() == Some(name) && it.bytes == wanted.bytes
+            });
+            let wanted = declared.map_or(wanted, |(_, it)| it);
+            if self.is_converting() {
+                // A root that is converted in place would keep its old type.
+                self.types.check(name, wanted)?;
+            }
+            self.types.accept(self.view.shape.layout, name, wanted)?;
+            let start = self.view.mapping.pointer(offset);
+            Ok(Root { start, is_new })
+        });
+        if let Err(error @ Error::Region(outlive::Error::Invalid { .. })) = &root {
+            self.seat.board.notes().mistake = Some(error.to_string());
+        }
+        root
+    }
+
+    /// From now on, commits refuse C++ containers that allocate [outside](Error::Outside) the heap.
+    /// `resource` is the address of `std::pmr::new_delete_resource()`.
+    pub fn guard_containers(&mut self, resource: usize) {
+        if !std::mem::replace(&mut self.is_guarded, true) {
+            lock(&self.owner).recorder.guard = Some(Guard::new(resource));
+        }
     }
 
     /// Allocates a block with any content. It counts as [touched](Self::touch). If it does not fit,

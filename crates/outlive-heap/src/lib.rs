@@ -37,13 +37,16 @@
 //!
 //! - Each snapshot holds exactly one commit, and needs no update.
 //! - Changes are applied only to the commit before them.
-//! - A standby checks the layout number and maps the address before it fences the owner.
+//! - A standby checks the layout number and the declared types, and maps the address, before it
+//!   fences the owner.
+//! - A migration is one commit.
 //! - An owner that obeys `switchover` or `stop` first completes every commit that has begun.
 //! - A failed commit ends the heap. Open it again to learn what the region holds.
 
 mod arena;
 mod check;
 mod comparison;
+mod containers;
 mod error;
 mod finder;
 mod findings;
@@ -51,6 +54,7 @@ mod follower;
 #[doc(hidden)]
 pub mod format;
 mod growth;
+mod guard;
 mod handover;
 mod heap;
 mod image;
@@ -61,9 +65,11 @@ mod owner;
 mod recorder;
 mod region;
 mod rescue;
+mod root_type;
 mod roots;
 mod standby;
 mod sys;
+mod types;
 
 pub use error::Error;
 pub use finder::Finder;
@@ -73,6 +79,7 @@ pub use memory::LOCAL_BYTES;
 pub use options::{Address, Options};
 #[doc(hidden)]
 pub use region::refuse_heap;
+pub use root_type::RootType;
 pub use standby::Standby;
 
 /// The result type of this crate.

@@ -50,6 +50,10 @@ pub(crate) struct Notes {
     pub(crate) may_grow: bool,
     /// Nothing is known that would keep its region from growing.
     pub(crate) has_room: bool,
+    /// Names the migration that the owner must commit before it serves.
+    pub(crate) migration: Option<String>,
+    /// Why a root or a commit was refused. A program that ends before its next commit has failed.
+    pub(crate) mistake: Option<String>,
     /// Why the last allocation was refused.
     obstacle: String,
     order: Option<Order>,
@@ -94,7 +98,7 @@ impl Drop for Seat {
         let mut notes = self.board.notes();
         let failure = match std::thread::panicking() {
             true => "its program has panicked".to_owned(),
-            false => notes.standing.why.clone(),
+            false => notes.mistake.take().unwrap_or_else(|| notes.standing.why.clone()),
         };
         if failure.is_empty() && notes.may_finish {
             notes.standing.conditions.push(Condition::Finished);
@@ -117,6 +121,8 @@ impl Board {
                 may_finish: false,
                 may_grow: false,
                 has_room: true,
+                migration: None,
+                mistake: None,
                 obstacle: String::new(),
                 order: None,
                 standbys: None,

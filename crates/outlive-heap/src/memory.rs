@@ -61,7 +61,7 @@ pub(crate) struct Memory {
 impl Memory {
     /// Maps zeroes for the commit `stored`, if this program can use it.
     pub(crate) fn map(name: &str, stored: Header, options: &Options, method: &Method) -> Result<Self> {
-        let mut shape = agree(name, stored.shape, options.shape()?)?;
+        let mut shape = agree(name, stored.shape, options)?;
         let (local, (shared, mapping)) = match (options.address, shape.address) {
             (Address::Any, _) => places(ZONES_FOR_ANY, name)
                 .find_map(|address| map_at(address, shape.size).ok())
@@ -104,6 +104,12 @@ impl Memory {
         Ok((self.image, self.view))
     }
 
+    /// The view, for reading.
+    pub(crate) fn view(&mut self) -> &mut View {
+        self.view.top = self.image.header.top;
+        &mut self.view
+    }
+
     /// The bytes that a snapshot fills.
     pub(crate) fn content(&mut self) -> &mut [u8] {
         self.image.bytes_mut(0..self.image.header.top)
@@ -111,8 +117,9 @@ impl Memory {
 }
 
 /// The shape that a stored heap gets with this program as its owner.
-fn agree(name: &str, stored: Shape, wanted: Shape) -> Result<Shape> {
-    if stored.layout != wanted.layout {
+fn agree(name: &str, stored: Shape, options: &Options) -> Result<Shape> {
+    let wanted = options.shape()?;
+    if stored.layout != wanted.layout && !options.migrates_from.contains(&stored.layout) {
         return Err(Error::Layout {
             region: name.to_owned(),
             found: stored.layout,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use outlive::Level;
 
 use crate::format::{GRAIN_BYTES, MAX_HEAP_BYTES, Shape};
-use crate::{Error, Finder, Result};
+use crate::{Error, Finder, Result, RootType};
 
 /// Options for [`Heap::open`](crate::Heap::open).
 #[derive(Clone, Debug)]
@@ -21,6 +21,12 @@ pub struct Options {
     pub max_size: Option<usize>,
     /// The version of the program's data structures. A heap with another number is refused.
     pub layout: u64,
+    /// Other layout numbers that this program can [convert](crate::Heap::migrate). It follows and
+    /// owns such a heap, too.
+    pub migrates_from: Vec<u64>,
+    /// The types that the program will ask for, so that another type is refused before the owner is
+    /// fenced; see [`expect`](Self::expect). Without a root's name, the type's name is looked for.
+    pub roots: Vec<(Option<String>, RootType)>,
     /// Where the heap is mapped.
     pub address: Address,
     /// `None`: [`Finder::Userfaultfd`] where it is allowed, else [`Finder::Compare`].
@@ -66,6 +72,8 @@ impl Options {
             size,
             max_size: None,
             layout: 0,
+            migrates_from: Vec::new(),
+            roots: Vec::new(),
             address: Address::Any,
             finder: None,
             checks: std::env::var_os("OUTLIVE_HEAP_CHECK").is_some_and(|value| value == "1"),
@@ -76,6 +84,13 @@ impl Options {
             retry_for: None,
             starts_keeper: true,
         }
+    }
+
+    /// Declares that the program will ask for this [slice](crate::Heap::slice).
+    #[must_use]
+    pub fn expect<T>(mut self, name: &str, len: usize) -> Self {
+        self.roots.push((Some(name.to_owned()), RootType::of::<T>(len)));
+        self
     }
 
     /// The shape that these options give a new heap.

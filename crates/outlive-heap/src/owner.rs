@@ -63,10 +63,14 @@ impl Owner {
         Ok(owner)
     }
 
-    /// Records the view as the next commit. An error ends the owner.
+    /// Records the view as the next commit. Any error but a refusal ends the owner.
     pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
         let committed = self.obey()?.commit(view);
-        committed.inspect_err(|error| self.fail(error))
+        committed.inspect_err(|error| {
+            if error.ends_heap() {
+                self.fail(error);
+            }
+        })
     }
 
     /// Carries out an operator's order, if there is one. Fails once the heap is no longer owned.
@@ -158,10 +162,17 @@ impl Owner {
         self.board.leave(None);
     }
 
-    fn post(&self) {
+    pub(crate) fn post(&self) {
         let primary = &self.recorder.primary;
         let (sequence, journal) = (primary.committed(), primary.usage());
-        let mut notes = self.board.post(MemberState::Primary, primary.generation());
+        let migration = self.board.notes().migration.clone();
+        let state = if migration.is_some() {
+            MemberState::Starting
+        } else {
+            MemberState::Primary
+        };
+        let mut notes = self.board.post(state, primary.generation());
+        notes.standing.why = migration.unwrap_or_default();
         (notes.standing.sequence, notes.standing.journal) = (sequence, journal);
         notes.may_finish = true;
     }

@@ -11,6 +11,7 @@ use outlive::{Commit, Primary, Relation, bugs};
 
 use crate::comparison::Comparison;
 use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
+use crate::guard::Guard;
 use crate::image::Image;
 use crate::memory::View;
 use crate::rescue::Rescue;
@@ -27,6 +28,7 @@ const ASKS_AT_CLOSE: Duration = Duration::from_secs(1);
 pub(crate) struct Recorder {
     pub(crate) primary: Primary,
     pub(crate) rescue: Rescue,
+    pub(crate) guard: Option<Guard>,
     image: Arc<Mutex<Image>>,
     fold: Option<JoinHandle<Result<Commit>>>,
     /// The next commit must be a snapshot: one is announced, or the region lacks the image.
@@ -41,6 +43,7 @@ impl Recorder {
             primary,
             rescue,
             image: Arc::new(Mutex::new(image)),
+            guard: None,
             fold: None,
             owes_snapshot,
             is_committing: false,
@@ -65,7 +68,6 @@ impl Recorder {
 
     /// Records the view as the next commit. After an error, image and region may differ.
     pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
-        self.is_committing = true;
         let last = self.image().header;
         let header = Header {
             shape: view.shape,
@@ -74,13 +76,18 @@ impl Recorder {
         };
         self.owes_snapshot |= header.shape != last.shape;
         let pages = view.open.find(&view.mapping, view.top)?;
-        let (commit, changed) = match self.changes(&header, view.mapping.bytes(), pages.clone()) {
-            Some((changes, changed)) => {
-                drop(pages);
-                (self.commit_changes(header, &changes)?, changed)
-            }
+        let update = self.changes(&header, view.mapping.bytes(), pages);
+        match (&mut self.guard, &update) {
+            (Some(guard), Some((changes, _))) => guard.check_changes(view, changes)?,
+            (Some(guard), None) => guard.check_pages(view, lock(&self.image).bytes())?,
+            (None, _) => {}
+        }
+        self.is_committing = true;
+        let (commit, changed) = match update {
+            Some((changes, changed)) => (self.commit_changes(header, &changes)?, changed),
             None => {
                 self.announce(&header)?;
+                let pages = view.open.find(&view.mapping, view.top)?;
                 let changed = self.copy_to_image(header, view.mapping.bytes(), pages);
                 (self.save()?, changed)
             }
@@ -88,6 +95,14 @@ impl Recorder {
         (self.owes_snapshot, self.is_committing) = (false, false);
         view.open.committed(changed);
         Ok(commit)
+    }
+
+    /// Tells a former owner that the next commit is a snapshot, which may take long to prepare.
+    pub(crate) fn announce_ahead(&mut self) -> Result<()> {
+        let mut header = self.image().header;
+        header.commit = header.commit.wrapping_add(1);
+        self.owes_snapshot = true;
+        self.announce(&header)
     }
 
     /// Waits for the fold and all commits, and gives up the region.

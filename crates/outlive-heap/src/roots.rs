@@ -31,31 +31,48 @@ struct Record {
 impl Arena<'_> {
     /// The offset of a root's data, and whether this call has created it, filled with zeroes.
     pub(crate) fn root(&mut self, name: &str, bytes: usize, fingerprint: u64) -> Result<(usize, bool)> {
-        if name.len() > NAME_BYTES || name.contains('\0') {
-            return Err(Error::invalid(format!(
-                "a root's name has at most {NAME_BYTES} bytes, and no NUL"
-            )));
+        if let Some(data) = self.existing_root(name, bytes, fingerprint)? {
+            return Ok((data, false));
         }
-        let mut wanted = Record {
+        let record = Record {
             next: self.read(FIRST_ROOT)?,
             bytes,
             fingerprint,
-            name: [0; NAME_BYTES],
+            name: padded(name)?,
         };
-        wanted.name[..name.len()].copy_from_slice(name.as_bytes());
-        let Some((data, found)) = self.find_root(|_, record| record.name == wanted.name)? else {
-            return Ok((self.create_root(wanted)?, true));
+        Ok((self.create_root(record)?, true))
+    }
+
+    /// The offset of a root's data, if there is such a root. Fails if that has another type.
+    pub(crate) fn existing_root(
+        &mut self,
+        name: &str,
+        bytes: usize,
+        fingerprint: u64,
+    ) -> Result<Option<usize>> {
+        let wanted = padded(name)?;
+        let Some((data, found)) = self.find_root(|_, record| record.name == wanted)? else {
+            return Ok(None);
         };
         let difference = if found.bytes != bytes {
             format!("{} bytes, not {bytes}", found.bytes)
         } else if fingerprint != 0 && ![0, fingerprint].contains(&found.fingerprint) {
             "another type or shape".to_owned()
         } else {
-            return Ok((data, false));
+            return Ok(Some(data));
         };
         Err(Error::invalid(format!(
-            "root {name:?} has {difference}: ask for it as it was created, or use another name"
+            "root {name:?} has {difference}: ask for it as it was created, use another name, or migrate"
         )))
+    }
+
+    /// Takes the root with these `data` out of the list. Returns its block, for the caller to free.
+    pub(crate) fn unlink_root(&mut self, data: usize) -> Result<usize> {
+        let block = data - RECORD_BYTES;
+        let referrer = self.find_root(|_, record| record.next == block)?;
+        let next = self.read(block)?;
+        self.write(referrer.map_or(FIRST_ROOT, |(data, _)| data - RECORD_BYTES), next)?;
+        Ok(block)
     }
 
     /// The name of the root that contains `offset`, and the offset within its data.
@@ -106,4 +123,15 @@ impl Arena<'_> {
         self.write(FIRST_ROOT, offset)?;
         Ok(data)
     }
+}
+
+fn padded(name: &str) -> Result<[u8; NAME_BYTES]> {
+    if name.len() > NAME_BYTES || name.contains('\0') {
+        return Err(Error::invalid(format!(
+            "a root's name has at most {NAME_BYTES} bytes, and no NUL"
+        )));
+    }
+    let mut padded = [0; NAME_BYTES];
+    padded[..name.len()].copy_from_slice(name.as_bytes());
+    Ok(padded)
 }

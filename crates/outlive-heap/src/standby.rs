@@ -22,6 +22,8 @@ const BATCH_BYTES: u64 = 1 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 /// The longest such pause, and that after a failure. The owner's death ends a pause immediately.
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+/// How often a standby compares its types with those of roots that the owner may have added.
+const CHECKS_TYPES_EVERY: Duration = Duration::from_secs(1);
 /// How long a takeover waits for the manager's word on damage. The owner asks again later.
 const ASKS_AT_TAKEOVER: Duration = Duration::from_millis(100);
 /// How long a standby leaves a region that has gone back to the former owner, which may have more.
@@ -35,6 +37,7 @@ pub struct Standby {
     /// owner some seconds to connect.
     vacant: Option<u64>,
     pause: Duration,
+    types_checked: Option<Instant>,
     /// An outage is logged once.
     is_failing: bool,
     /// Since when the region has needed another owner.
@@ -94,12 +97,15 @@ impl Standby {
             open: takeover.open.clone(),
         };
         let mut follower = Follower::new(backup, rescue, options, method);
-        follower.step()?;
+        if follower.step()? {
+            follower.check_types()?;
+        }
         let mut standby = Self {
             follower,
             takeover,
             vacant: (!region.owner_alive).then_some(region.generation),
             pause: SHORTEST_PAUSE,
+            types_checked: None,
             is_failing: false,
             suspected: None,
             is_held_back: false,
@@ -176,6 +182,14 @@ impl Standby {
     fn turn(&mut self, left: Duration) -> Result<Option<Heap>> {
         let before = self.follower.backup.sequence();
         let is_at_end = self.follower.step()?;
+        if is_at_end
+            && self
+                .types_checked
+                .is_none_or(|at| at.elapsed() >= CHECKS_TYPES_EVERY)
+        {
+            self.follower.check_types()?;
+            self.types_checked = Some(Instant::now());
+        }
         self.post();
         self.pause = match self.follower.backup.sequence() == before {
             true => LONGEST_PAUSE.min(2 * self.pause),
@@ -202,6 +216,7 @@ impl Standby {
                     std::thread::sleep(left.min(LONGEST_PAUSE));
                     return Ok(None);
                 }
+                self.follower.check_types()?;
                 return self.take_over(generation).map(Some);
             }
             failed = self.failed_generation(Duration::ZERO)?;

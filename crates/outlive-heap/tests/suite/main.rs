@@ -1,6 +1,7 @@
 //! Heaps on a unit in the test's own process.
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+mod deploys;
 mod finders;
 mod growth;
 mod older_media;

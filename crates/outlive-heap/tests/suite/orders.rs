@@ -215,3 +215,18 @@ fn the_former_owner_does_not_undo_a_commit_of_its_successor() {
     assert_eq!(heap.status().unwrap_err().exit_code(), 8);
     assert_eq!(*count(&mut own(&server.session(), &options("old"))), 7);
 }
+
+#[test]
+fn the_former_owner_comes_back_after_a_crash_late_in_a_migration() {
+    let (server, mut newer) = (Server::in_memory("16MiB"), options("new"));
+    (newer.layout, newer.migrates_from) = (1, vec![0]);
+    let mut heap = deploy_badly(&server, &newer, |successor| {
+        assert_eq!(successor.begin_migration().unwrap(), Some(0));
+        *count(successor) = 7;
+        // The conversion outlasts the time after which a successor has usually settled.
+        thread::sleep(Duration::from_secs(4));
+    });
+    commit(&mut heap);
+    heap.close().unwrap();
+    assert_eq!(*count(&mut own(&server.session(), &options("old"))), 1);
+}

@@ -1,0 +1,21 @@
+// -DMORE adds a member, which takes the place of padding.
+#include <outlive.hpp>
+
+struct Account {
+    long balance;
+    int id;
+#ifdef MORE
+    int visits;
+#endif
+};
+struct Bank {
+    std::pmr::vector<Account> accounts;
+};
+
+int main() try {
+    auto heap = outlive::Heap::own(outlive::Session(), "bank", {.size = 1 << 20});
+    heap.root<Bank>("bank").accounts.emplace_back();
+    heap.commit().wait();
+} catch (const outlive::Error &error) {
+    std::puts(error.what());
+}
