@@ -12,7 +12,7 @@ mod units;
 mod unreported;
 mod upgrade;
 
-use std::hash::RandomState;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
