@@ -1,9 +1,6 @@
 """Services whose state, replies and clients survive the process that runs them."""
 
-import inspect
-import zlib
 from abc import ABC, abstractmethod
-from pathlib import Path
 
 
 class Service(ABC):
@@ -14,13 +11,19 @@ class Service(ABC):
     it depend on the order of a `set` of strings, which differs between processes.
 
     Members compare the replies of `apply`. One whose replies differ from the primary's has
-    diverged: `outlive status` warns, and it stops instead of serving from a wrong state. Members
-    whose class comes from different versions of its file do not compare, so an upgrade may change
-    replies.
+    diverged: `outlive status` warns, and it stops instead of serving from a wrong state. A
+    switchover or a clean stop passes the state on as a snapshot, so new code may behave in new
+    ways. Its `restore` must read the old code's snapshots.
     """
 
     compare_replies: bool = True
-    """Set it to False if replies may differ. A member then serves from whatever state it has."""
+    """Set it to False if replies may differ. After a crash, only the same code then takes over."""
+
+    replays_alike: bool = False
+    """Set it to True if all versions of the code reach the same state from the same requests.
+
+    A switchover then needs no snapshot, so it is fast however large the state is.
+    """
 
     @abstractmethod
     def apply(self, request: bytes, at: float) -> bytes:
@@ -28,7 +31,7 @@ class Service(ABC):
 
         `at` is the time of the request in seconds since 1970, the same in both members. An
         exception is passed on to the caller as `outlive.ServiceError`. What has changed before
-        stays changed.
+        stays changed, in both members. So check a request before you change the state.
         """
 
     def is_read_only(self, request: bytes) -> bool:  # noqa: ARG002
@@ -46,12 +49,3 @@ class Service(ABC):
     @abstractmethod
     def restore(self, snapshot: bytes) -> None:
         """Replace the state by one that `snapshot` returned, perhaps in another process."""
-
-
-def _edition(service: object) -> int:
-    """Tell versions of a service apart, by the file that defines its class."""
-    try:
-        source = Path(inspect.getfile(type(service))).read_bytes()
-    except (OSError, TypeError):
-        source = b""
-    return zlib.crc32(source + type(service).__qualname__.encode())

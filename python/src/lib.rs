@@ -36,6 +36,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     forking::register(module)?;
     waking::register(module)?;
+    member::register(module)?;
     module.add_function(wrap_pyfunction!(session::connect, module)?)?;
     module.add_function(wrap_pyfunction!(changes::changes, module)?)?;
     module.add_class::<session::Session>()?;

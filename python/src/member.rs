@@ -1,5 +1,10 @@
 //! Members of process pairs, whose service is written in Python.
 
+use std::cell::RefCell;
+use std::ops::Deref;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
 use outlive_pair::{CallError, Moment, PairConfig, Request, RestoreError, Role, RoleView, SessionId};
 use pyo3::exceptions::{PyException, PyMemoryError, PyValueError};
 use pyo3::prelude::*;
@@ -16,7 +21,39 @@ const EXCEPTION: u8 = 1;
 /// One of the two processes of a pair. It becomes primary if the pair has none, and else follows
 /// the primary, ready to take over.
 #[pyclass(frozen, module = "outlive")]
-pub(crate) struct Member(Local<outlive_pair::Member>);
+pub(crate) struct Member(Local<Arc<Joined>>);
+
+/// Leaves when it is dropped, as when `main` returns.
+struct Joined(outlive_pair::Member);
+
+impl Deref for Joined {
+    type Target = outlive_pair::Member;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        self.0.leave_in_background();
+    }
+}
+
+/// Lets the members leave while the interpreter can still write their final snapshots.
+pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    let hook = wrap_pyfunction!(leave_all, module)?;
+    module
+        .py()
+        .import("atexit")?
+        .call_method1("register", (hook,))
+        .map(drop)
+}
+
+#[pyfunction]
+fn leave_all(py: Python<'_>) {
+    py.detach(outlive_pair::Member::leave_all);
+}
 
 impl Member {
     pub(crate) fn start(
@@ -27,18 +64,19 @@ impl Member {
     ) -> PyResult<Self> {
         let state = make.call0(py)?;
         let compares = state.bind(py).getattr_opt("compare_replies")?;
-        let edition = py
-            .import("outlive.service")?
-            .call_method1("_edition", (&state,))?;
+        let is_alike = state.bind(py).getattr_opt("replays_alike")?;
+        let edition = py.import("outlive._edition")?.call_method1("of", (&state,))?;
         let service = Service {
             edition: edition.extract()?,
             compares: compares.map_or(Ok(true), |compares| compares.is_truthy())?,
+            is_alike: is_alike.map_or(Ok(false), |is_alike| is_alike.is_truthy())?,
+            refused: RefCell::default(),
             state,
             make,
         };
         let member = py.detach(|| outlive_pair::Member::start(session, config, service));
         member
-            .map(|member| Self(Local::new(member)))
+            .map(|member| Self(Local::new(Arc::new(Joined(member)))))
             .map_err(|error| PyValueError::new_err(error.to_string()))
     }
 
@@ -112,7 +150,8 @@ impl Member {
         Ok(self.0.get()?.role().stopped)
     }
 
-    /// Returns the role as soon as it is "primary", "backup" or "stopped".
+    /// Returns the role as soon as it is "primary", "backup" or "stopped". A member is a backup
+    /// only when it has applied the journal.
     fn settled(&self) -> PyResult<Call> {
         self.role_when(|view| matches!(view.role, Role::Primary | Role::Backup))
     }
@@ -127,8 +166,9 @@ impl Member {
         self.role_when(|view| view.role == Role::Stopped)
     }
 
-    /// Ends this member. A primary first answers what it has accepted, and its backup takes over
-    /// immediately.
+    /// Ends this member. A primary first answers what it has accepted and saves a snapshot, and
+    /// then its backup takes over. A member also leaves when the interpreter exits, and on a
+    /// SIGTERM that the program does not handle.
     fn leave(&self) -> Call {
         // A forked child has no member to end.
         let member = self.0.here().cloned();
@@ -179,6 +219,7 @@ fn refused(error: CallError) -> PyErr {
         CallError::Full { .. } => "Full",
         CallError::RegionMissing { .. } => "Unreachable",
         CallError::Stopped { .. } => "Closed",
+        CallError::Failed { .. } => "ServiceError",
         _ => "Invalid",
     };
     raise(class, &error.to_string(), |raised| match &error {
@@ -199,6 +240,9 @@ struct Service {
     make: Py<PyAny>,
     state: Py<PyAny>,
     compares: bool,
+    is_alike: bool,
+    /// The request for which `is_read_only` has just raised, and the reply that says so.
+    refused: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
     edition: u32,
 }
 
@@ -215,10 +259,7 @@ impl Service {
             let reply = reply.and_then(|reply| Ok(reply.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
             match reply {
                 Ok(reply) => [&[REPLY], &reply[..]].concat(),
-                Err(error) if !is_of_process(py, &error) => {
-                    [&[EXCEPTION], error.to_string().as_bytes()].concat()
-                }
-                Err(error) => end(py, &error),
+                Err(error) => as_reply(py, &error),
             }
         })
     }
@@ -230,8 +271,14 @@ impl outlive_pair::Service for Service {
             let answer = self
                 .state
                 .call_method1(py, "is_read_only", (PyBytes::new(py, request),));
-            let answer = answer.and_then(|answer| answer.extract(py));
-            answer.unwrap_or_else(|error| end(py, &error))
+            let answer = answer.and_then(|answer| answer.is_truthy(py));
+            // As a read, the request gets the exception for its reply, and uses up its number.
+            let refused = answer
+                .as_ref()
+                .err()
+                .map(|error| (request.to_vec(), as_reply(py, error)));
+            self.refused.replace(refused);
+            answer.unwrap_or(true)
         })
     }
 
@@ -243,10 +290,13 @@ impl outlive_pair::Service for Service {
     /// between versions of Python.
     fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
         match reply {
-            _ if !self.compares => None,
             [EXCEPTION, ..] => reply.split(|byte| *byte == b':').next(),
-            _ => Some(reply),
+            _ => self.compares.then_some(reply),
         }
+    }
+
+    fn replays_alike(&self) -> bool {
+        self.is_alike
     }
 
     fn edition(&self) -> u32 {
@@ -254,7 +304,10 @@ impl outlive_pair::Service for Service {
     }
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
-        self.carry_out("query", request, at)
+        match self.refused.take() {
+            Some((refused, reply)) if refused == request => reply,
+            _ => self.carry_out("query", request, at),
+        }
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -265,7 +318,7 @@ impl outlive_pair::Service for Service {
             match snapshot {
                 // Empty bytes stand for the state before the first request.
                 Ok(snapshot) => [&[REPLY], &snapshot[..]].concat(),
-                Err(error) => end(py, &error),
+                Err(error) => fail(&error),
             }
         })
     }
@@ -283,13 +336,16 @@ impl outlive_pair::Service for Service {
     }
 }
 
-/// Whether an exception says something about this process, and not about the request.
-fn is_of_process(py: Python<'_>, error: &PyErr) -> bool {
-    !error.is_instance_of::<PyException>(py) || error.is_instance_of::<PyMemoryError>(py)
+/// The reply for an exception, unless that says something about this process and not the request.
+fn as_reply(py: Python<'_>, error: &PyErr) -> Vec<u8> {
+    if !error.is_instance_of::<PyException>(py) || error.is_instance_of::<PyMemoryError>(py) {
+        error.display(py);
+        fail(error);
+    }
+    [&[EXCEPTION], error.to_string().as_bytes()].concat()
 }
 
-/// Ends the member as a crash would, and the other one takes over.
-fn end(py: Python<'_>, error: &PyErr) -> ! {
-    error.print(py);
-    panic!("the service has failed: {error}");
+/// Has the pair treat the exception like a panic of a service in Rust.
+fn fail(error: &PyErr) -> ! {
+    resume_unwind(Box::new(error.to_string()))
 }

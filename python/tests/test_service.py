@@ -104,12 +104,10 @@ def test_a_service_that_is_killed_goes_on_in_the_other_process(server, name):
             backup.kill()
 
 
-def jobs(*order, compare=True):
+def jobs(*order):
     """A service that hands out jobs in an order of its own, as `set.pop` does in each process."""
 
     class Jobs(outlive.Service):
-        compare_replies = compare
-
         def __init__(self):
             self.open = list(order)
 
@@ -127,7 +125,7 @@ def jobs(*order, compare=True):
     return Jobs
 
 
-def test_a_member_that_has_diverged_is_reported_and_does_not_serve(session, server, name):
+def test_a_member_that_has_diverged_is_reported_and_drops_its_state(session, server, name):
     first = session.join(name, jobs(b"a", b"b"), address="first", size="1MiB")
     assert first.settled().wait() == "primary"
     second = server.connect().join(name, jobs(b"b", b"a"), address="second")
@@ -137,13 +135,9 @@ def test_a_member_that_has_diverged_is_reported_and_does_not_serve(session, serv
     while b"replies differ" not in subprocess.run(status, capture_output=True, check=False).stdout:
         assert second.stopped is None
     first.leave().wait()
-    assert second.serving().wait() == "stopped"
-    with pytest.raises(outlive.Closed, match="diverged"):
-        second.call(b"").wait()
-
-    accepting = session.join(name, jobs(b"b", b"a", compare=False), address="third")
-    assert accepting.serving().wait() == "primary"
-    accepting.leave().wait()
+    assert second.serving().wait() == "primary"
+    assert second.call(b"").wait() == b"a", "from the primary's final snapshot"
+    second.leave().wait()
 
 
 def test_the_text_of_an_exception_may_differ_between_members(session, server, name):

@@ -64,6 +64,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-media/src/file/extents.rs",
     "crates/outlive-media/src/mapping.rs",
     "crates/outlive-pair/src/keeper.rs",
+    "crates/outlive-pair/src/sigterm.rs",
     "crates/outlive-directory/src/replica/write_back.rs",
     "crates/outlive-run/src/fork.rs",
     "crates/outlive-run/src/program/syncs.rs",

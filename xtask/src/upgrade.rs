@@ -18,6 +18,8 @@ const FOLDER: &str = "target/previous-release";
 const INTENDED_DIFFERENCES: &[&str] = &[
     // Tied weights are exported under every name, so there is nothing to warn of.
     "tests/test_torch.py::test_weights_that_other_tools_would_miss_are_named",
+    // The primary leaves with a snapshot, from which its diverged backup serves the right state.
+    "tests/test_service.py::test_a_member_that_has_diverged_is_reported_and_does_not_serve",
     // These open the region of a run or a group as plain checkpoints, the first after each test.
     "tests/test_dcp_steps.py",
     "tests/test_run_names.py::test_an_open_whose_answer_was_lost_does_not_fence_its_own_job",

@@ -236,6 +236,11 @@ impl Service for Kv {
         None
     }
 
+    /// A released command never changes its effect, and [`is_new`](Self::is_new) marks the others.
+    fn replays_alike(&self) -> bool {
+        true
+    }
+
     fn weigh(&self, request: &[u8]) -> Weight {
         let words = words(request);
         let call = words.as_ref().ok().and_then(|words| Call::resolve(words).ok());

@@ -53,8 +53,10 @@ pub enum Record<'a> {
         at_ms: u64,
     },
     /// A member begins to serve from a snapshot that it saved just before. The snapshot holds state
-    /// that is in no set, because the unit had lost it. A member that has not read this snapshot
-    /// must read the region again.
+    /// that a replay does not give, because the unit had lost sets or other code wrote them. A
+    /// member that has not read this snapshot must read the region again.
+    ///
+    /// A primary announces its final snapshot in the same way, as a tenure without requests.
     BeganAnew {
         /// As in [`Began`](Self::Began).
         at_ms: u64,
@@ -64,6 +66,10 @@ pub enum Record<'a> {
         bounds: Bounds,
     },
 }
+
+/// Set in the generation of the [`Record::BeganAnew`] after a final snapshot. Members read a region
+/// again only once for each such number.
+pub(crate) const FINAL: u64 = 1 << 63;
 
 /// Tag of [`Record::BeganAnew`], in the byte after the version.
 const BEGAN_ANEW: u8 = 4;

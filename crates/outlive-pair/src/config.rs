@@ -7,6 +7,9 @@ use std::time::{Duration, SystemTime};
 use outlive::{Level, RegionSpec};
 use thiserror::Error;
 
+/// The environment variable for [`PairConfig::accept_replay`].
+pub(crate) const ACCEPT_REPLAY: &str = "OUTLIVE_ACCEPT_REPLAY";
+
 /// Configuration of one member. Both members of a pair get the same values, except for `advertise`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -49,6 +52,10 @@ pub struct PairConfig {
     /// Set by an operator: the member uses the region that has the pair's name now, or creates it,
     /// even if it or other members belong to another region.
     pub rehome: bool,
+    /// Set by an operator, to the number that a diverged member has named when it stopped. The
+    /// member then serves from its own replay of that journal, and of no later one. The default
+    /// comes from the environment variable `OUTLIVE_ACCEPT_REPLAY`.
+    pub accept_replay: Option<u64>,
     /// What `outlive status` calls this member.
     #[doc(hidden)]
     pub kind: outlive::MemberKind,
@@ -79,6 +86,9 @@ impl PairConfig {
             crash_loop: CrashLoop::default(),
             remember_in: None,
             rehome: false,
+            accept_replay: std::env::var(ACCEPT_REPLAY)
+                .ok()
+                .and_then(|number| number.parse().ok()),
             kind: outlive::MemberKind::Service,
             clients: None,
             certificate_validity: None,

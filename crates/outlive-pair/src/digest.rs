@@ -1,34 +1,54 @@
-//! The digest of a batch's replies, by which a member notices that its state has diverged.
+//! The checksums that a primary journals, so that other members can [verify](crate::replay) their
+//! replay.
 //!
-//! The primary appends it as a small set right behind the batch, in the same flush, and holds the
-//! replies until both are committed. So every acknowledged batch has its digest.
+//! The *digest* of a batch's replies is a small set right behind the batch, in the same flush. The
+//! primary holds the replies until both are committed, so every acknowledged batch has its digest.
+//! The *fingerprint* of a small state follows now and then.
 //!
 //! Earlier releases refuse every record that they do not know, but they must be able to follow a
-//! new primary during an upgrade. So the digest has the form of a record that they ignore: one
-//! without requests, whose time lies *before* the journalled time. No other set has such a time.
+//! new primary during an upgrade. So both have the form of a record that they ignore: one without
+//! requests, whose time lies *before* the journalled time. No other set has such a time.
+//!
+//! ```text
+//! digest               edition (16 bits) << 24 | checksum     a time before 2005
+//! fingerprint   2^40 + edition (16 bits) << 22 | checksum     a time before 2014
+//! ```
 
-use std::fs::File;
-use std::io::Read;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use crate::batch::{self, Record};
 
-/// A digest has this many bits of the replies' checksum, below 16 bits of the program's edition.
-/// Every time since 2005 is greater.
 const REPLY_BITS: u32 = 24;
-/// The head of an executable holds the lengths of its segments, and its build ID.
+const STATE_BITS: u32 = 22;
+const FINGERPRINTS: Range<u64> = 1 << 40..(1 << 40) + (1 << (16 + STATE_BITS));
+/// A version, a tag, six bytes of time, and the number of entries.
+const FINGERPRINT_SET_BYTES: usize = 9;
+/// Requests wait while a fingerprint is taken, so a larger state gets none.
+pub(crate) const FINGERPRINTED_BYTES: usize = 1 << 20;
+/// The head of an executable holds the lengths of its segments, and its build ID if it has one.
 const HEAD_BYTES: u64 = 4096;
+/// The type and the name of the ELF note with the build ID.
+const BUILD_ID: &[u8] = b"\x03\0\0\0GNU\0";
 
 /// Tells the builds of a program apart, and the types of services in it.
 pub(crate) fn edition_of<S: ?Sized>() -> u32 {
     static BUILD: OnceLock<u32> = OnceLock::new();
-    let build = BUILD.get_or_init(|| {
-        let mut head = Vec::new();
-        // Without it, all builds count as the same.
-        let _ = File::open("/proc/self/exe").and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
-        crc32c::crc32c(&head)
-    });
+    // If the executable cannot be read, all builds count as the same.
+    let build = BUILD.get_or_init(|| crc32c::crc32c(&build_bytes().unwrap_or_default()));
     crc32c::crc32c_append(*build, std::any::type_name::<S>().as_bytes())
+}
+
+/// As much of the executable as identifies it.
+fn build_bytes() -> io::Result<Vec<u8>> {
+    let (path, mut head) = ("/proc/self/exe", Vec::new());
+    File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
+    match head.windows(BUILD_ID.len()).any(|bytes| bytes == BUILD_ID) {
+        true => Ok(head),
+        false => fs::read(path),
+    }
 }
 
 /// CRC-32C of the compared replies, each behind its length. It detects accidents, not forgery.
@@ -42,26 +62,102 @@ impl Digest {
         self.0 = Some(crc32c::crc32c_append(with_len, reply));
     }
 
-    /// The digest as a time before `at_ms`. `None` if no reply is compared.
-    fn before(self, at_ms: u64, edition: u32) -> Option<u64> {
-        let replies = u64::from(self.0?) % (1 << REPLY_BITS);
-        (u64::from(edition & 0xffff) << REPLY_BITS | replies).checked_rem(at_ms)
+    /// Whether no reply was compared.
+    pub(crate) fn is_empty(self) -> bool {
+        self.0.is_none()
     }
 
-    /// Whether this member's replies to a batch of the time `at_ms` differ from those in the
-    /// `journalled` digest, although that is of the same edition.
-    pub(crate) fn contradicts(self, at_ms: u64, edition: u32, journalled: u64) -> bool {
-        let own = self.before(at_ms, edition);
-        own.is_some_and(|own| own != journalled && own >> REPLY_BITS == journalled >> REPLY_BITS)
+    /// The edition that wrote a `journalled` digest.
+    pub(crate) fn writer(journalled: u64) -> u64 {
+        journalled >> REPLY_BITS
     }
 
-    /// The set that follows a batch of the time `at_ms`, if any.
-    pub(crate) fn to_set(self, at_ms: u64, edition: u32) -> Option<Vec<u8>> {
-        Some(batch::encode(&Record::Requests {
-            at_ms: self.before(at_ms, edition)?,
-            entries: Vec::new(),
-        }))
+    /// Whether the `journalled` digest of a batch of the time `at_ms` has the same replies,
+    /// whichever edition wrote it.
+    pub(crate) fn matches(self, at_ms: u64, edition: u64, journalled: u64) -> bool {
+        // With a clock before 2005, the writer cannot be read back.
+        let editions = [edition, Self::writer(journalled)];
+        editions
+            .iter()
+            .any(|edition| self.before(at_ms, *edition) == Some(journalled))
     }
+
+    /// The set that follows a batch of the time `at_ms`. `None` before the first primary.
+    pub(crate) fn to_set(self, at_ms: u64, edition: u64) -> Option<Vec<u8>> {
+        self.before(at_ms, edition).map(as_set)
+    }
+
+    /// The digest as a time before `at_ms`.
+    pub(crate) fn before(self, at_ms: u64, edition: u64) -> Option<u64> {
+        let replies = u64::from(self.0.unwrap_or(0)) % (1 << REPLY_BITS);
+        (edition << REPLY_BITS | replies).checked_rem(at_ms)
+    }
+}
+
+/// The checksum of a service's snapshot, and the edition that took it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    pub(crate) edition: u64,
+    pub(crate) checksum: u64,
+}
+
+impl Fingerprint {
+    pub(crate) fn in_set(set: &[u8]) -> Option<Self> {
+        match (set.len() == FINGERPRINT_SET_BYTES).then(|| batch::decode(set))? {
+            Ok(Record::Requests { at_ms, .. }) if FINGERPRINTS.contains(&at_ms) => Some(Self {
+                edition: (at_ms - FINGERPRINTS.start) >> STATE_BITS,
+                checksum: at_ms % (1 << STATE_BITS),
+            }),
+            _ => None,
+        }
+    }
+
+    /// `None` if it would not lie before the journalled time `at_ms`.
+    pub(crate) fn to_set(self, at_ms: u64) -> Option<Vec<u8>> {
+        let time = FINGERPRINTS.start + (self.edition << STATE_BITS | self.checksum);
+        (time < at_ms).then(|| as_set(time))
+    }
+}
+
+/// Counts how often each byte occurs in a snapshot. Their order does not count, because that of a
+/// hash map's entries differs between processes.
+pub(crate) struct ByteCounts {
+    counts: [u32; 256],
+    pub(crate) bytes: usize,
+}
+
+impl ByteCounts {
+    pub(crate) fn new() -> Self {
+        Self {
+            counts: [0; 256],
+            bytes: 0,
+        }
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        u64::from(crc32c::crc32c(self.counts.map(u32::to_le_bytes).as_flattened())) % (1 << STATE_BITS)
+    }
+}
+
+impl Write for ByteCounts {
+    /// Fails beyond [`FINGERPRINTED_BYTES`].
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes += bytes.len();
+        if self.bytes > FINGERPRINTED_BYTES {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        bytes.iter().for_each(|byte| self.counts[usize::from(*byte)] += 1);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn as_set(at_ms: u64) -> Vec<u8> {
+    let entries = Vec::new();
+    batch::encode(&Record::Requests { at_ms, entries })
 }
 
 #[cfg(test)]
@@ -80,19 +176,38 @@ mod tests {
     fn order_and_boundaries_of_replies_count() {
         assert_ne!(of(&["a", "b"]), of(&["b", "a"]));
         assert_ne!(of(&["a", "b"]), of(&["ab", ""]));
-        assert_eq!(of(&[]).to_set(NOW_MS, 1), None);
+        assert_ne!(of(&[]), of(&[""]));
     }
 
     #[test]
-    fn only_replies_of_the_same_edition_are_compared() {
-        let journalled = of(&["a"]).before(NOW_MS, 1).expect("a reply is compared");
-        let contradicts = |reply, edition| of(&[reply]).contradicts(NOW_MS, edition, journalled);
-        assert!(contradicts("b", 1) && !contradicts("a", 1) && !contradicts("b", 2));
+    fn replies_of_any_edition_are_compared() {
+        let journalled = of(&["a"]).before(NOW_MS, 1).expect("a time");
+        let matches = |reply, edition| of(&[reply]).matches(NOW_MS, edition, journalled);
+        assert!(matches("a", 1) && matches("a", 2) && !matches("b", 1) && !matches("b", 2));
+    }
+
+    #[test]
+    fn a_fingerprint_ignores_the_order_of_entries_and_is_no_digest() {
+        let of_state = |snapshot: &str| {
+            let mut counts = ByteCounts::new();
+            counts.write_all(snapshot.as_bytes()).expect("it is small");
+            Fingerprint {
+                edition: 0xffff,
+                checksum: counts.checksum(),
+            }
+        };
+        let fingerprint = of_state("a=1,b=2");
+        assert_eq!(fingerprint, of_state("b=2,a=1"));
+        assert_ne!(fingerprint, of_state("a=1,b=3"));
+        let read = |set: Option<Vec<u8>>| Fingerprint::in_set(&set.expect("a set"));
+        assert_eq!(read(fingerprint.to_set(NOW_MS)), Some(fingerprint));
+        assert_eq!(read(of(&["a"]).to_set(NOW_MS, 0xffff)), None);
+        assert_eq!(read(Some(as_set(NOW_MS))), None);
     }
 
     #[test]
     fn earlier_releases_read_it_as_a_time_that_has_passed() {
-        let set = of(&["a"]).to_set(NOW_MS, u32::MAX).expect("a reply is compared");
+        let set = of(&["a"]).to_set(NOW_MS, 0xffff).expect("a reply is compared");
         // Version 1, `Requests`, a time of at most 40 bits, no entries.
         assert!(
             matches!(&set[..], [1, 1, time @ .., 0] if time.len() <= 6),

@@ -5,7 +5,7 @@
 //! process shares is not freed, so the sockets close immediately.
 //!
 //! # Safety
-//! This is the crate's only module with `unsafe`: no library wraps `clone(CLONE_VM)`. The keeper
+//! This module needs `unsafe` because no library wraps `clone(CLONE_VM)`. The keeper
 //! shares all memory with threads that go on running, and the thread-local storage with one of
 //! them. So it uses only a stack of its own, calls no signal handler, and makes only system calls
 //! that do not fail, because a failure would set that thread's `errno`.

@@ -58,6 +58,8 @@
 //! - A numbered request is carried out at most once. If it is repeated, it gets the same reply.
 //! - A member does not serve from a state that gave other replies than the primary's did
 //!   ([`Service::compared`]).
+//! - State passes to other code as a snapshot, or by a replay that is verified
+//!   ([`Service::replays_alike`]).
 //! - An acknowledged request is part of every later state.
 //!
 //! A single request fails with [`CallError`], which says whether the request may have been carried
@@ -72,6 +74,7 @@ pub mod config;
 mod digest;
 #[doc(hidden)]
 pub mod frozen;
+mod guard;
 #[cfg(target_os = "linux")]
 mod keeper;
 #[doc(hidden)]
@@ -80,6 +83,7 @@ pub mod member;
 #[doc(hidden)]
 pub mod output;
 pub mod recognise;
+mod replay;
 #[doc(hidden)]
 pub mod replica;
 #[doc(hidden)]
@@ -87,6 +91,8 @@ pub mod replies;
 pub mod request;
 pub mod role;
 pub mod service;
+#[cfg(target_os = "linux")]
+mod sigterm;
 #[cfg(test)]
 mod simulation;
 mod tenure;

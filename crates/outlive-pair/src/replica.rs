@@ -5,14 +5,16 @@
 //! replica.
 
 use std::convert::Infallible;
-use std::io;
+use std::io::{self, Write};
 
 use outlive::bugs;
 use thiserror::Error;
 
 use crate::batch::{self, BatchError, Body, Entry, Record};
-use crate::digest::Digest;
+use crate::digest::{ByteCounts, FINGERPRINTED_BYTES, Fingerprint};
 use crate::frozen::{FrozenReplica, Saved};
+use crate::guard::guard;
+use crate::replay::{Divergence, Replay};
 use crate::replies::{FrozenReplies, Look, Replies};
 use crate::service::Frozen;
 use crate::tenure::Tenure;
@@ -26,11 +28,13 @@ pub struct Replica<S> {
     replies: Replies,
     at_ms: u64,
     tenure: Tenure,
-    /// Of the replies of the batch that is being carried out, or that was the last set.
-    digest: Digest,
-    edition: u32,
-    /// Whether a reply since its snapshot has differed from the primary's.
-    has_diverged: bool,
+    replay: Replay,
+    /// A change of the state has begun and not ended.
+    is_spoilt: bool,
+    /// This primary has changed the state since its last fingerprint.
+    lacks_fingerprint: bool,
+    /// Size of the service's snapshot at the last restore or fingerprint.
+    service_bytes: usize,
 }
 
 /// Result of carrying out one request.
@@ -61,13 +65,14 @@ impl<S: Service> Replica<S> {
     /// The state before the first request. `service` is in its initial state.
     pub fn new(service: S, bounds: ReplyBounds) -> Self {
         Self {
-            edition: service.edition(),
+            replay: Replay::new(&service),
             service,
             replies: Replies::new(bounds),
             at_ms: 0,
             tenure: Tenure::default(),
-            digest: Digest::default(),
-            has_diverged: false,
+            is_spoilt: false,
+            lacks_fingerprint: false,
+            service_bytes: 0,
         }
     }
 
@@ -84,14 +89,14 @@ impl<S: Service> Replica<S> {
 
     /// Whether `entry` only reads, and does not even change a session.
     pub fn is_plain_read(&self, entry: &Entry<'_>) -> bool {
-        matches!(entry, Entry::Plain(body) if self.service.is_read_only(body.0))
+        matches!(entry, Entry::Plain(body) if guard(|| self.service.is_read_only(body.0)) == Ok(true))
     }
 
     /// The body that replaces that of `entry`: see [`Service::resolve`].
-    pub(crate) fn resolve(&self, entry: &Entry<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn resolve(&self, entry: &Entry<'_>) -> Result<Option<Vec<u8>>, CallError> {
         match entry {
-            Entry::Plain(body) => self.service.resolve(body.0, self.moment()),
-            Entry::Numbered { .. } | Entry::Open(_) => None,
+            Entry::Plain(body) => guard(|| self.service.resolve(body.0, self.moment())).map_err(failed),
+            Entry::Numbered { .. } | Entry::Open(_) => Ok(None),
         }
     }
 
@@ -110,12 +115,11 @@ impl<S: Service> Replica<S> {
             },
             Entry::Open(_) => return Admission::Bounded,
         };
-        let weight = if self.service.is_read_only(body) {
-            Weight::Nothing
-        } else {
-            self.service.weigh(body)
-        };
-        match weight {
+        let weight = guard(|| match self.service.is_read_only(body) {
+            true => Weight::Nothing,
+            false => self.service.weigh(body),
+        });
+        match weight.unwrap_or(Weight::Adds) {
             Weight::Adds => Admission::Refused,
             Weight::Frees => Admission::Frees,
             Weight::Nothing if is_numbered => Admission::Bounded,
@@ -126,7 +130,7 @@ impl<S: Service> Replica<S> {
     /// Answers an entry that is [admitted as a read](Self::admission).
     ///
     /// # Errors
-    /// [`CallError::ReplyForgotten`].
+    /// [`CallError::ReplyForgotten`] and [`CallError::Failed`].
     pub fn read(&self, entry: &Entry<'_>) -> Result<Vec<u8>, CallError> {
         let body = match entry {
             Entry::Plain(body) => body.0,
@@ -141,11 +145,15 @@ impl<S: Service> Replica<S> {
             },
             Entry::Open(_) => &[],
         };
-        Ok(self.service.query(body, self.moment()))
+        guard(|| self.service.query(body, self.moment())).map_err(failed)
     }
 
     /// Carries out a client's request, as primary.
     pub fn carry_out(&mut self, entry: &Entry<'_>) -> Outcome {
+        guard(|| self.carry_out_unguarded(entry)).unwrap_or_else(|why| Outcome::Unchanged(Err(failed(why))))
+    }
+
+    fn carry_out_unguarded(&mut self, entry: &Entry<'_>) -> Outcome {
         match entry {
             Entry::Plain(body) if self.service.is_read_only(body.0) => {
                 Outcome::Unchanged(Ok(self.service.query(body.0, self.moment())))
@@ -162,20 +170,66 @@ impl<S: Service> Replica<S> {
             },
             // Read-only requests were handled above.
             Entry::Plain(body) => {
-                let reply = self.service.apply(body.0, self.moment());
-                Outcome::Applied(self.digested(reply))
+                let Ok(reply) = self.change(body.0, apply_as_primary);
+                Outcome::Applied(reply)
             }
             Entry::Open(_) => Outcome::Applied(self.apply_entry(entry)),
         }
     }
 
-    /// Ends a batch as primary. Returns the set with the digest of its replies, if any is compared.
+    /// Ends a batch as primary. Returns the set with the digest of its replies, if it needs one.
     pub(crate) fn end_batch(&mut self) -> Option<Vec<u8>> {
-        std::mem::take(&mut self.digest).to_set(self.at_ms, self.edition)
+        let digest = self.replay.end_batch(self.at_ms);
+        self.lacks_fingerprint |= digest.is_some();
+        digest
+    }
+
+    /// See [`Replay::sign`].
+    pub(crate) fn sign(&mut self) -> Option<Vec<u8>> {
+        self.replay.sign(self.at_ms)
+    }
+
+    pub(crate) fn wants_fingerprint(&self) -> bool {
+        self.lacks_fingerprint && !self.replay.is_alike() && self.service_bytes <= FINGERPRINTED_BYTES
+    }
+
+    /// The set with the fingerprint of the state. `None` if that is too large.
+    ///
+    /// # Errors
+    /// Errors of the service.
+    pub(crate) fn fingerprint(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut counts = ByteCounts::new();
+        let checksum = checksum(&self.service, &mut counts);
+        (self.service_bytes, self.lacks_fingerprint) = (counts.bytes, false);
+        if counts.bytes > FINGERPRINTED_BYTES {
+            return Ok(None);
+        }
+        Ok(self.replay.fingerprint(checksum?).to_set(self.at_ms))
+    }
+
+    /// Compares the state with the fingerprint in the set that was just applied.
+    pub(crate) fn compare_state(&mut self, journalled: Fingerprint) {
+        let own = || checksum(&self.service, &mut ByteCounts::new()).ok();
+        self.replay.compare_state(journalled, own);
+    }
+
+    pub(crate) fn replay(&self) -> &Replay {
+        &self.replay
     }
 
     pub(crate) fn has_diverged(&self) -> bool {
-        self.has_diverged
+        self.replay.divergence().is_some()
+    }
+
+    /// Whether the service has panicked in the middle of a change.
+    pub(crate) fn is_spoilt(&self) -> bool {
+        self.is_spoilt
+    }
+
+    /// Takes the state as right, whatever has led to it.
+    pub(crate) fn trust(&mut self) {
+        self.replay.reset();
+        self.is_spoilt = false;
     }
 
     /// Applies a journalled set, as backup or while restoring.
@@ -183,11 +237,18 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn apply_set(&mut self, set: &[u8]) -> Result<(), ReplicaError> {
-        let previous = std::mem::take(&mut self.digest);
-        match batch::decode(set)? {
-            Record::Requests { at_ms, entries } if entries.is_empty() && at_ms < self.at_ms => {
-                self.has_diverged |= previous.contradicts(self.at_ms, self.edition, at_ms);
+        let record = batch::decode(set)?;
+        match &record {
+            Record::Requests { at_ms, entries } if entries.is_empty() && *at_ms < self.at_ms => {
+                if Fingerprint::in_set(set).is_none() {
+                    self.replay.compare_replies(self.at_ms, *at_ms);
+                }
+                return Ok(());
             }
+            Record::Requests { .. } => self.replay.next_set(true),
+            _ => self.replay.next_set(false),
+        }
+        match record {
             Record::Began {
                 at_ms,
                 generation,
@@ -197,7 +258,10 @@ impl<S: Service> Replica<S> {
                 at_ms,
                 generation,
                 bounds,
-            } => self.begin(at_ms, generation, bounds.into()),
+            } => {
+                self.replay.next_tenure(batch::began_anew(set).is_some());
+                self.begin(at_ms, generation, bounds.into());
+            }
             Record::Requests { at_ms, entries } => {
                 self.advance(at_ms);
                 for entry in entries {
@@ -205,12 +269,14 @@ impl<S: Service> Replica<S> {
                         true => entry,
                         false => self.without_new_request(entry),
                     };
-                    self.check_next(&entry)?;
-                    self.apply_with(&entry, S::follow).map_err(ReplicaError::Follow)?;
+                    self.follow(&entry)?;
                 }
             }
             Record::Tidied { at_ms } => {
                 self.tidy(at_ms);
+                if std::mem::take(&mut self.is_spoilt) {
+                    self.replay.diverge(Divergence::Failure("`tidy` panicked".into()));
+                }
             }
             Record::Ended { at_ms } => self.end(at_ms),
         }
@@ -220,8 +286,6 @@ impl<S: Service> Replica<S> {
     /// A member begins to serve as primary.
     pub fn begin(&mut self, at_ms: u64, generation: u64, bounds: ReplyBounds) {
         let at_ms = self.advance(at_ms);
-        // The last batch of a failed primary may lack its digest.
-        self.digest = Digest::default();
         self.tenure.begin(at_ms, generation);
         self.replies.rebound(bounds);
     }
@@ -229,7 +293,7 @@ impl<S: Service> Replica<S> {
     /// Lets the service drop what it no longer needs. Returns the journalled time.
     pub fn tidy(&mut self, at_ms: u64) -> u64 {
         let at_ms = self.advance(at_ms);
-        self.service.tidy(self.moment());
+        self.is_spoilt |= guard(|| self.service.tidy(self.moment())).is_err();
         at_ms
     }
 
@@ -255,6 +319,9 @@ impl<S: Service> Replica<S> {
     }
 
     /// The whole replica as a snapshot.
+    ///
+    /// # Panics
+    /// If the service does.
     pub fn snapshot(&self) -> Vec<u8> {
         let snapshot = self.freeze_with(None).into_bytes();
         snapshot.expect("memory takes any bytes")
@@ -266,20 +333,30 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// Errors of the service.
     pub(crate) fn write_out(&self) -> io::Result<Vec<u8>> {
-        self.freeze_with(self.service.freeze()).into_bytes()
+        self.capture()?.into_bytes()
+    }
+
+    /// The frozen replica, with the service's snapshot if that cannot be frozen.
+    ///
+    /// # Errors
+    /// Errors of the service.
+    pub(crate) fn capture(&self) -> io::Result<FrozenReplica> {
+        guard(|| self.freeze_with(self.service.freeze())).map_err(io::Error::other)
     }
 
     /// Freezes the whole replica, to be written while requests are carried out. `None` if the
     /// service [cannot be frozen](Service::freeze).
     pub fn freeze(&self) -> Option<FrozenReplica> {
-        let service = self.service.freeze()?;
+        let service = guard(|| self.service.freeze()).ok()??;
         Some(self.freeze_with(Some(service)))
     }
 
     /// Whether members of an earlier build do not know this request.
     pub(crate) fn is_new(&self, entry: &Entry<'_>) -> bool {
         match entry {
-            Entry::Plain(body) | Entry::Numbered { body, .. } => self.service.is_new(body.0),
+            Entry::Plain(body) | Entry::Numbered { body, .. } => {
+                guard(|| self.service.is_new(body.0)).unwrap_or(true)
+            }
             Entry::Open(_) => false,
         }
     }
@@ -323,16 +400,16 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn restore(&mut self, snapshot: Option<&[u8]>) -> Result<(), ReplicaError> {
-        (self.digest, self.has_diverged) = (Digest::default(), false);
+        self.trust();
         let Some(snapshot) = snapshot else {
-            self.service.restore(&[])?;
+            self.restore_service(&[])?;
             self.replies = Replies::new(self.replies.bounds());
             self.at_ms = 0;
             self.tenure = Tenure::default();
             return Ok(());
         };
         let saved = Saved::decode(snapshot)?;
-        self.service.restore(saved.service.0)?;
+        self.restore_service(saved.service.0)?;
         self.replies = Replies::restore(saved.bounds.into(), saved.sessions);
         self.at_ms = saved.at_ms;
         self.tenure = saved.tenure;
@@ -349,14 +426,18 @@ impl<S: Service> Replica<S> {
         self.replies.len()
     }
 
+    fn restore_service(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        (self.service_bytes, self.lacks_fingerprint) = (snapshot.len(), false);
+        guard(|| self.service.restore(snapshot)).map_err(RestoreError)?
+    }
+
     fn moment(&self) -> Moment {
         Moment { unix_ms: self.at_ms }
     }
 
     /// Applies an entry as primary.
     fn apply_entry(&mut self, entry: &Entry<'_>) -> Vec<u8> {
-        let apply = |service: &mut S, body: &[u8], at| Ok::<_, Infallible>(service.apply(body, at));
-        let Ok(reply) = self.apply_with(entry, apply);
+        let Ok(reply) = self.apply_with(entry, apply_as_primary);
         reply
     }
 
@@ -369,7 +450,7 @@ impl<S: Service> Replica<S> {
         // A numbered request is journalled even if it is read-only, because its number counts.
         let mut run = |body: &[u8]| match self.service.is_read_only(body) {
             true => Ok(self.service.query(body, at)),
-            false => apply(&mut self.service, body, at).map(|reply| self.digested(reply)),
+            false => self.change(body, &apply),
         };
         match entry {
             Entry::Plain(body) => run(body.0),
@@ -385,11 +466,41 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn digested(&mut self, reply: Vec<u8>) -> Vec<u8> {
-        if let Some(compared) = self.service.compared(&reply) {
-            self.digest.add(compared);
+    fn change<E>(
+        &mut self,
+        body: &[u8],
+        apply: impl Fn(&mut S, &[u8], Moment) -> Result<Vec<u8>, E>,
+    ) -> Result<Vec<u8>, E> {
+        let at = self.moment();
+        self.is_spoilt = true;
+        let reply = apply(&mut self.service, body, at)?;
+        self.replay.add(self.service.compared(&reply));
+        self.is_spoilt = false;
+        Ok(reply)
+    }
+
+    /// Applies a journalled entry.
+    fn follow(&mut self, entry: &Entry<'_>) -> Result<(), ReplicaError> {
+        // Other replies have other lengths, so they may have evicted other sessions.
+        if !self.has_diverged() {
+            self.check_next(entry)?;
         }
-        reply
+        let why = match (guard(|| self.apply_with(entry, S::follow)), entry) {
+            (Ok(Ok(_)), _) => return Ok(()),
+            (Ok(Err(error)), Entry::Plain(body) | Entry::Numbered { body, .. })
+                if self.service.is_of_other_edition(body.0) =>
+            {
+                error.0
+            }
+            (Ok(Err(error)), _) => return Err(ReplicaError::Follow(error)),
+            (Err(panic), _) => panic,
+        };
+        self.is_spoilt = false;
+        self.replay.diverge(Divergence::Failure(why));
+        if let Entry::Numbered { session, .. } = entry {
+            self.replies.remember(*session, &[]);
+        }
+        Ok(())
     }
 
     fn check_next(&self, entry: &Entry<'_>) -> Result<(), ReplicaError> {
@@ -403,6 +514,24 @@ impl<S: Service> Replica<S> {
             _ => Ok(()),
         }
     }
+}
+
+fn apply_as_primary(service: &mut impl Service, body: &[u8], at: Moment) -> Result<Vec<u8>, Infallible> {
+    Ok(service.apply(body, at))
+}
+
+fn failed(why: String) -> CallError {
+    CallError::Failed { why }
+}
+
+/// Writes the service's snapshot to `counts`, and returns its checksum.
+fn checksum(service: &impl Service, counts: &mut ByteCounts) -> io::Result<u64> {
+    let written = guard(|| match service.freeze() {
+        Some(frozen) => frozen.write_to(counts),
+        None => counts.write_all(&service.snapshot()),
+    });
+    written.map_err(io::Error::other)??;
+    Ok(counts.checksum())
 }
 
 /// Why a set or a snapshot cannot be applied.

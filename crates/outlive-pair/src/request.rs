@@ -104,6 +104,13 @@ pub enum CallError {
         /// What is missing, and what an operator can do.
         why: String,
     },
+    /// The service panicked. The request was not carried out, and the state is as before. The
+    /// session's next request takes the same number.
+    #[error("the service has failed, so the request has changed nothing and its number stays free: {why}")]
+    Failed {
+        /// The message of the panic.
+        why: String,
+    },
     /// The member has stopped. The request was not carried out.
     #[error("the member has stopped: {why}")]
     Stopped {

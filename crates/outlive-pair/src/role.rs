@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A member's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Finds out whether there is a primary.
+    /// Finds out whether there is a primary, and catches up with it.
     Starting,
     /// Follows the primary.
     Backup,

@@ -5,6 +5,8 @@ use std::io::{self, Write};
 
 use thiserror::Error;
 
+use crate::guard::guard;
+
 /// A state machine that a pair replicates.
 ///
 /// The primary applies requests in one order, journals them, and answers once they are committed.
@@ -12,8 +14,10 @@ use thiserror::Error;
 /// *deterministic*: it may depend on the state, the request and `at`, and on nothing else (no
 /// clock, no random number, no iteration over a hash map whose order differs between processes).
 ///
-/// Only one method runs at a time, but not always on the same thread. A panic ends the member like
-/// a crash. Its successor then applies the same requests, so refuse bad input with a reply instead.
+/// Only one method runs at a time, but not always on the same thread. A panic in the primary fails
+/// that request with [`CallError::Failed`](crate::CallError::Failed). After a panic in `apply`, the
+/// primary loads its state from the region again, which undoes a half-made change. All clients wait
+/// meanwhile, so refuse bad input with a reply instead. A backup that panics has diverged.
 pub trait Service: Send + 'static {
     /// Whether `request` leaves the state unchanged. Read-only requests are not journalled, and are
     /// answered by [`query`](Self::query). The result must depend on the request's bytes alone.
@@ -55,18 +59,36 @@ pub trait Service: Send + 'static {
     /// and `outlive status` warns. When it is to take over, it first reads the region again from
     /// the newest snapshot. If it still diverges, it stops instead of serving.
     ///
-    /// Return `None` for replies that may differ. A member that does so also accepts its own state
-    /// where another has stopped. A difference that no reply shows is not noticed.
+    /// Return `None` for replies that may differ. After a crash, only the same
+    /// [`edition`](Self::edition) can then take over.
     fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
         Some(reply)
     }
 
-    /// Identifies this version of the program. Only the replies of members with the same edition
-    /// are [compared](Self::compared), since an upgrade may change them. The low 16 bits count.
+    /// Identifies this version of the program. The low 16 bits count. A member that replays the
+    /// journal of another edition also compares its state with the primary's, while their snapshots
+    /// have at most 1 MiB.
     ///
     /// The default differs between builds of the executable.
     fn edition(&self) -> u32 {
         crate::digest::edition_of::<Self>()
+    }
+
+    /// Whether all editions of the program reach the same state from the same journal.
+    ///
+    /// By default they need not. A primary that leaves or switches over then ends with a snapshot,
+    /// which its successor loads, so new code never repeats old requests. Clients wait for both.
+    /// With `true`, the successor serves immediately from its replay, if its replies have matched.
+    fn replays_alike(&self) -> bool {
+        false
+    }
+
+    /// Whether a request that [`follow`](Self::follow) has refused is one of another edition. The
+    /// member then diverges instead of ending, so it can still take over from a snapshot.
+    #[doc(hidden)]
+    fn is_of_other_edition(&self, request: &[u8]) -> bool {
+        let _ = request;
+        false
     }
 
     /// How `request`, which is not read-only, would change the size of the state if it were applied
@@ -172,9 +194,9 @@ impl Frozen {
     /// Writes the state.
     ///
     /// # Errors
-    /// Errors of the writer.
+    /// Errors of the writer, and a panic of the service.
     pub fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
-        (self.0)(to)
+        guard(|| (self.0)(to)).map_err(io::Error::other)?
     }
 }
 

@@ -15,6 +15,12 @@ pub(crate) struct Counter {
     pub(crate) compares: bool,
     /// Added with each `add`. It is no part of the state, so members may diverge by it.
     pub(crate) skew: i64,
+    /// Counted with each `add`. No reply shows it.
+    pub(crate) hidden_skew: u64,
+    /// `None`: its editions replay alike.
+    pub(crate) edition: Option<u32>,
+    /// It panics in the middle of an `add` of this number.
+    pub(crate) panics_at: Option<i64>,
 }
 
 impl Service for Counter {
@@ -36,12 +42,21 @@ impl Service for Counter {
             return b"error: add N or get".to_vec();
         };
         self.value = self.value.wrapping_add(by).wrapping_add(self.skew);
-        self.additions += 1;
+        assert!(self.panics_at != Some(by), "half done");
+        self.additions += 1 + self.hidden_skew;
         self.value.to_string().into_bytes()
     }
 
     fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
         self.compares.then_some(reply)
+    }
+
+    fn edition(&self) -> u32 {
+        self.edition.unwrap_or(1)
+    }
+
+    fn replays_alike(&self) -> bool {
+        self.edition.is_none()
     }
 
     fn is_new(&self, request: &[u8]) -> bool {

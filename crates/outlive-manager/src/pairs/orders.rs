@@ -103,8 +103,16 @@ impl Pairs {
         timeout: Duration,
     ) -> Result<SwitchoverResponse, ControlError> {
         let begun = Instant::now();
+        let is_ready = |pair: Option<&Pair>| pair.is_none_or(|it| !it.awaits_replay(to)).then_some(());
+        if self.until(name, timeout, is_ready).await.is_none() {
+            return Err(timed_out(format!(
+                "pair {name:?}: its backup has not caught up within {} ms, so nothing was handed over",
+                timeout.as_millis()
+            )));
+        }
+        let left = timeout.saturating_sub(begun.elapsed());
         let is_settled = |pair: Option<&Pair>| pair.is_none_or(|it| !it.awaits_backup(to)).then_some(());
-        self.until(name, timeout.min(PRESENT), is_settled).await;
+        self.until(name, left.min(PRESENT), is_settled).await;
         let (_asked, old) = self.ask(name, |pair| pair.hand_over(name, to))?;
         let settles = if matches!(old.kind(), MemberKind::Program | MemberKind::Heap) {
             PROGRAM_SETTLES
@@ -113,7 +121,7 @@ impl Pairs {
         };
         // The member that serves, and since when.
         let mut serving: Option<(String, Instant)> = None;
-        let arrives = self.until(name, timeout, |pair| {
+        let arrives = self.until(name, left, |pair| {
             // A heap's former owner stays for as long as it would take the heap back.
             let may_return = old.kind() == MemberKind::Heap
                 && pair.is_some_and(|it| it.living().any(|member| member.status.id == old.id));
@@ -352,6 +360,19 @@ impl Pair {
 
     fn member(&self, id: &[u8]) -> Option<&Member> {
         self.members.iter().find(|member| member.status.id == id)
+    }
+
+    /// Whether the backup that a switchover needs is still applying the primary's journal.
+    fn awaits_replay(&self, to: &str) -> bool {
+        let is_meant = |member: &Member| to.is_empty() || member.is_called(to);
+        let follows = |member: &Member| {
+            let mut primaries = self.in_state(MemberState::Primary);
+            primaries.any(|primary| primary.status.generation == member.status.generation)
+        };
+        !self.in_state(MemberState::Backup).any(is_meant)
+            && self
+                .in_state(MemberState::Starting)
+                .any(|it| is_meant(it) && follows(it))
     }
 
     /// Whether the backup that a switchover needs is about to be back. After a partition it reports

@@ -168,6 +168,15 @@ pub enum Event {
     RehomeAsked,
     /// The state in the region is damaged beyond repair.
     Damaged,
+    /// Answers [`Effect::Reload`].
+    Reloaded {
+        /// Everything in the region.
+        sets: Vec<Fed>,
+        /// How full the journal is.
+        journal: Journal,
+    },
+    /// The primary has time for a fingerprint of its state.
+    FingerprintDue,
     /// The primary is asked to hand over to its backup.
     SwitchoverAsked,
     /// The member is asked to stop.
@@ -198,7 +207,7 @@ pub enum Effect {
         /// The answers.
         answers: Vec<Answer>,
     },
-    /// As [`Append`](Self::Append), for the digest of the replies to the set before it.
+    /// As [`Append`](Self::Append), for a digest of replies or a fingerprint of the state.
     AppendDigest {
         /// The set.
         set: Vec<u8>,
@@ -224,6 +233,8 @@ pub enum Effect {
     Answer(Vec<Answer>),
     /// Report [`Event::Drained`] when every appended set is committed and no answer is held.
     Drain,
+    /// Read the whole region as its owner: [`Event::Reloaded`] or [`Event::Lost`].
+    Reload,
     /// Give up the region: [`Event::Closed`].
     Close,
     /// Drop the connection to the region, as primary or as backup. Fail the answers that are held.

@@ -11,7 +11,7 @@
 //!     └──────────────────────────────┘  └──────────────────┘
 //!                          │ asked to hand over            failed: suspecting, tried again
 //!                          ▼
-//!                    handing over ──drained, closed──► backup
+//!                    handing over ──saved, closed──► backup
 //! primary, handing over ──fenced──► backup        any ──asked to leave, crash loop, corruption──► stopped
 //!
 //! starting, backup ──the region is missing──► holding ──it is back, or an operator's word──► starting

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::batch::{self, Record};
 use crate::frozen::FrozenReplica;
-use crate::replica::{Replica, ReplicaError};
+use crate::replica::Replica;
 use crate::tenure::MAX_BEGINNINGS;
 use crate::{CallError, PairConfig, ReplyBounds, Role, Service};
 
@@ -12,12 +12,17 @@ use super::event::{Call, Cause, Clock, Effect, Event, Fed, Journal};
 use super::pair_clock::PairClock;
 use super::serve;
 use super::standing::Holds;
+use handover::Handover;
 use part::{Part, Transfer};
+use reading::Reading;
 use room::{Purpose, Room};
 use work::Saving;
 
 mod divergence;
+mod handover;
 mod part;
+mod reading;
+mod rollback;
 mod room;
 mod work;
 
@@ -84,9 +89,17 @@ pub struct Node<S> {
     size_is_old_until_ms: Option<u64>,
     /// Whether the last set that it read is a snapshot.
     is_behind_snapshot: bool,
-    /// The last generation for which it read the region again to find that generation's first
-    /// snapshot.
-    reread_for: u64,
+    /// The generations for whose first snapshot it has read the region again, since it was last up
+    /// to date.
+    reread_for: Vec<u64>,
+    /// The last primary has ended with a snapshot that this member has not loaded. This is the
+    /// generation that announced it.
+    unread_final: Option<u64>,
+    /// See [`PairConfig::accept_replay`].
+    accepted_replay: Option<u64>,
+    /// Why the service could not write its state the last time.
+    snapshot_failure: Option<String>,
+    handover: Handover,
     /// It reads the region again because it has diverged, and has seen no new set since.
     rereads_diverged: bool,
     /// Serving begins when the snapshot in progress is saved.
@@ -98,15 +111,6 @@ pub struct Node<S> {
     /// Until this monotonic time the member does not take back a region that it gave up.
     yielding_until_ms: u64,
     part: Part,
-}
-
-/// Result of reading sets into the state.
-enum Reading {
-    /// The state includes the last set.
-    Whole,
-    /// A snapshot is missing whose content is in no set. The region must be read again from its
-    /// beginning.
-    LacksSnapshot,
 }
 
 impl<S: Service> Node<S> {
@@ -132,7 +136,11 @@ impl<S: Service> Node<S> {
             state_bytes: 0,
             size_is_old_until_ms: None,
             is_behind_snapshot: false,
-            reread_for: 0,
+            reread_for: Vec::new(),
+            unread_final: None,
+            accepted_replay: None,
+            snapshot_failure: None,
+            handover: Handover::None,
             rereads_diverged: false,
             begin_after_save: false,
             leaving: false,
@@ -175,7 +183,7 @@ impl<S: Service> Node<S> {
 
     /// Whether it accepts calls now. A primary that does not leaves them in their queue.
     pub fn takes_calls(&self) -> bool {
-        self.role == Role::Primary && self.waiting.is_empty()
+        self.role == Role::Primary && self.waiting.is_empty() && !self.replica.is_spoilt()
     }
 
     /// Size of the last snapshot that was made or read, in bytes; 0 before the first.
@@ -252,7 +260,13 @@ impl<S: Service> Node<S> {
             Event::Saved { journal } => self.saved(now, journal),
             Event::SaveFailed { why } => self.save_failed(now, &why),
             Event::Drained if self.role == Role::HandingOver => vec![Effect::Close],
+            Event::Drained if self.role == Role::Primary && self.replica.is_spoilt() => vec![Effect::Reload],
             Event::Drained => vec![],
+            Event::Reloaded { sets, journal } if self.role == Role::Primary => {
+                self.roll_back(now, &sets, journal)
+            }
+            Event::Reloaded { sets, journal } => self.opened(now, self.generation, &sets, journal),
+            Event::FingerprintDue => Vec::from_iter(self.fingerprint()),
             Event::Closed => self.closed(now),
             Event::Lost { fenced } => self.lost(now, fenced),
             Event::Damaged if self.role == Role::Primary => self.save(now),
@@ -293,7 +307,11 @@ impl<S: Service> Node<S> {
             Ok(Reading::LacksSnapshot) => return vec![Effect::Close],
             Err(error) => return self.stop(error.to_string(), vec![Effect::Close]),
         }
-        if self.divergence().is_some() {
+        if self.unread_final.is_some() {
+            // As owner, so that the previous primary does not take the region back meanwhile.
+            return vec![Effect::Reload];
+        }
+        if self.must_not_serve() {
             // The previous primary can take the region back, if it is alive.
             self.rereads_diverged = true;
             return vec![Effect::Close];
@@ -315,7 +333,12 @@ impl<S: Service> Node<S> {
         if ahead || !self.room.takes(batch::set_bound_bytes(0), Purpose::Beginning) {
             return self.save_first(now, ahead);
         }
-        self.begin(now, false)
+        let mut effects = Vec::from_iter(self.replica.sign().map(|set| self.append_check(set)));
+        effects.extend(match self.replica.replay().needs_snapshot() {
+            true => self.save_replayed(now),
+            false => self.begin(now, false),
+        });
+        effects
     }
 
     /// Begins to serve. `anew`: from a snapshot that was saved for this purpose.
@@ -324,6 +347,8 @@ impl<S: Service> Node<S> {
         self.enter_role(Role::Primary);
         self.part.holds = Some(Holds::Served);
         self.rereads_diverged = false;
+        self.handover = Handover::None;
+        self.replica.trust();
         self.replica
             .begin(now.unix_ms, self.generation, self.limits.replies);
         let (at_ms, generation) = (self.replica.at_ms(), self.generation);
@@ -371,59 +396,6 @@ impl<S: Service> Node<S> {
         wait_ms
     }
 
-    fn fresh(&mut self, sets: &[Fed]) -> Vec<Effect> {
-        let was_up_to_date = std::mem::replace(&mut self.is_up_to_date, sets.is_empty());
-        match self.feed(sets) {
-            Ok(Reading::Whole) => {
-                if was_up_to_date && !sets.is_empty() {
-                    self.pair_clock.observe(self.replica.at_ms());
-                    self.rereads_diverged = false;
-                }
-                vec![]
-            }
-            Ok(Reading::LacksSnapshot) => vec![Effect::OpenBackup],
-            Err(error) => self.stop(error.to_string(), vec![Effect::Abandon]),
-        }
-    }
-
-    /// Returns to the state before the first request.
-    fn forget(&mut self) -> Result<(), ReplicaError> {
-        self.part.transfer = Transfer::None;
-        self.is_behind_snapshot = false;
-        self.part.holds = None;
-        self.replica.restore(None)
-    }
-
-    fn feed(&mut self, sets: &[Fed]) -> Result<Reading, ReplicaError> {
-        if self.part.transfer == Transfer::Reading && !sets.is_empty() {
-            self.forget()?;
-        }
-        if !sets.is_empty() {
-            self.part.holds = Some(Holds::Followed);
-        }
-        for set in sets {
-            match set {
-                Fed::Snapshot(bytes) => {
-                    self.state_bytes = bytes.len() as u64;
-                    self.replica.restore(Some(bytes))?;
-                }
-                Fed::Update(bytes) => {
-                    let lacks = |generation: &u64| !self.is_behind_snapshot && *generation != self.reread_for;
-                    if let Some(generation) = batch::began_anew(bytes).filter(lacks) {
-                        // Read again only once per generation. If the snapshot is still missing,
-                        // the region's owners have accepted its loss.
-                        self.reread_for = generation;
-                        return Ok(Reading::LacksSnapshot);
-                    }
-                    self.replica.apply_set(bytes)?;
-                }
-                Fed::Clear => self.replica.restore(None)?,
-            }
-            self.is_behind_snapshot = matches!(set, Fed::Snapshot(_));
-        }
-        Ok(Reading::Whole)
-    }
-
     fn suspected(&mut self, now: Clock, cause: Cause) -> Vec<Effect> {
         if !matches!(self.role, Role::Backup | Role::Suspecting) {
             return vec![];
@@ -431,7 +403,7 @@ impl<S: Service> Node<S> {
         if cause == Cause::Closed && now.mono_ms < self.yielding_until_ms {
             return vec![];
         }
-        if let Some(effects) = self.instead_of_takeover() {
+        if let Some(effects) = self.instead_of_takeover(cause) {
             return effects;
         }
         if let Some(why) = self.crash_loop(now) {
@@ -507,25 +479,13 @@ impl<S: Service> Node<S> {
         })
     }
 
-    fn hand_over(&mut self, now: Clock) -> Vec<Effect> {
-        if self.role != Role::Primary {
-            return vec![];
-        }
-        self.role = Role::HandingOver;
-        let refused = serve::refuse(self.waiting.drain(..), &CallError::NotPrimary { primary: None });
-        self.replica.end(now.unix_ms);
-        let set = batch::encode(&Record::Ended {
-            at_ms: self.replica.at_ms(),
-        });
-        vec![refused, Effect::Append { set, answers: vec![] }, Effect::Drain]
-    }
-
     fn lost(&mut self, now: Clock, fenced: bool) -> Vec<Effect> {
         if !matches!(self.role, Role::Primary | Role::HandingOver | Role::TakingOver) {
             return vec![];
         }
         let refused = serve::refuse(self.waiting.drain(..), &CallError::NotPrimary { primary: None });
         self.begin_after_save = false;
+        self.handover = Handover::None;
         self.part.transfer = Transfer::None;
         self.saving = Saving::Idle;
         if fenced {

@@ -32,7 +32,7 @@ pub(super) fn admission<S: Service>(replica: &Replica<S>, call: &Call) -> Admiss
 pub(super) fn read<S: Service>(replica: &Replica<S>, calls: &[Call]) -> Effect {
     let answer = |call: &Call| Answer {
         call: call.id,
-        result: replica.read(&resolved(replica, call, &OnceCell::new())),
+        result: resolved(replica, call, &OnceCell::new()).and_then(|entry| replica.read(&entry)),
         journalled: false,
     };
     Effect::Confirm {
@@ -41,8 +41,12 @@ pub(super) fn read<S: Service>(replica: &Replica<S>, calls: &[Call]) -> Effect {
 }
 
 /// Carries out `calls` in order. The last effect holds their answers until the region has what they
-/// depend on.
-pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_ms: u64) -> Vec<Effect> {
+/// depend on. If a call spoils the state, those after it are left. Returns how many were answered.
+pub(super) fn serve<S: Service>(
+    replica: &mut Replica<S>,
+    calls: &[Call],
+    unix_ms: u64,
+) -> (usize, Vec<Effect>) {
     let stale = unix_ms.saturating_sub(replica.at_ms()) >= TIME_GRAIN_MS;
     // The journalled time advances only with a set. So decide whether to append one before the
     // first read sees the time.
@@ -54,22 +58,27 @@ pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_m
     let mut entries = Vec::new();
     let mut answers = Vec::with_capacity(calls.len());
     for (call, replacement) in calls.iter().zip(&replacements) {
-        let entry = resolved(replica, call, replacement);
-        let (result, journalled) = match replica.carry_out(&entry) {
-            Outcome::Applied(reply) => {
+        let outcome = resolved(replica, call, replacement).map(|entry| (replica.carry_out(&entry), entry));
+        let (result, journalled) = match outcome {
+            Ok((Outcome::Applied(reply), entry)) => {
                 entries.push(entry);
                 (Ok(reply), true)
             }
-            Outcome::Unchanged(result) => (result, false),
+            Ok((Outcome::Unchanged(result), _)) => (result, false),
+            Err(error) => (Err(error), false),
         };
         answers.push(Answer {
             call: call.id,
             result,
             journalled,
         });
+        if replica.is_spoilt() {
+            break;
+        }
     }
-    if !journal {
-        return vec![Effect::Confirm { answers }];
+    let answered = answers.len();
+    if !journal && entries.is_empty() {
+        return (answered, vec![Effect::Confirm { answers }]);
     }
     let is_new = entries.iter().any(|entry| replica.is_new(entry));
     let record = Record::Requests {
@@ -80,13 +89,14 @@ pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_m
         true => batch::encode_new(&record),
         false => batch::encode(&record),
     };
-    match replica.end_batch() {
+    let effects = match replica.end_batch() {
         None => vec![Effect::Append { set, answers }],
         Some(digest) => vec![
             Effect::Append { set, answers: vec![] },
             Effect::AppendDigest { set: digest, answers },
         ],
-    }
+    };
+    (answered, effects)
 }
 
 /// Refuses `calls` with `error`. None of them was carried out.
@@ -101,12 +111,16 @@ pub(super) fn refuse(calls: impl IntoIterator<Item = Call>, error: &CallError) -
 
 /// The entry to carry out now for `call`. If the service replaces the request, `place` holds the
 /// new one.
-fn resolved<'a, S: Service>(replica: &Replica<S>, call: &'a Call, place: &'a OnceCell<Vec<u8>>) -> Entry<'a> {
+fn resolved<'a, S: Service>(
+    replica: &Replica<S>,
+    call: &'a Call,
+    place: &'a OnceCell<Vec<u8>>,
+) -> Result<Entry<'a>, CallError> {
     let entry = entry(&call.ask);
-    match replica.resolve(&entry) {
+    Ok(match replica.resolve(&entry)? {
         Some(body) => Entry::Plain(Body(place.get_or_init(|| body))),
         None => entry,
-    }
+    })
 }
 
 fn entry(ask: &Ask) -> Entry<'_> {

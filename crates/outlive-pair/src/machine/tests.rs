@@ -1,5 +1,6 @@
 //! Single decisions of the state machine. The simulation tests how they work together.
 
+mod deploys;
 mod divergence;
 mod room;
 

@@ -26,6 +26,14 @@ use super::report::takeover_view;
 use super::shared::{Input, Queued, Shared, State, lock};
 use super::standing::Standing;
 
+/// A backup has caught up once it applies all that is new within this time. A takeover then has
+/// about as much left.
+const CAUGHT_UP: Duration = Duration::from_secs(1);
+/// Shortest pause between two fingerprints of the state.
+const FINGERPRINT_PAUSE: Duration = Duration::from_millis(100);
+/// Fingerprints take at most one part in this many of the primary's time.
+const FINGERPRINT_SHARE: u32 = 100;
+
 pub(super) struct Core<S> {
     pub(super) node: Node<S>,
     pub(super) shared: Arc<Shared>,
@@ -61,6 +69,10 @@ pub(super) struct Core<S> {
     suspects_since: Option<Instant>,
     /// Why the last attempt to open the region has failed, while the member is starting.
     waits_for: Option<String>,
+    /// It has applied the journal since it opened the region as backup.
+    pub(super) has_caught_up: bool,
+    /// The earliest time for the next fingerprint.
+    fingerprint_at: Instant,
 }
 
 /// The connection to the region.
@@ -102,7 +114,7 @@ impl<S: Service> Core<S> {
         reporter: Reporter,
     ) -> std::io::Result<Self> {
         Ok(Self {
-            node: Node::new(service, Limits::from(&config)),
+            node: Node::new(service, Limits::from(&config)).accepting(config.accept_replay),
             pace: Pace::new(&config),
             growth: Grower::new(&session, &config, &shared),
             backup_max_snapshot: 0,
@@ -126,6 +138,8 @@ impl<S: Service> Core<S> {
             dropped: false,
             suspects_since: None,
             waits_for: None,
+            has_caught_up: false,
+            fingerprint_at: Instant::now(),
         })
     }
 
@@ -177,7 +191,7 @@ impl<S: Service> Core<S> {
             Ok(Some(suspicion)) => {
                 let since = self.suspects_since.insert(since.unwrap_or_else(Instant::now));
                 if self.shared.membership.may_take_over(since.elapsed()) {
-                    self.feed(Event::Suspected(cause(&suspicion)));
+                    self.suspect(cause(&suspicion));
                 }
                 if matches!(self.link, Link::Backup(_)) {
                     // The next check would suspect the primary again immediately. So pause, but
@@ -191,6 +205,17 @@ impl<S: Service> Core<S> {
         }
         self.look();
         self.compare_clocks();
+    }
+
+    fn suspect(&mut self, cause: Cause) {
+        let epoch = self.epoch;
+        if self.node.must_not_serve() {
+            // The primary may have announced a final snapshot since the last read.
+            self.read_new();
+        }
+        if epoch == self.epoch {
+            self.feed(Event::Suspected(cause));
+        }
     }
 
     /// Only the heartbeats of an idle primary show that this host's clock is ahead.
@@ -212,7 +237,7 @@ impl<S: Service> Core<S> {
         let Link::Backup(backup) = &mut self.link else {
             return;
         };
-        if self.pace.is_whole_due(Instant::now()) {
+        if !self.has_caught_up || self.pace.is_whole_due(Instant::now()) {
             return self.read_new();
         }
         match backup.is_quiet() {
@@ -249,12 +274,13 @@ impl<S: Service> Core<S> {
                         .counters
                         .applied
                         .fetch_add(fresh.sets.len() as u64, Ordering::Relaxed);
-                    self.shared.counters.sequence.store(sequence, Ordering::Relaxed);
                     self.has_read(&fresh.sets);
+                    let began = Instant::now();
                     self.feed(Event::Fresh(fresh.sets.into_iter().filter_map(fed).collect()));
+                    self.shared.counters.sequence.store(sequence, Ordering::Relaxed);
                     self.shared.membership.has_followed();
                     if !fresh.more {
-                        self.shared.has_caught_up.store(true, Ordering::Relaxed);
+                        self.has_caught_up |= began.elapsed() < CAUGHT_UP;
                         self.feed(Event::Fresh(Vec::new()));
                         return self.pace.looked_whole(Instant::now(), was_new);
                     }
@@ -390,6 +416,9 @@ impl<S: Service> Core<S> {
                 );
                 return Some(Event::Damaged);
             }
+            if self.node.wants_fingerprint() && self.fingerprint_at <= Instant::now() {
+                return Some(Event::FingerprintDue);
+            }
         }
         let is_due = self.tick_at.is_some_and(|at| at <= Instant::now());
         is_due.then(|| {
@@ -417,7 +446,11 @@ impl<S: Service> Core<S> {
             if let Event::OpenFailed { why, .. } | Event::Missing(Missing { why, .. }) = &event {
                 self.waits_for = Some(why.clone());
             }
+            let fingerprinting = matches!(event, Event::FingerprintDue).then(Instant::now);
             let effects = self.node.handle(self.clock(), event);
+            if let Some(began) = fingerprinting {
+                self.fingerprint_at = began + FINGERPRINT_PAUSE.max(began.elapsed() * FINGERPRINT_SHARE);
+            }
             self.waits_for.take_if(|_| self.node.role() != Role::Starting);
             // Report `Primary` only after the first set is appended. Other roles are reported
             // immediately, because their effects may take time.
@@ -473,10 +506,19 @@ impl<S: Service> Core<S> {
         }
     }
 
+    /// Whether it is a backup that is not ready yet. Users and the manager see it as starting.
+    fn is_catching_up(&self) -> bool {
+        self.node.role() == Role::Backup && !self.has_caught_up
+    }
+
     /// Publishes the role when it has changed.
     fn publish(&mut self) {
         self.publish_size();
-        let role = self.node.role();
+        let role = if self.is_catching_up() {
+            Role::Starting
+        } else {
+            self.node.role()
+        };
         let lacks_another = self.publish_standing();
         let takeover = self.finish_takeover(role);
         let primary = match (&self.link, role) {
@@ -493,10 +535,6 @@ impl<S: Service> Core<S> {
             self.standing.generation = self.standing.generation.max(generation);
         }
         let before = self.shared.view.borrow().role;
-        if role == Role::Backup && !matches!(before, Role::Backup | Role::Suspecting | Role::TakingOver) {
-            self.shared.membership.has_followed();
-            self.shared.has_caught_up.store(false, Ordering::Relaxed);
-        }
         // The last primary's warning has ended with it.
         if let (Link::Primary(primary, _), Role::Primary, false) = (&self.link, role, before == role) {
             self.growth.resume(primary, self.node.state_bytes());
@@ -535,11 +573,15 @@ impl<S: Service> Core<S> {
     /// Publishes how complete the state in memory is and why the region is missing. Returns whether
     /// the latter has changed.
     fn publish_standing(&self) -> bool {
+        let catches_up = self
+            .is_catching_up()
+            .then(|| "it has not caught up yet".to_owned());
         let now = State {
             held: self.standing.held(self.node.holds()),
             missing: self.node.missing().map(str::to_owned),
             is_forked: self.node.is_forked(),
-            waits_for: self.waits_for.clone(),
+            waits_for: catches_up.or_else(|| self.waits_for.clone()),
+            snapshot_failure: self.node.snapshot_failure().map(str::to_owned),
             divergence: self.node.divergence(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,
@@ -555,11 +597,11 @@ impl<S: Service> Core<S> {
                 "the member keeps its state and serves nobody"
             );
         }
-        match (state.divergence, now.divergence) {
+        match (&state.divergence, &now.divergence) {
             (None, Some(why)) => error!(pair = self.config.pair, why, "the member has diverged"),
             (Some(_), None) => info!(
                 pair = self.config.pair,
-                "the member has dropped its diverged state"
+                "the member's state counts as right again"
             ),
             _ => {}
         }

@@ -46,6 +46,7 @@ impl<S: Service> Core<S> {
                 }
                 None
             }
+            Effect::Reload => self.reload(),
             Effect::Close => Some(self.close()),
             Effect::Abandon => {
                 self.abandon();
@@ -96,6 +97,29 @@ impl<S: Service> Core<S> {
         self.taking_over = Some((taken.certificate, began));
         self.own(taken.primary);
         Some(event)
+    }
+
+    fn reload(&mut self) -> Option<Event> {
+        let Link::Primary(primary, _) = &self.link else {
+            return None;
+        };
+        Some(match primary.read_all() {
+            Ok(sets) => Event::Reloaded {
+                sets: sets
+                    .snapshot
+                    .into_iter()
+                    .chain(sets.updates)
+                    .filter_map(fed)
+                    .collect(),
+                journal: journal(primary),
+            },
+            Err(error) => {
+                warn!(%error, "the region could not be read again");
+                Event::Lost {
+                    fenced: error.is_fenced(),
+                }
+            }
+        })
     }
 
     fn append(&mut self, set: &[u8], answers: Vec<Answer>) -> Option<Event> {

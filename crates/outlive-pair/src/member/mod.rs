@@ -9,6 +9,7 @@
 mod belonging;
 mod core;
 mod effects;
+mod exit;
 mod flights;
 mod growth;
 mod lull;
@@ -21,7 +22,6 @@ mod shared;
 mod standing;
 
 use std::future::Future;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -42,6 +42,10 @@ use self::shared::{Counters, Input, Queued, Shared, lock};
 ///
 /// If the last handle is dropped without [`leave`](Self::leave), the member ends without handing
 /// over: calls in progress fail, and its backup takes over as after a crash.
+///
+/// If the program does not handle SIGTERM, that signal lets the member leave before it ends the
+/// process, unless its service [needs no final snapshot](Service::replays_alike). A program with a
+/// handler of its own calls `leave` itself.
 #[derive(Clone)]
 pub struct Member {
     inner: Arc<Inner>,
@@ -113,11 +117,13 @@ impl Member {
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
             listener_warning: Mutex::default(),
-            has_caught_up: false.into(),
         });
         let memory = Memory::load(config.remember_in.clone(), &config.pair);
         let belonging = memory.known().cloned();
         let reporter = report::start(&shared, &session, &config, memory).map_err(StartError::Thread)?;
+        if !service.replays_alike() {
+            exit::register(&shared).map_err(StartError::Thread)?;
+        }
         let max_request_bytes = config.flow.batch_bytes;
         let core = Core::new(
             Arc::clone(&shared),
@@ -200,7 +206,8 @@ impl Member {
         self.inner.shared.view.subscribe()
     }
 
-    /// Waits until the member is primary, backup or stopped for the first time.
+    /// Waits until the member is primary, backup or stopped. It is a backup only when it has
+    /// applied the journal.
     pub async fn settled(&self) -> RoleView {
         self.wait_until(|view| matches!(view.role, Role::Primary | Role::Backup | Role::Stopped))
             .await
@@ -234,14 +241,12 @@ impl Member {
         let role = shared.view.borrow().role;
         match role {
             Role::Primary => None,
-            Role::Backup if !shared.has_caught_up.load(Ordering::Relaxed) => {
-                Some("it has not caught up yet".to_owned())
-            }
             Role::Backup => {
-                let divergence = lock(&shared.state).divergence.map(str::to_owned);
+                let divergence = lock(&shared.state).divergence.clone();
                 divergence.or_else(|| self.stall())
             }
-            _ => self.missing().or_else(|| Some(format!("its role is `{role}`"))),
+            _ => (self.missing().or_else(|| self.waits_for()))
+                .or_else(|| Some(format!("its role is `{role}`"))),
         }
     }
 
@@ -305,7 +310,7 @@ impl Member {
         let advertise = &self.inner.shared.advertise;
         let after = self
             .wait_until(|view| {
-                view.generation > before.generation && view.primary.is_some()
+                view.role != Role::Starting && view.generation > before.generation && view.primary.is_some()
                     || view.role == Role::Backup && view.primary.as_ref().is_some_and(|at| at != advertise)
             })
             .await;
@@ -316,9 +321,9 @@ impl Member {
         }
     }
 
-    /// Ends the member in an orderly way. A primary finishes the requests that it accepted and
-    /// closes the region, so that its backup takes over immediately. Returns when the member has
-    /// stopped.
+    /// Ends the member in an orderly way. A primary finishes the requests that it accepted, saves a
+    /// [final snapshot](Service::replays_alike) and closes the region, so that its backup takes
+    /// over immediately. Returns when the member has stopped.
     pub async fn leave(&self) -> RoleView {
         self.tell(Input::Leave);
         self.wait_until(|_| false).await

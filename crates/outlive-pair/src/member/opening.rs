@@ -567,6 +567,8 @@ impl<S: Service> Core<S> {
     fn follow_with(&mut self, backup: Backup) {
         self.abandon();
         self.link = Link::Backup(Box::new(backup));
+        self.has_caught_up = false;
+        self.shared.membership.has_followed();
         self.pace = super::pace::Pace::new(&self.config);
     }
 }

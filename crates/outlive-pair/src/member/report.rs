@@ -14,8 +14,8 @@ use crate::{PairConfig, Role, Takeover};
 use super::belonging::{Belonging, Memory};
 use super::shared::{Input, Shared, State, lock};
 
-/// A starting member without a state is reported only after this time, which is longer than opening
-/// a region takes. Earlier there may be nothing to report.
+/// A member without a region is reported only after this time, which is longer than opening
+/// one takes. Earlier there may be nothing to report.
 const SLOW_START: Duration = Duration::from_secs(1);
 
 pub(super) fn start(
@@ -69,7 +69,7 @@ impl Member for Reported {
             self.remember();
         }
         let is_early = !is_last && self.since.elapsed() < SLOW_START;
-        if is_early && view.role == Role::Starting && state.held.is_none() {
+        if is_early && view.role == Role::Starting && state.region.is_none() {
             return None;
         }
         let metrics = self.shared.counters.read();
@@ -116,8 +116,11 @@ impl Reported {
     /// The most urgent one.
     fn warning(&self, doing: MemberState, state: &State) -> Option<String> {
         let own = match doing {
+            MemberState::Primary if let Some(why) = &state.snapshot_failure => {
+                format!("its service cannot write a snapshot, so its journal will fill up: {why}")
+            }
             MemberState::Primary => lock(&self.shared.warning).clone(),
-            MemberState::Backup | MemberState::Holding if let Some(why) = state.divergence => why.to_owned(),
+            MemberState::Backup | MemberState::Holding if let Some(why) = &state.divergence => why.clone(),
             MemberState::Backup if state.refuses_takeover_until_ms.is_some_and(is_ahead) => {
                 "it would not take over now: the pair has reached its limit on crash loops".to_owned()
             }

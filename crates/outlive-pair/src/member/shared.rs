@@ -1,7 +1,7 @@
 //! Data shared by the handles and the threads of one member.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive::membership::Membership;
@@ -53,8 +53,6 @@ pub(super) struct Shared {
     pub(super) outside_warning: Mutex<Option<String>>,
     /// What [`Member::warn_of_listener`](crate::Member::warn_of_listener) has set.
     pub(super) listener_warning: Mutex<Option<String>>,
-    /// It has read its region to the end since it became a backup.
-    pub(super) has_caught_up: AtomicBool,
 }
 
 /// What the manager is told about the state in the member's memory.
@@ -68,7 +66,9 @@ pub(super) struct State {
     /// Why it is still starting.
     pub(super) waits_for: Option<String>,
     /// What is wrong, if its state has diverged from the primary's.
-    pub(super) divergence: Option<&'static str>,
+    pub(super) divergence: Option<String>,
+    /// Why the service cannot write its state.
+    pub(super) snapshot_failure: Option<String>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
     pub(super) refuses_takeover_until_ms: Option<u64>,
     /// The region that the member belongs to.

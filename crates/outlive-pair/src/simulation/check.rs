@@ -4,6 +4,7 @@
 //! - A reply that reflects a set leaves only when that set is persistent in the region.
 //! - Under one generation, only one member's replies leave.
 //! - A client never sees a value or a time older than any client had seen before it asked.
+//! - All replies agree on the fees at each point of the history, whichever edition gave them.
 //!
 //! At the end:
 //! - Every acknowledged request is in the journal's history exactly once, and no request is in it
@@ -21,10 +22,10 @@ use crate::machine::Fed;
 use crate::output::{Answer, CallId};
 use crate::replica::Replica;
 
-use super::REPLIES;
 use super::client::{Client, Doing, Seen};
 use super::region::{Reader, Region};
 use super::tally::{self, Tally};
+use super::{Bug, REPLIES};
 
 #[derive(Default)]
 pub(super) struct Check {
@@ -38,6 +39,8 @@ pub(super) struct Check {
     added: BTreeMap<u64, u64>,
     /// The sums in the replies to reads.
     read: BTreeSet<u64>,
+    /// The fees that clients were shown, by sum.
+    fees: BTreeMap<u64, u8>,
 }
 
 impl Check {
@@ -96,6 +99,20 @@ impl Check {
                 client.id
             ));
         }
+        let added = if let Doing::Adding(number) = client.doing {
+            number
+        } else {
+            0
+        };
+        for (sum, fees) in [sum - added, sum]
+            .into_iter()
+            .zip(tally::fees(reply).into_iter().flatten())
+        {
+            let shown = *self.fees.entry(sum).or_insert(fees);
+            if shown != fees {
+                return Err(format!("the fees at {sum} were rewritten from {shown} to {fees}"));
+            }
+        }
         match client.doing {
             Doing::Adding(number) => drop(self.added.insert(number, sum)),
             _ => drop(self.read.insert(sum)),
@@ -105,8 +122,9 @@ impl Check {
         Ok(())
     }
 
-    /// Checks the whole history against everything that was acknowledged.
-    pub(super) fn finish(&self, region: &Region) -> Result<(), String> {
+    /// Checks the whole history against everything that was acknowledged. In a run with deploys,
+    /// `edition` is the one that served last.
+    pub(super) fn finish(&self, region: &Region, edition: Option<u8>) -> Result<(), String> {
         let mut sum = 0;
         let mut at_ms = 0;
         let mut has_requests = false;
@@ -116,7 +134,7 @@ impl Check {
             reference
                 .apply_set(&stored.set)
                 .map_err(|error| error.to_string())?;
-            if reference.has_diverged() {
+            if reference.has_diverged() && edition.is_none() {
                 return Err("a digest is not that of the replies before it".to_owned());
             }
             let follows_requests = std::mem::take(&mut has_requests);
@@ -126,8 +144,8 @@ impl Check {
                 continue;
             };
             has_requests = !entries.is_empty();
-            if at < at_ms && follows_requests && !has_requests {
-                // A digest.
+            if at < at_ms && (follows_requests || edition.is_some()) && !has_requests {
+                // A digest or a fingerprint.
                 continue;
             }
             if at < at_ms {
@@ -162,7 +180,7 @@ impl Check {
         if let Some(sum) = self.read.iter().find(|sum| !points.contains(sum)) {
             return Err(format!("a read was answered {sum}, which never was the value"));
         }
-        let mut recovered = Replica::new(Tally::default(), REPLIES);
+        let mut recovered = Replica::new(Tally::new(edition, Bug::None), REPLIES);
         for fed in region.read(&mut Reader::default()).fed {
             let fed = match fed {
                 Fed::Snapshot(bytes) => recovered.restore(Some(&bytes)),
@@ -170,6 +188,13 @@ impl Check {
                 Fed::Clear => recovered.restore(None),
             };
             fed.map_err(|error| error.to_string())?;
+        }
+        if edition.is_some() {
+            // No single edition can replay the whole history.
+            let is_whole = !recovered.has_diverged() && recovered.service().sum == sum;
+            return is_whole
+                .then_some(())
+                .ok_or("the last edition cannot recover".into());
         }
         // A member that begins from a snapshot may have tidied the state earlier, which no set
         // records.

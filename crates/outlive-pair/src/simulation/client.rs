@@ -156,6 +156,7 @@ impl Client {
             }
             (Ok(reply), _) => Ok(Heard::Reply(reply)),
             (Err(error), _) if error.is_retryable() => Ok(Heard::Again),
+            (Err(CallError::Failed { .. }), Doing::Reading) => Ok(Heard::Again),
             (Err(CallError::UnknownSession { .. }), _) => {
                 self.session = None;
                 Ok(Heard::Evicted)

@@ -6,6 +6,7 @@
 //! - Members crash, restart, or pause for longer than any timeout.
 //! - The unit loses power, or comes back without its medium or with an older copy of it.
 //! - Clocks disagree and jump.
+//! - From the seed [`DEPLOYS`] on, members leave and return with other code, and requests panic.
 //!
 //! Clients repeat unanswered requests. For the checks during each run, see [`check`].
 //!
@@ -18,6 +19,7 @@ mod region;
 mod tally;
 mod world;
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -39,6 +41,12 @@ const REPLIES: ReplyBounds = ReplyBounds {
 /// Seeds per test run.
 const SEEDS: u64 = 1500;
 
+/// The first seed with deploys.
+const DEPLOYS: u64 = 1_000_000_000;
+
+/// Seeds with deploys per test run.
+const DEPLOY_SEEDS: u64 = 400;
+
 /// Later seeds that have failed once. Every test run plays them, too.
 const FAILED_ONCE: [u64; 5] = [1576, 3096, 3660, 8680, 9055];
 
@@ -59,6 +67,8 @@ enum Bug {
     NotOnce,
     /// A member uses any region that the unit has, and creates a missing one again.
     TakeWhatIsThere,
+    /// New code serves from its replay of the old journal, without a snapshot or a comparison.
+    ReplayUnverified,
 }
 
 /// Events of a run, to verify that faults and recoveries really happen.
@@ -78,6 +88,9 @@ struct Summary {
     regions_lost: u64,
     older_copies: u64,
     written_back: u64,
+    final_snapshots: u64,
+    refusals: u64,
+    rollbacks: u64,
 }
 
 impl Summary {
@@ -96,13 +109,16 @@ impl Summary {
         self.regions_lost += other.regions_lost;
         self.older_copies += other.older_copies;
         self.written_back += other.written_back;
+        self.final_snapshots += other.final_snapshots;
+        self.refusals += other.refusals;
+        self.rollbacks += other.rollbacks;
     }
 }
 
 /// Runs seeds on all cores until one fails. Returns the lowest seed that failed, and the sum of the
 /// others.
-fn run_seeds(seeds: u64, bug: Bug) -> (Summary, Option<(u64, String)>) {
-    let next = AtomicU64::new(0);
+fn run_seeds(seeds: Range<u64>, bug: Bug) -> (Summary, Option<(u64, String)>) {
+    let next = AtomicU64::new(seeds.start);
     let sum = Mutex::new((Summary::default(), None::<(u64, String)>));
     let threads = thread::available_parallelism().map_or(2, usize::from);
     thread::scope(|scope| {
@@ -110,7 +126,7 @@ fn run_seeds(seeds: u64, bug: Bug) -> (Summary, Option<(u64, String)>) {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds {
+                    if seed >= seeds.end {
                         return;
                     }
                     let result = World::new(seed, bug, false).run();
@@ -118,7 +134,7 @@ fn run_seeds(seeds: u64, bug: Bug) -> (Summary, Option<(u64, String)>) {
                     match result {
                         Ok(summary) => sum.0.add(&summary),
                         Err(violation) => {
-                            next.store(seeds, Ordering::Relaxed);
+                            next.store(seeds.end, Ordering::Relaxed);
                             if sum.1.as_ref().is_none_or(|(lowest, _)| seed < *lowest) {
                                 sum.1 = Some((seed, violation));
                             }
@@ -143,7 +159,7 @@ fn pairs_keep_their_promises_in_every_seed() {
         return;
     }
     let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(SEEDS);
-    let (sum, failed) = run_seeds(seeds, Bug::None);
+    let (sum, failed) = run_seeds(0..seeds, Bug::None);
     if let Some((seed, violation)) = failed {
         panic!("seed {seed}: {violation}\nreplay with OUTLIVE_SEED={seed}");
     }
@@ -174,6 +190,23 @@ fn pairs_keep_their_promises_in_every_seed() {
     ] {
         assert!(count >= seeds, "{what}: too few to prove anything: {sum:?}");
     }
+}
+
+#[test]
+fn deploys_change_nothing_that_was_acknowledged() {
+    let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
+    let (sum, failed) = run_seeds(DEPLOYS..DEPLOYS + seeds, Bug::None);
+    if let Some((seed, violation)) = failed {
+        panic!("seed {seed}: {violation}\nreplay with OUTLIVE_SEED={seed}");
+    }
+    eprintln!("{seeds} seeds: {sum:?}");
+    let rarest = sum.final_snapshots.min(sum.refusals).min(sum.rollbacks);
+    assert!(rarest >= seeds / 10, "too few to prove anything: {sum:?}");
+}
+
+#[test]
+fn an_unverified_replay_is_caught() {
+    caught(Bug::ReplayUnverified, "rewritten");
 }
 
 #[test]
@@ -213,7 +246,8 @@ fn a_member_that_takes_what_is_there_is_caught() {
 }
 
 fn caught(bug: Bug, how: &str) {
-    let (_, failed) = run_seeds(BUG_SEEDS, bug);
+    let first = if bug == Bug::ReplayUnverified { DEPLOYS } else { 0 };
+    let (_, failed) = run_seeds(first..first + BUG_SEEDS, bug);
     let (seed, violation) = failed.unwrap_or_else(|| panic!("{bug:?} was not caught in {BUG_SEEDS} seeds"));
     assert!(
         violation.contains(how),

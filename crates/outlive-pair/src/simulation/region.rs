@@ -42,6 +42,8 @@ pub(super) struct Region {
     lost: Vec<Stored>,
     pub(super) snapshot: Option<Snapshot>,
     pub(super) capacity: u64,
+    /// A backup that has kept up reads on past a snapshot, without loading it.
+    pub(super) skips_snapshots: bool,
     next_conn: Conn,
     bug: Bug,
 }
@@ -82,6 +84,7 @@ impl Region {
             lost: Vec::new(),
             snapshot: None,
             capacity,
+            skips_snapshots: false,
             next_conn: 1,
             bug,
         }
@@ -262,7 +265,7 @@ impl Region {
 
     fn holds(&self, name: Name) -> bool {
         let covered = self.covered();
-        name.sequence >= covered
+        (name.sequence >= covered || self.skips_snapshots)
             && (self
                 .snapshot
                 .as_ref()

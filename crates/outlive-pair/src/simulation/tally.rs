@@ -1,5 +1,6 @@
 //! The service that the simulated pairs run.
 
+use super::Bug;
 use crate::{Frozen, Moment, RestoreError, Service, Weight};
 
 /// Bytes that each addition leaves in the state until it is trimmed or tidied.
@@ -13,6 +14,12 @@ const LITTER_BYTES: usize = 24;
 pub(super) struct Tally {
     pub(super) sum: u64,
     litter: Vec<u8>,
+    /// In runs with deploys: the edition, which is also its fee for one addition in eight.
+    pub(super) edition: Option<u8>,
+    /// The sum of the fees. Replies then end with it, before and after their request.
+    fees: u8,
+    /// See [`Bug::ReplayUnverified`].
+    is_careless: bool,
 }
 
 /// A request that adds.
@@ -45,13 +52,28 @@ pub(super) fn parse(reply: &[u8]) -> Option<(u64, u64)> {
     let (sum, at_ms) = reply.split_at_checked(8)?;
     Some((
         u64::from_le_bytes(sum.try_into().ok()?),
-        u64::from_le_bytes(at_ms.try_into().ok()?),
+        u64::from_le_bytes(*at_ms.first_chunk()?),
     ))
 }
 
+/// The fees before and after the request of a reply, in runs with deploys.
+pub(super) fn fees(reply: &[u8]) -> Option<[u8; 2]> {
+    reply.get(16..)?.try_into().ok()
+}
+
 impl Tally {
-    fn reply(&self, at: Moment) -> Vec<u8> {
-        [self.sum.to_le_bytes(), at.unix_ms.to_le_bytes()].concat()
+    pub(super) fn new(edition: Option<u8>, bug: Bug) -> Self {
+        Self {
+            edition,
+            is_careless: bug == Bug::ReplayUnverified,
+            ..Self::default()
+        }
+    }
+
+    fn reply(&self, at: Moment, fees_before: u8) -> Vec<u8> {
+        let mut reply = [self.sum.to_le_bytes(), at.unix_ms.to_le_bytes()].concat();
+        reply.extend(self.edition.iter().flat_map(|_| [fees_before, self.fees]));
+        reply
     }
 }
 
@@ -61,14 +83,34 @@ impl Service for Tally {
     }
 
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
+        let fees_before = self.fees;
         match added(request) {
             Some(number) => {
                 self.sum += number;
+                if (number / 16).is_multiple_of(8) {
+                    self.fees += self.edition.unwrap_or(0);
+                }
                 self.litter.resize(self.litter.len() + LITTER_BYTES, 1);
+            }
+            None if self.edition.is_some() && self.sum.is_multiple_of(3) => {
+                self.fees += 100;
+                std::panic::resume_unwind(Box::new("half done"));
             }
             None => self.litter.clear(),
         }
-        self.reply(at)
+        self.reply(at, fees_before)
+    }
+
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        (!self.is_careless).then_some(reply)
+    }
+
+    fn edition(&self) -> u32 {
+        self.edition.map_or(0x5eed, u32::from)
+    }
+
+    fn replays_alike(&self) -> bool {
+        self.edition.is_none() || self.is_careless
     }
 
     fn weigh(&self, request: &[u8]) -> Weight {
@@ -84,11 +126,15 @@ impl Service for Tally {
     }
 
     fn query(&self, _request: &[u8], at: Moment) -> Vec<u8> {
-        self.reply(at)
+        self.reply(at, self.fees)
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        [&self.sum.to_le_bytes()[..], &self.litter].concat()
+        [
+            &(self.sum << 8 | u64::from(self.fees)).to_le_bytes()[..],
+            &self.litter,
+        ]
+        .concat()
     }
 
     /// Freezes only every other state, because members must work with and without it.
@@ -99,14 +145,11 @@ impl Service for Tally {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        *self = match snapshot.split_first_chunk() {
-            None if snapshot.is_empty() => Self::default(),
-            None => return Err(RestoreError::new("cut off")),
-            Some((sum, litter)) => Self {
-                sum: u64::from_le_bytes(*sum),
-                litter: litter.to_vec(),
-            },
+        let (head, litter) = match snapshot.split_first_chunk() {
+            None if snapshot.is_empty() => (&[0; 8], snapshot),
+            parts => parts.ok_or_else(|| RestoreError::new("cut off"))?,
         };
+        (self.sum, self.fees, self.litter) = (u64::from_le_bytes(*head) >> 8, head[0], litter.to_vec());
         Ok(())
     }
 }

@@ -52,10 +52,13 @@
 //! 3. Switch over (`outlive switchover`), so that the new program serves.
 //! 4. Upgrade the other member.
 //!
-//! Between steps 3 and 4 an old program follows a new one. It ignores fields that it does not know.
-//! You can switch back to it, but the content of these fields is then lost. If that would be wrong,
-//! raise [`State::VERSION`] with the change: an old program then stops with a message instead of
-//! continuing from newer data. It also stops at a command that it does not know.
+//! The state passes as a snapshot, so the new program never repeats old commands. If the primary
+//! crashes instead, another build takes over only if its replay has given the same results.
+//!
+//! You go back in the same way, also after commands that the old program does not know. It ignores
+//! fields that it does not know, so their content is then lost. If that would be wrong, raise
+//! [`State::VERSION`] with the change: an old program then stops with a message instead of
+//! continuing from newer data.
 
 mod client;
 mod format;
@@ -91,9 +94,13 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
     const VERSION: u32 = 1;
 
     /// Whether members [compare](crate::Service::compared) their encoded replies to commands, so
-    /// that none serves from a state that has diverged. Members of different builds do not. Set it
-    /// to `false` if a reply contains a `HashMap` or `HashSet`.
+    /// that none serves from a state that has diverged. Set it to `false` if a reply contains a
+    /// `HashMap` or `HashSet`. After a crash, only the same build can then take over.
     const COMPARES_REPLIES: bool = true;
+
+    /// Whether all builds of the program [replay alike](crate::Service::replays_alike), so that a
+    /// switchover needs no snapshot.
+    const REPLAYS_ALIKE: bool = false;
 
     /// Name of the data in the pair's region. Data with another name is refused. The default is the
     /// name of the type: return the old name after renaming the type.
@@ -108,8 +115,8 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
     /// Both members carry out the same commands in the same order, and must reach the same state.
     /// So this must be *deterministic*: it may depend on the state, the command and `at`, and on
     /// nothing else (no clock, no random number, no file, no iteration order of a `HashMap`). Put
-    /// external input into the command. This must not panic either, because the other member would
-    /// panic at the same command: refuse bad input with a reply.
+    /// external input into the command. A panic fails the command and is undone, but all clients
+    /// wait until the state is loaded again: refuse bad input with a reply.
     fn apply(&mut self, command: Self::Command, at: Moment) -> Self::Reply;
 
     /// Answers a query.

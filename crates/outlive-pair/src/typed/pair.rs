@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use outlive::{Context, RegionSpec, Session, SetKind};
+use outlive::{Context, RegionSpec, Session};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -13,7 +13,6 @@ use tokio::task::spawn_blocking;
 use super::State;
 use super::format::{self, FormatError, Part};
 use super::service::Typed;
-use crate::replica::{Replica, ReplicaError};
 use crate::{CallError, Member, MemberMetrics, PairConfig, Request, Role, RoleView, SessionId, StartError};
 
 /// Size of the region that [`Pair::join`] creates.
@@ -22,7 +21,7 @@ const REGION_BYTES: u64 = 64 << 20;
 /// One member of a pair that replicates an `S`. Cheap to clone.
 ///
 /// If the last handle is dropped without [`leave`](Self::leave), the member ends as in a crash, and
-/// its backup takes over.
+/// its backup takes over. For SIGTERM, see [`Member`].
 pub struct Pair<S> {
     member: Arc<Member>,
     state: PhantomData<fn() -> S>,
@@ -44,7 +43,8 @@ impl<S: State> Pair<S> {
         Self::join_with(session, PairConfig::new(pair, advertise, Some(region))).await
     }
 
-    /// Joins a pair over this session. Returns when this member is primary or backup.
+    /// Joins a pair over this session. Returns when this member is primary, or a backup that has
+    /// applied the journal.
     ///
     /// ```no_run
     /// # use outlive_pair::{JoinError, Pair, PairConfig, State};
@@ -63,19 +63,9 @@ impl<S: State> Pair<S> {
     /// # Errors
     /// [`JoinError`] if this member can be neither, for example because the region holds other
     /// data.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
     pub async fn join_with(session: Session, config: PairConfig) -> Result<Self, JoinError> {
-        config.check().map_err(StartError::from)?;
         let pair = config.pair.clone();
         let refuse = |why: String| JoinError::CannotServe { pair, why };
-        let (reader, known) = (session.clone(), config.clone());
-        let checked = spawn_blocking(move || check_owned::<S>(&reader, &known)).await;
-        if let Err(why) = checked.map_err(not_run)? {
-            return Err(refuse(why.to_string()));
-        }
-
         let member = Member::start(session, config, Typed::<S>::default())?;
         let joined = Self {
             member: Arc::new(member),
@@ -176,33 +166,8 @@ impl<S> Clone for Pair<S> {
     }
 }
 
-/// Checks that this program can read what a live primary has written.
-///
-/// A member that becomes primary has already read the region. A member that becomes backup reads it
-/// only afterwards, too late for [`Pair::join_with`] to return the error. So the region is read
-/// here first.
-fn check_owned<S: State>(session: &Session, config: &PairConfig) -> Result<(), ReplicaError> {
-    let is_owned = session
-        .describe(&config.pair)
-        .is_ok_and(|region| region.owner_alive);
-    // If the region cannot be read now, the member retries or reports the error.
-    let read = || session.backup(&config.pair)?.read_all();
-    let Some(Ok(sets)) = is_owned.then(read) else {
-        return Ok(());
-    };
-    let mut replica = Replica::new(Typed::<S>::default(), config.replies);
-    for set in sets.iter() {
-        match set.kind {
-            SetKind::Snapshot => replica.restore(Some(&set.bytes))?,
-            SetKind::Update => replica.apply_set(&set.bytes)?,
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
 /// Encodes a request and checks that it can be decoded. A journalled command that cannot be decoded
-/// would end every member.
+/// would keep every member from serving.
 fn encode<S: State, T: Serialize + DeserializeOwned>(part: Part, value: &T) -> Result<Vec<u8>, PairError> {
     let mut body = Vec::new();
     format::write::<S>(&mut body, part, value).map_err(PairError::Request)?;

@@ -55,6 +55,17 @@ impl<S: State> Service for Typed<S> {
         S::COMPARES_REPLIES.then_some(reply)
     }
 
+    fn replays_alike(&self) -> bool {
+        S::REPLAYS_ALIKE
+    }
+
+    fn is_of_other_edition(&self, request: &[u8]) -> bool {
+        matches!(
+            format::read::<S, S::Command>(Part::Command, request),
+            Err(FormatError::Decode { .. })
+        )
+    }
+
     fn weigh(&self, request: &[u8]) -> Weight {
         match format::read::<S, S::Command>(Part::Command, request) {
             Ok(command) if self.state.frees(&command) => Weight::Frees,

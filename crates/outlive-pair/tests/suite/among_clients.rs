@@ -80,7 +80,7 @@ async fn it_goes_on_when_that_runtime_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_panics_there_ends_the_member_and_leaves_nobody_waiting() {
+async fn a_service_that_panics_there_fails_only_that_request() {
     let server = Server::start();
     let member = Member::start_among(
         Handle::current(),
@@ -90,10 +90,16 @@ async fn a_service_that_panics_there_ends_the_member_and_leaves_nobody_waiting()
     );
     let member = member.expect("a member");
     settled(&member, Role::Primary).await;
-    let crashed = number(&member, Request::plain("crash")).await;
-    assert_eq!(crashed, Err(CallError::OutcomeUnknown { primary: None }));
-    let view = within(member.wait_until(|_| false)).await;
-    assert_eq!(view.stopped.as_deref(), Some("the service panicked"));
+    let session = member.open_session().await.expect("a session");
+    assert_eq!(number(&member, Request::plain("add 5")).await, Ok(5));
+    for _ in 0..3 {
+        let crashed = number(&member, Request::numbered(session, 1, "crash")).await;
+        assert!(matches!(crashed, Err(CallError::Failed { why }) if why.contains("cannot bear")));
+    }
+    assert_eq!(
+        number(&member, Request::numbered(session, 1, "add 2")).await,
+        Ok(7)
+    );
 }
 
 #[tokio::test]

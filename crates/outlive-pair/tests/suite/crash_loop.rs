@@ -22,14 +22,7 @@ async fn a_pair_that_keeps_crashing_stops_with_a_message_and_so_does_a_newcomer(
     let stopped = loop {
         let backup = start(format!("m:{}", takeovers + 1));
         settled(&backup, Role::Backup).await;
-        let crashed = within(primary.call(Request::plain("crash"))).await;
-        assert!(
-            matches!(
-                crashed,
-                Err(CallError::OutcomeUnknown { .. } | CallError::Stopped { .. })
-            ),
-            "{crashed:?}"
-        );
+        drop(primary);
         let view = within(backup.wait_until(|view| view.role == Role::Primary)).await;
         if view.role == Role::Stopped {
             break view;

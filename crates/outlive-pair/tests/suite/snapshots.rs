@@ -127,3 +127,15 @@ async fn a_state_that_outgrew_its_snapshots_is_said_and_is_read_and_taken_over_u
     });
     assert_eq!(grown.await, Ok(added + 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_region_grows_for_a_final_snapshot() {
+    let server = Server::start();
+    let mut small = config("pair", "a:1");
+    small.region = Some(RegionSpec::checkpoint(512 << 10).max_snapshot(64 << 10));
+    let member = server.member_with(small);
+    settled(&member, Role::Primary).await;
+    assert_eq!(number(&member, Request::plain("fill 100000")).await, Ok(0));
+    assert_eq!(within(member.leave()).await.stopped, None);
+    assert_eq!(member.metrics().snapshots, 1);
+}

@@ -1,6 +1,7 @@
 //! A backup is reported as ready only while it reads and applies.
 
 use std::sync::{Arc, RwLock};
+use std::time::Duration;
 
 use outlive::MemberState;
 use outlive_pair::{Member, Moment, Request, RestoreError, Role, Service};
@@ -55,4 +56,25 @@ async fn a_backup_says_that_it_is_stuck_until_it_applies_again() {
     eventually(|| is_stuck().filter(|is_stuck| *is_stuck)).await;
     drop(closed);
     eventually(|| is_stuck().filter(|is_stuck| !is_stuck)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switchover_waits_until_a_new_backup_has_applied_the_journal() {
+    let server = Server::start();
+    let primary = server.member("pair", "a:1");
+    settled(&primary, Role::Primary).await;
+    assert_eq!(number(&primary, Request::plain("add 1")).await, Ok(1));
+    let gate = Arc::<RwLock<()>>::default();
+    let closed = gate.write();
+    let service = Gated(Counter::default(), Arc::clone(&gate));
+    let backup = Member::start(server.session(), config("pair", "b:2"), service).expect("a member");
+    let session = server.session();
+    let switch = |ms| outside(|| session.switchover_to("pair", "", Duration::from_millis(ms)));
+    let refusal = || switch(50).expect_err("it is not ready").to_string();
+    eventually(|| refusal().contains("has not caught up").then_some(())).await;
+    assert_eq!(backup.role().role, Role::Starting);
+    assert_eq!(number(&primary, Request::plain("add 1")).await, Ok(2));
+    drop(closed);
+    switch(60_000).expect("handed over");
+    assert_eq!(number(&backup, Request::plain("get")).await, Ok(2));
 }

@@ -154,7 +154,7 @@ async fn both_members_are_upgraded_one_after_the_other_and_back() {
     let new_a: Pair<Compatible> = joined(&server, "a:1", Role::Backup).await;
     hand_over(&new_b, &new_a).await;
     let stock = within(new_a.query(())).await.expect("a reply");
-    assert_eq!(stock, Compatible { value: 6, pieces: 13 });
+    assert_eq!(stock, Compatible { value: 0, pieces: 13 });
     // The request is repeated at another version of the program than the one that carried it out.
     let again = within(new_a.call(session, 3, &buy)).await.expect("remembered");
     assert_eq!(again.pieces, 12);

@@ -86,6 +86,11 @@ impl Service for Lists {
         encode(self.lists.get(&key).map_or(&[], Vec::as_slice))
     }
 
+    /// Simulated processes get no signals. Deploys are in the simulation of `outlive-pair`.
+    fn replays_alike(&self) -> bool {
+        true
+    }
+
     fn snapshot(&self) -> Vec<u8> {
         let lists = self.lists.iter().flat_map(|(key, list)| {
             let head = [u64::from(*key), list.len() as u64];

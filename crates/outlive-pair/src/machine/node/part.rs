@@ -4,7 +4,7 @@
 use crate::{CallError, Service};
 
 use super::super::standing::{Found, Holds, Missing, Verdict, judge};
-use super::{Clock, Effect, Fed, Journal, Node, RETRY_MS, Reading, Role, serve};
+use super::{Clock, Effect, Fed, Handover, Journal, Node, RETRY_MS, Role, serve};
 
 /// Wait after a handover before this member takes the region back. Long enough for a backup that
 /// polls every few milliseconds, even on a loaded machine.
@@ -57,12 +57,10 @@ impl<S: Service> Node<S> {
         journal: Journal,
     ) -> Vec<Effect> {
         self.generation = generation;
-        match self.forget().and_then(|()| self.feed(sets)) {
-            Ok(Reading::Whole) => {}
-            Ok(Reading::LacksSnapshot) => return vec![Effect::Close],
-            Err(error) => return self.stop(error.to_string(), vec![Effect::Close]),
+        if let Err(error) = self.load(sets) {
+            return self.stop(error.to_string(), vec![Effect::Close]);
         }
-        if self.divergence().is_some() {
+        if self.must_not_serve() {
             return self.stop_diverged(Effect::Close);
         }
         if let Some(why) = self.crash_loop(now) {
@@ -166,7 +164,9 @@ impl<S: Service> Node<S> {
         }
         // The next owner may serve before this member reads any of its sets.
         self.part.replaced();
-        self.yielding_until_ms = now.mono_ms + HAND_OVER_MS;
+        // A successor of release 0.1.0 gives the region up for as long, to read a final snapshot.
+        let is_saved = std::mem::replace(&mut self.handover, Handover::None) == Handover::Saved;
+        self.yielding_until_ms = now.mono_ms + if is_saved { 2 * HAND_OVER_MS } else { HAND_OVER_MS };
         let mut effects = vec![Effect::Abandon];
         effects.extend(self.follow());
         effects

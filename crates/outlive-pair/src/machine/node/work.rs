@@ -7,7 +7,7 @@ use crate::{CallError, Service};
 
 use super::part::Transfer;
 use super::room::Purpose;
-use super::{Call, Clock, Effect, Journal, Node, Role, serve};
+use super::{Call, Clock, Effect, Handover, Journal, Node, Role, serve};
 
 /// Wait before the retry of a failed snapshot.
 const SAVE_RETRY_MS: u64 = 1000;
@@ -47,12 +47,15 @@ impl<S: Service> Node<S> {
 
     /// Carries out the waiting calls as far as there is room, and saves a snapshot when one is due.
     pub(super) fn work(&mut self, now: Clock) -> Vec<Effect> {
+        if self.replica.is_spoilt() {
+            return vec![];
+        }
         let mut effects = self.measure_again(now);
         if self.is_outgrown() {
             effects.extend(self.work_when_full(now));
             return effects;
         }
-        while !self.waiting.is_empty() {
+        while self.has_work() {
             let (take, bytes) = self.next_batch();
             if take == 0 {
                 effects.push(self.refuse_longest(bytes));
@@ -77,7 +80,7 @@ impl<S: Service> Node<S> {
     fn work_when_full(&mut self, now: Clock) -> Vec<Effect> {
         let mut effects = Vec::new();
         effects.extend(self.refuse_unless(|admission| admission != Admission::Refused));
-        while !self.waiting.is_empty() {
+        while self.has_work() {
             let (take, bytes) = self.next_batch();
             if take == 0 {
                 effects.push(self.refuse_longest(bytes));
@@ -110,9 +113,17 @@ impl<S: Service> Node<S> {
         effects
     }
 
+    fn has_work(&self) -> bool {
+        !self.waiting.is_empty() && !self.replica.is_spoilt()
+    }
+
     fn carry_out(&mut self, take: usize, now: Clock) -> Vec<Effect> {
-        let batch: Vec<Call> = self.waiting.drain(..take).collect();
-        let effects = serve::serve(&mut self.replica, &batch, now.unix_ms);
+        let batch = &self.waiting.make_contiguous()[..take];
+        let (answered, mut effects) = serve::serve(&mut self.replica, batch, now.unix_ms);
+        self.waiting.drain(..answered);
+        if self.replica.is_spoilt() {
+            effects.push(Effect::Drain);
+        }
         effects.iter().for_each(|effect| self.room.note(effect));
         effects
     }
@@ -188,6 +199,9 @@ impl<S: Service> Node<S> {
         let mut effects = Vec::new();
         if self.room.takes(batch::set_bound_bytes(0), Purpose::Tidying) {
             let at_ms = self.replica.tidy(now.unix_ms);
+            if self.replica.is_spoilt() {
+                return vec![self.outgrow(), Effect::Drain];
+            }
             let set = batch::encode(&Record::Tidied { at_ms });
             let effect = Effect::Append { set, answers: vec![] };
             self.room.note(&effect);
@@ -202,7 +216,7 @@ impl<S: Service> Node<S> {
             };
             effects.push(effect);
         } else {
-            effects.extend(self.save_whole());
+            effects.extend(self.save_whole(now));
         }
         effects
     }
@@ -214,6 +228,9 @@ impl<S: Service> Node<S> {
         let mut effects = Vec::new();
         if bytes > self.room.longest_snapshot() {
             effects.push(self.outgrow());
+            if self.role == Role::HandingOver {
+                effects.extend(self.continue_handover(false));
+            }
         } else if self.is_outgrown() {
             self.saving = Saving::UnderWay;
         } else {
@@ -236,7 +253,8 @@ impl<S: Service> Node<S> {
         self.saving = Saving::Idle;
         self.room.told(journal);
         if self.role != Role::Primary {
-            return vec![];
+            let is_due = matches!(self.handover, Handover::Waiting | Handover::Saving);
+            return Vec::from_iter(is_due.then(|| self.save_final()));
         }
         let unix_ms = self.pair_clock.now(host, true);
         let now = Clock { unix_ms, ..host };
@@ -263,6 +281,7 @@ impl<S: Service> Node<S> {
     /// Saves a snapshot, unless a save is in progress, has just failed, or the state is too large.
     pub(super) fn save(&mut self, now: Clock) -> Vec<Effect> {
         match self.saving {
+            _ if self.replica.is_spoilt() => return vec![],
             Saving::Idle => {}
             Saving::Failed(until_ms) if now.mono_ms >= until_ms => {}
             _ => return vec![],
@@ -272,7 +291,7 @@ impl<S: Service> Node<S> {
                 self.saving = Saving::UnderWay;
                 vec![effect]
             }
-            None => self.save_whole(),
+            None => self.save_whole(now),
         }
     }
 
@@ -295,9 +314,35 @@ impl<S: Service> Node<S> {
     }
 
     /// Makes and saves a snapshot immediately. All callers wait meanwhile.
-    fn save_whole(&mut self) -> Vec<Effect> {
-        let snapshot = self.replica.snapshot();
-        self.save_snapshot(snapshot)
+    fn save_whole(&mut self, now: Clock) -> Vec<Effect> {
+        let snapshot = self.replica.write_out();
+        self.snapshot_failure = snapshot.as_ref().err().map(ToString::to_string);
+        match snapshot {
+            Ok(snapshot) => self.save_snapshot(snapshot),
+            Err(_) => vec![self.save_later(now)],
+        }
+    }
+
+    fn save_later(&mut self, now: Clock) -> Effect {
+        self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
+        Effect::Rest { ms: SAVE_RETRY_MS }
+    }
+
+    /// Why the service could not write its state the last time.
+    pub(crate) fn snapshot_failure(&self) -> Option<&str> {
+        self.snapshot_failure.as_deref()
+    }
+
+    /// Begins to serve a state that another replay might not give. Saves it first, unless the
+    /// region has to grow for that.
+    pub(super) fn save_replayed(&mut self, now: Clock) -> Vec<Effect> {
+        let mut effects = self.save_whole(now);
+        if self.saving == Saving::UnderWay {
+            (self.role, self.begin_after_save) = (Role::TakingOver, true);
+        } else {
+            effects.extend(self.begin(now, false));
+        }
+        effects
     }
 
     fn save_snapshot(&mut self, snapshot: Vec<u8>) -> Vec<Effect> {
@@ -320,6 +365,9 @@ impl<S: Service> Node<S> {
                 // No set records this tidying. The snapshot has its result, and the `BeganAnew` set
                 // after it makes backups read that snapshot.
                 self.replica.tidy(now.unix_ms);
+                if self.replica.is_spoilt() {
+                    break;
+                }
             }
             let effects = match self.replica.write_out() {
                 Ok(snapshot) => self.save_snapshot(snapshot),
@@ -352,13 +400,14 @@ impl<S: Service> Node<S> {
     }
 
     pub(super) fn saved(&mut self, now: Clock, journal: Journal) -> Vec<Effect> {
+        self.snapshot_failure = None;
         self.saving = Saving::Idle;
         self.room.told(journal);
         if std::mem::take(&mut self.begin_after_save) {
             return self.begin(now, true);
         }
         if self.role != Role::Primary {
-            return vec![];
+            return self.continue_handover(true);
         }
         let (take, bytes) = self.next_batch();
         if !self.waiting.is_empty() && take > 0 && !self.room.takes(bytes, Purpose::Any) {
@@ -384,11 +433,11 @@ impl<S: Service> Node<S> {
                 vec![Effect::Close],
             );
         }
-        self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
-        let mut effects = vec![Effect::Rest { ms: SAVE_RETRY_MS }];
-        if self.role == Role::Primary {
-            effects.extend(self.work(now));
-        }
+        let mut effects = vec![self.save_later(now)];
+        effects.extend(match self.role {
+            Role::Primary => self.work(now),
+            _ => self.continue_handover(false),
+        });
         effects
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const NOW: u64 = 1_800_000_000_000;
+pub(super) const NOW: u64 = 1_800_000_000_000;
 
 fn member(skew: i64, compares: bool) -> Node<Counter> {
     let counter = Counter {
@@ -15,7 +15,7 @@ fn member(skew: i64, compares: bool) -> Node<Counter> {
     node
 }
 
-fn sets(effects: Vec<Effect>) -> Vec<Fed> {
+pub(super) fn sets(effects: Vec<Effect>) -> Vec<Fed> {
     let set = |effect| match effect {
         Effect::Append { set, .. } | Effect::AppendDigest { set, .. } => Some(Fed::Update(set)),
         _ => None,
@@ -23,7 +23,7 @@ fn sets(effects: Vec<Effect>) -> Vec<Fed> {
     effects.into_iter().filter_map(set).collect()
 }
 
-fn open(node: &mut Node<Counter>, sets: Vec<Fed>) -> Vec<Effect> {
+pub(super) fn open(node: &mut Node<Counter>, sets: Vec<Fed>) -> Vec<Effect> {
     let opened = Event::Opened {
         generation: 1,
         sets,
@@ -32,7 +32,7 @@ fn open(node: &mut Node<Counter>, sets: Vec<Fed>) -> Vec<Effect> {
     node.handle(at(NOW), opened)
 }
 
-fn add(node: &mut Node<Counter>) -> Vec<Effect> {
+pub(super) fn add(node: &mut Node<Counter>) -> Vec<Effect> {
     let calls = calls(&["add 1", "get"]);
     node.handle(
         at(NOW),
@@ -55,7 +55,7 @@ fn served() -> (Node<Counter>, Vec<Fed>) {
     (primary, sets([began, added].concat()))
 }
 
-fn read(backup: &mut Node<Counter>, sets: &[Fed]) {
+pub(super) fn read(backup: &mut Node<Counter>, sets: &[Fed]) {
     for event in [
         Event::Following,
         Event::Fresh(sets.to_vec()),
@@ -65,7 +65,7 @@ fn read(backup: &mut Node<Counter>, sets: &[Fed]) {
     }
 }
 
-fn suspect(backup: &mut Node<Counter>) -> Vec<Effect> {
+pub(super) fn suspect(backup: &mut Node<Counter>) -> Vec<Effect> {
     backup.handle(at(NOW), Event::Suspected(Cause::OwnerLost))
 }
 

@@ -5,6 +5,7 @@ use crate::ReplyBounds;
 
 impl World {
     pub(super) fn start(&mut self, index: usize) {
+        let service = self.service();
         let member = &mut self.members[index];
         if member.node.is_some() {
             return;
@@ -21,7 +22,7 @@ impl World {
             takeovers: 200,
             window_ms: 1_000_000,
         };
-        member.node = Some(Node::new(Tally::default(), limits));
+        member.node = Some(Node::new(service, limits));
         let life = (index, member.life);
         member.events.push_back(Event::Start);
         self.pump(life);
@@ -88,7 +89,11 @@ impl World {
         let effects = node.handle(now, event);
         self.summary.outgrown += u64::from(node.is_outgrown() && !was_outgrown);
         let after = node.role();
-        let stopped = node.stopped().map(str::to_owned);
+        let refuses = self.has_deploys && node.stopped().is_some() && node.must_not_serve();
+        self.summary.refusals += u64::from(refuses);
+        let stopped = node.stopped().filter(|_| !refuses).map(str::to_owned);
+        self.editions
+            .extend(node.replica().service().edition.map(|it| (node.generation(), it)));
         if self.trace && before != after {
             eprintln!("{:>8}   member {life:?}: {before} -> {after}", self.now_us);
         }
@@ -104,6 +109,9 @@ impl World {
         }
         for effect in effects {
             self.perform(life, effect);
+        }
+        if after == Role::Stopped {
+            self.crash(life.0);
         }
     }
 
@@ -145,6 +153,7 @@ impl World {
                 tenure.next_sequence += 1;
                 self.send(life, Op::Save { sequence, snapshot });
             }
+            Effect::Reload => self.reload(life),
             Effect::SaveFrozen => self.save_frozen(life),
             Effect::Answer(answers) => self.release(life, answers),
             Effect::Drain => {
@@ -297,7 +306,7 @@ impl World {
         let Link::Backup(reader, expected) = &mut member.link else {
             return;
         };
-        if !late {
+        if !late || member.node.as_ref().is_some_and(Node::must_not_serve) {
             *expected = generation;
             let fed = self.region.read(reader).fed;
             member.events.push_back(Event::Fresh(fed));

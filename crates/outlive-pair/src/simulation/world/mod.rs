@@ -1,6 +1,7 @@
 //! The world: time, messages, faults, and the members in it.
 
 mod clients;
+mod deploys;
 mod manager;
 mod medium;
 mod members;
@@ -18,7 +19,7 @@ use super::client::{Client, Doing, Heard};
 use super::random::Random;
 use super::region::{Conn, Fenced, Name, Reader, Region, Snapshot};
 use super::tally::Tally;
-use super::{Bug, MEMBERS, REPLIES, Summary};
+use super::{Bug, DEPLOYS, MEMBERS, REPLIES, Summary};
 use medium::Kept;
 
 const CLIENTS: usize = 5;
@@ -76,6 +77,8 @@ enum Action {
     Blackout,
     Switchover(usize),
     ClockJump(usize),
+    /// An event for whichever member is primary.
+    TellPrimary(Event),
     /// An operator copies the medium while the unit is stopped.
     CopyMedium,
     /// The unit comes back without its medium, or with the older copy.
@@ -154,6 +157,9 @@ struct Tenure {
 pub(in crate::simulation) struct World {
     bug: Bug,
     trace: bool,
+    has_deploys: bool,
+    /// The edition of each generation.
+    editions: BTreeMap<u64, u8>,
     random: Random,
     now_us: u64,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
@@ -195,6 +201,8 @@ impl World {
             u64::MAX
         };
         let mut world = Self {
+            has_deploys: seed >= DEPLOYS,
+            editions: BTreeMap::new(),
             max_snapshot,
             bug,
             trace,
@@ -234,7 +242,10 @@ impl World {
                 return Err(format!("at {} us: {violation}", self.now_us));
             }
             if at_us > FAULTS_UNTIL_US && self.is_finished() {
-                return self.check.finish(&self.region).map(|()| self.summary);
+                return self
+                    .check
+                    .finish(&self.region, self.last_edition())
+                    .map(|()| self.summary);
             }
             if at_us > LIMIT_US {
                 break;
@@ -279,6 +290,9 @@ impl World {
                 _ => Action::Start(member),
             };
             self.at(at_us, fault);
+        }
+        if self.has_deploys {
+            return self.plan_deploys();
         }
         // A state that has outgrown its snapshots could not be written back.
         if self.max_snapshot == u64::MAX && self.random.chance(250) {
@@ -364,6 +378,7 @@ impl World {
                 let life = (member, self.members[member].life);
                 self.pump(life);
             }
+            Action::TellPrimary(event) => self.tell_primary(event),
             Action::CopyMedium => self.copy_medium(),
             Action::LoseMedium => self.lose_medium(),
             Action::ClockJump(member) => self.members[member].skew_ms = self.random.between(0, 5000),
@@ -388,9 +403,14 @@ impl World {
 
     fn clock(&self, member: usize) -> Clock {
         let now_ms = self.now_us / 1000;
+        let epoch_ms = if self.has_deploys {
+            deploys::EPOCH_MS
+        } else {
+            EPOCH_MS
+        };
         Clock {
             mono_ms: now_ms + member as u64,
-            unix_ms: EPOCH_MS + now_ms + self.members[member].skew_ms,
+            unix_ms: epoch_ms + now_ms + self.members[member].skew_ms,
         }
     }
 

@@ -3,7 +3,7 @@
 use outlive_pair::{Moment, RestoreError, Service, Weight};
 
 /// A counter with ballast: `add N` returns the new value, `get` the current one. `fill N` makes
-/// snapshots N bytes longer, and `crash` panics.
+/// snapshots N bytes longer, and `crash` panics in the middle of a change.
 #[derive(Debug, Default)]
 pub struct Counter {
     value: i64,
@@ -27,6 +27,7 @@ impl Service for Counter {
         } else if let Some(bytes) = text.strip_prefix("fill ").and_then(number) {
             self.ballast = usize::try_from(bytes).unwrap_or(0);
         } else if text == "crash" {
+            self.value += 1000;
             panic!("a request that the service cannot bear");
         } else {
             return b"error".to_vec();

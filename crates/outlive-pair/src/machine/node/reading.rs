@@ -1,0 +1,113 @@
+//! Reads the region's sets into the state.
+
+use crate::digest::Fingerprint;
+use crate::replica::ReplicaError;
+use crate::{Service, batch};
+
+use super::{Effect, Fed, Holds, Node, Transfer};
+
+/// Result of reading sets into the state.
+pub(super) enum Reading {
+    /// The state includes the last set.
+    Whole,
+    /// A snapshot is missing whose content is in no set. The region must be read again from its
+    /// beginning.
+    LacksSnapshot,
+}
+
+impl<S: Service> Node<S> {
+    pub(super) fn fresh(&mut self, sets: &[Fed]) -> Vec<Effect> {
+        let was_up_to_date = std::mem::replace(&mut self.is_up_to_date, sets.is_empty());
+        if was_up_to_date {
+            self.reread_for.clear();
+        }
+        match self.feed(sets) {
+            Ok(Reading::Whole) => {
+                if was_up_to_date && !sets.is_empty() {
+                    self.pair_clock.observe(self.replica.at_ms());
+                    self.rereads_diverged = false;
+                }
+                vec![]
+            }
+            Ok(Reading::LacksSnapshot) => vec![Effect::OpenBackup],
+            Err(error) => self.stop(error.to_string(), vec![Effect::Abandon]),
+        }
+    }
+
+    /// Replaces the state by everything that the region's owner has read.
+    pub(super) fn load(&mut self, sets: &[Fed]) -> Result<(), ReplicaError> {
+        self.forget()?;
+        // No other member writes, so a second read would find no other snapshot.
+        self.reread_for = sets
+            .iter()
+            .filter_map(update)
+            .filter_map(batch::began_anew)
+            .collect();
+        self.feed(sets).map(drop)
+    }
+
+    /// Returns to the state before the first request.
+    pub(super) fn forget(&mut self) -> Result<(), ReplicaError> {
+        self.part.transfer = Transfer::None;
+        self.is_behind_snapshot = false;
+        self.unread_final = None;
+        self.part.holds = None;
+        self.replica.restore(None)
+    }
+
+    pub(super) fn feed(&mut self, sets: &[Fed]) -> Result<Reading, ReplicaError> {
+        if self.part.transfer == Transfer::Reading && !sets.is_empty() {
+            self.forget()?;
+        }
+        if !sets.is_empty() {
+            self.part.holds = Some(Holds::Followed);
+        }
+        // A comparison costs a snapshot, so only the last fingerprint gets one.
+        let mut backwards = sets.iter().enumerate().rev();
+        let last = backwards.find_map(|(index, set)| Some((index, Fingerprint::in_set(update(set)?)?)));
+        for (index, set) in sets.iter().enumerate() {
+            match set {
+                Fed::Snapshot(bytes) => {
+                    self.state_bytes = bytes.len() as u64;
+                    self.replica.restore(Some(bytes))?;
+                }
+                Fed::Update(bytes) => {
+                    if let Some(generation) = self.apply_update(bytes)? {
+                        // Read again only once per generation. If the snapshot is still missing,
+                        // the region's owners have accepted its loss.
+                        self.reread_for.push(generation);
+                        return Ok(Reading::LacksSnapshot);
+                    }
+                }
+                Fed::Clear => self.replica.restore(None)?,
+            }
+            self.is_behind_snapshot = matches!(set, Fed::Snapshot(_));
+            self.unread_final.take_if(|_| update(set).is_none());
+            if let Some((_, fingerprint)) = last.filter(|(at, _)| *at == index) {
+                self.replica.compare_state(fingerprint);
+            }
+        }
+        Ok(Reading::Whole)
+    }
+
+    /// Returns the generation whose snapshot must be read now, if any.
+    fn apply_update(&mut self, set: &[u8]) -> Result<Option<u64>, ReplicaError> {
+        let lacks = |generation: &u64| !self.is_behind_snapshot && !self.reread_for.contains(generation);
+        let anew = batch::began_anew(set).filter(lacks);
+        if anew.is_some_and(|generation| generation & batch::FINAL == 0) {
+            return Ok(anew);
+        }
+        self.replica.apply_set(set)?;
+        // A final snapshot waits until it is clear which member takes over.
+        self.unread_final = anew.or(self.unread_final);
+        let has_successor = anew.is_none() && self.replica.would_be_unclean();
+        Ok(self.unread_final.filter(|_| has_successor))
+    }
+}
+
+fn update(set: &Fed) -> Option<&[u8]> {
+    match set {
+        Fed::Update(bytes) => Some(bytes),
+        Fed::Snapshot(_) | Fed::Clear => None,
+    }
+}

@@ -1,0 +1,29 @@
+//! How a primary undoes a change in the middle of which its service has panicked.
+//!
+//! The failed request is not journalled. The primary carries out nothing more until the earlier
+//! requests are committed, and then loads the region. Calls wait meanwhile.
+
+use crate::Service;
+
+use super::{Clock, Effect, Fed, Handover, Holds, Journal, Node};
+
+impl<S: Service> Node<S> {
+    pub(super) fn roll_back(&mut self, now: Clock, sets: &[Fed], journal: Journal) -> Vec<Effect> {
+        if let Err(error) = self.load(sets) {
+            return self.stop(error.to_string(), vec![Effect::Close]);
+        }
+        if self.must_not_serve() {
+            return self.stop_diverged(Effect::Close);
+        }
+        self.replica.trust();
+        self.part.holds = Some(Holds::Served);
+        self.room.told(journal);
+        if self.handover == Handover::Waiting {
+            return self.hand_over(now);
+        }
+        // The client may send the request again, and the next rollback then has little to replay.
+        let mut effects = self.save(now);
+        effects.extend(self.work(now));
+        effects
+    }
+}

@@ -1,0 +1,189 @@
+"""Deploys of a service whose own file never changes: its rules are in a module that it imports."""
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+
+import pytest
+
+import outlive
+
+PROGRAM = """
+import os, signal, sys
+import outlive
+from rules import COMPARES, FEE, KINDS, TELLS
+
+class Account(outlive.Service):
+    compare_replies = COMPARES
+    balance = 0
+
+    def apply(self, request, at):
+        self.balance += KINDS[request.decode()] - FEE
+        return b"%d" % self.balance if TELLS else b"ok"
+
+    def is_read_only(self, request):
+        return request == b"?"
+
+    def query(self, request, at):
+        return b"%d" % self.balance
+
+    def snapshot(self):
+        return b"%d" % self.balance
+
+    def restore(self, snapshot):
+        self.balance = int(snapshot)
+
+def main():
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    member = outlive.connect().join(sys.argv[1], Account, address=str(os.getpid()), size="1MiB")
+    print(member.settled().wait())
+    for line in sys.stdin:
+        if line.strip() == "handle":
+            print(signal.signal(signal.SIGTERM, lambda *_: os.write(1, b"handled\\n")))
+        elif member.serving().wait() == "primary":
+            print(member.call(line.strip().encode()).wait().decode())
+        else:
+            print(member.stopped)
+
+main()
+"""
+RULES = {"COMPARES": True, "FEE": 0, "KINDS": {"pay": 10}, "TELLS": True}
+
+
+@pytest.fixture
+def start(server, name, tmp_path):
+    def start(role, accept="", **rules):
+        lines = (f"{key} = {value}\n" for key, value in (RULES | rules).items())
+        (tmp_path / "rules.py").write_text("".join(lines))
+        settings = {"OUTLIVE_CONTEXT": str(server.context), "OUTLIVE_ACCEPT_REPLAY": accept}
+        process = subprocess.Popen(
+            [sys.executable, "-Bu", tmp_path / "account.py", name],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env=os.environ | settings,
+        )
+        processes.enter_context(process)
+        processes.callback(process.terminate)
+        assert process.stdout.readline().strip() == role
+        return process
+
+    (tmp_path / "account.py").write_text(PROGRAM)
+    with contextlib.ExitStack() as processes:
+        yield start
+
+
+def ask(process, line):
+    print(line, file=process.stdin, flush=True)
+    return process.stdout.readline().strip()
+
+
+def command(server, *words):
+    words = [sys.executable, "-m", "outlive", "--context", server.context, *words]
+    return subprocess.run(words, capture_output=True, text=True, check=False)
+
+
+def warns(server, name, text):
+    return any(text in command(server, "status", name).stdout for _ in range(200))
+
+
+@pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT, 0])
+def test_a_stop_without_a_call_of_leave_passes_the_state_on(start, how):
+    old = start("primary")
+    assert ask(old, "pay") == "10"
+    if how:
+        old.send_signal(how)
+    else:
+        old.stdin.close()
+    assert old.wait(60) == -how
+    assert ask(start("primary", FEE=1), "pay") == "19"
+
+
+def test_the_programs_own_handler_wins(start):
+    member = start("primary")
+    ask(member, "handle")
+    member.terminate()
+    print("pay", file=member.stdin, flush=True)
+    assert [member.stdout.readline().strip() for _ in range(2)] == ["handled", "10"]
+    member.stdin.close()
+    assert member.wait(60) == 0
+
+
+@pytest.mark.parametrize("compares", [True, False])
+def test_a_deploy_with_a_new_request_and_its_rollback(start, server, name, compares):
+    old = start("primary", COMPARES=compares)
+    assert ask(old, "pay") == "10"
+    new = start("backup", COMPARES=compares, FEE=1, KINDS={"pay": 10, "bonus": 100})
+    command(server, "switchover", name).check_returncode()
+    assert ask(new, "bonus") == "109"
+    assert warns(server, name, "replies differ")
+    command(server, "switchover", name).check_returncode()
+    assert ask(old, "pay") == "119"
+
+
+@pytest.mark.parametrize(("tells", "why"), [(True, "replies differ"), (False, "state differs")])
+def test_after_a_crash_the_old_code_is_the_remedy(start, server, name, tells, why):
+    old = start("primary", TELLS=tells)
+    new = start("backup", TELLS=tells, FEE=1)
+    ask(old, "pay")
+    assert warns(server, name, why)
+    old.kill()
+    assert why in ask(new, "?")
+    old = start("primary", TELLS=tells)
+    old.terminate()
+    old.wait(60)
+    assert ask(start("primary", TELLS=tells, FEE=1), "?") == "10"
+
+
+def test_without_the_old_code_one_replay_can_be_accepted(start):
+    def pay_and_crash(member):
+        balance = ask(member, "pay")
+        member.kill()
+        member.wait()
+        return balance
+
+    assert pay_and_crash(start("primary")) == "10"
+    number = re.search(r"OUTLIVE_ACCEPT_REPLAY=(\d+)", ask(start("stopped", FEE=1), "?"))[1]
+    assert pay_and_crash(start("primary", number, FEE=1)) == "18"
+    start("stopped", number, FEE=2)
+    assert ask(start("primary", FEE=1), "?") == "18"
+
+
+class Fragile(outlive.Service):
+    total = 0
+
+    def is_read_only(self, request):
+        return int(request) == 0
+
+    def apply(self, request, at):
+        self.total += int(request)
+        if self.total < 0:
+            raise MemoryError
+        return b"%d" % self.total
+
+    def snapshot(self):
+        raise OverflowError
+
+    def restore(self, snapshot):
+        raise NotImplementedError
+
+
+def test_no_callback_ends_the_pair(session, server, name):
+    first = session.join(name, Fragile, address="first", size="1MiB")
+    assert first.settled().wait() == "primary"
+    client = first.open_session().wait()
+    with pytest.raises(outlive.ServiceError, match="ValueError"):
+        first.call(b"five", session=client, number=1).wait()
+    assert first.call(b"5", session=client, number=2).wait() == b"5"
+    assert warns(server, name, "cannot write a snapshot")
+    with pytest.raises(outlive.ServiceError, match="MemoryError"):
+        first.call(b"-9").wait()
+    assert first.call(b"1").wait() == b"6"
+    first.leave().wait()
+    second = session.join(name, Fragile, address="second")
+    assert second.settled().wait() == "primary"
+    assert second.call(b"1", session=client, number=3).wait() == b"7"
+    second.leave().wait()
