@@ -453,14 +453,6 @@ impl Rename {
                 self.new_name
             ));
         }
-        if before.members > 0 {
-            invocation.output.warn(&format!(
-                "`outlive status` expects no members of {name} until they have run again"
-            ));
-        }
-        if before.max_backup_age.is_some() {
-            invocation.output.warn(&format!("`outlive status` expects no backups of {name} until `outlive backup` has run with --max-age again"));
-        }
         invocation.output.result(&views::region(&region), || {
             format!("region {} is now called {}", self.name, region.name)
         })
