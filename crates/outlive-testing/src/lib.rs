@@ -6,6 +6,7 @@
 //!   instant.
 //! - [`check_deterministic`] carries out a service's commands as the two members of a pair would,
 //!   and compares the results.
+//! - [`Rehearsal`] plays a deploy of a service, and its rollback.
 //!
 //! ```
 //! use outlive::{OpenOptions, RegionSpec, TakeoverOptions};
@@ -34,8 +35,10 @@
 
 mod deterministic;
 mod process;
+mod rehearsal;
 mod server;
 
 pub use deterministic::{Difference, check_deterministic};
 pub use process::Process;
+pub use rehearsal::Rehearsal;
 pub use server::Server;

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 /// All groups, in the order of measurement.
-const GROUPS: [&str; 13] = [
+const GROUPS: [&str; 14] = [
     "commit",
     "pipelined",
     "persistent",
@@ -22,6 +22,7 @@ const GROUPS: [&str; 13] = [
     "heap",
     "backups",
     "takeover",
+    "deploy",
     "mirrored",
     "scale",
     "cpu",

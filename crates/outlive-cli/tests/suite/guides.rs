@@ -24,8 +24,9 @@ use self::page::{Block, NOT_RUN, blocks, docs, read};
 use self::shell::Shell;
 use crate::run::can_run_programs;
 
-const RUST_SOURCES: [&str; 3] = [
+const RUST_SOURCES: [&str; 4] = [
     include_str!("../../../outlive-pair/examples/order_book.rs"),
+    include_str!("../../../outlive-testing/tests/deploy.rs"),
     include_str!("guides/checkpoints.rs"),
     include_str!("guides/heap.rs"),
 ];

@@ -9,6 +9,7 @@ mod backups;
 mod commit;
 mod cpu;
 mod delta;
+mod deploy;
 mod heap;
 mod in_place;
 mod line;
@@ -63,6 +64,8 @@ pub(crate) enum Group {
     Backups,
     /// From a primary's end to its successor's first commit
     Takeover,
+    /// The pause while a pair's state passes to new code
+    Deploy,
     /// Mirrors on two units, one of which fails
     Mirrored,
     /// Many connections, many regions
@@ -90,6 +93,7 @@ impl Group {
             Self::Heap => heap::measure(rig, rows),
             Self::Backups => backups::measure(rig, rows),
             Self::Takeover => takeover::measure(rig, rows),
+            Self::Deploy => deploy::measure(rig, rows),
             Self::Mirrored => mirrored::measure(rig, rows),
             Self::Scale => scale::measure(rig, rows),
             Self::Cpu => cpu::measure(rig, rows),
