@@ -61,6 +61,7 @@ mod directory;
 mod error;
 mod label;
 pub mod limits;
+mod locks;
 mod manager;
 mod membership;
 mod mirrors;

@@ -27,6 +27,7 @@ pub mod election;
 mod error;
 pub mod files;
 pub mod health;
+mod locks;
 #[cfg(feature = "metrics")]
 mod metrics;
 pub mod node;

@@ -1,11 +1,12 @@
 //! Damage of a region without mirrors: readers report it, the unit verifies it, and the owner
 //! learns of it from the manager.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
+use crate::locks::lock;
 use crate::{Error, Session};
 
 /// Longest time for a call. The caller has other work, and the unit's next round finds the damage.
@@ -110,10 +111,6 @@ impl State {
             false => Duration::ZERO,
         };
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

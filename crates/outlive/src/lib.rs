@@ -73,6 +73,7 @@ mod forking;
 pub mod group;
 mod holding;
 mod link;
+mod locks;
 pub mod membership;
 mod mirror;
 mod primary;

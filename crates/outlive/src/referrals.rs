@@ -5,11 +5,13 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use outlive_proto::MANAGERS_QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::locks::lock;
 
 /// Most managers that a session learns of. Beyond that it forgets those that the site has dropped.
 pub(crate) const MANAGERS: usize = 16;
@@ -57,8 +59,7 @@ impl Referrals {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Asked>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outlive_fabric::tcp::{ConnectOptions, Rdma};
@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
 use crate::Context;
+use crate::locks::lock;
 use crate::referrals::{MANAGERS, Referrals};
 use crate::rekeying::{Endable, Shown};
 
@@ -127,17 +128,16 @@ impl Sockets {
             return;
         };
         let now = [&[context.control().to_owned()], context.other_managers()].concat();
-        let mut before = self.in_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = lock(&self.in_file);
         if *before != now {
-            self.managers()
-                .retain(|known| now.contains(known) || !before.contains(known));
+            lock(&self.managers).retain(|known| now.contains(known) || !before.contains(known));
             self.add_managers(&now.iter().map(String::as_str).collect::<Vec<_>>());
             *before = now;
         }
     }
 
     fn add_managers(&self, addresses: &[&str]) {
-        let mut managers = self.managers();
+        let mut managers = lock(&self.managers);
         for address in addresses {
             if managers.iter().any(|known| known == address) {
                 continue;
@@ -152,23 +152,18 @@ impl Sockets {
             }
         }
     }
-
-    fn managers(&self) -> MutexGuard<'_, Vec<String>> {
-        // Every change leaves the list valid, so a poisoned lock is harmless.
-        self.managers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
         self.connects.fetch_add(1, Ordering::Relaxed);
         self.follow_file();
-        let (tls, mut managers) = (self.tls.clone(), self.managers().clone());
+        let (tls, mut managers) = (self.tls.clone(), lock(&self.managers).clone());
         let (known, referrals) = (managers.len(), self.referrals.clone());
         managers.extend(referrals.beyond(&managers));
         let was_admitted = self.was_admitted.load(Ordering::Relaxed);
         let shown = Arc::new(Shown::now(self.context.as_ref()));
-        *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&shown);
+        *lock(&self.shown) = Arc::clone(&shown);
         Box::pin(async move {
             let connect = |manager: usize| {
                 let (address, referrals) = (managers[manager].clone(), referrals.clone());
@@ -203,7 +198,7 @@ impl Transport for Sockets {
     }
 
     fn change_certificate(&self) -> bool {
-        let shown = Arc::clone(&self.shown.lock().unwrap_or_else(PoisonError::into_inner));
+        let shown = Arc::clone(&lock(&self.shown));
         self.context()
             .is_some_and(|context| shown.end_if_outdated(context))
     }

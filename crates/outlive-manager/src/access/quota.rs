@@ -1,11 +1,13 @@
 //! Quotas for shared resources, so that no identity can use them up.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use outlive_identity::Name;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+
+use crate::locks::lock;
 
 /// A limit for all identities together, and one for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,8 +87,7 @@ impl Quota {
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.taken)
     }
 }
 

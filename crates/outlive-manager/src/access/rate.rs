@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tokio::time::Instant;
+
+use crate::locks::lock;
 
 /// A burst of at most `burst`, and `per_second` in the long run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +64,7 @@ impl Rate {
 
     /// Whether one more may happen now.
     pub(crate) fn allows(&self) -> bool {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = lock(&self.bucket);
         bucket.pass(self.frequency) != Pass::Refused
     }
 }
@@ -82,7 +84,7 @@ impl<K: Clone + Eq + Hash> Rates<K> {
 
     /// Whether one more of `who` may happen now.
     pub(crate) fn pass(&self, who: &K) -> Pass {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = lock(&self.buckets);
         if let Some(bucket) = buckets.get_mut(who) {
             return bucket.pass(self.frequency);
         }
@@ -100,7 +102,7 @@ impl<K: Clone + Eq + Hash> Rates<K> {
 
     #[cfg(test)]
     fn len(&self) -> usize {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner).len()
+        lock(&self.buckets).len()
     }
 }
 

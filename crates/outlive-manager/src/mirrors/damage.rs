@@ -5,7 +5,7 @@
 //! memory. A region without mirrors is verified by its unit's scrub, which keeps the finding.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outlive_fabric::RegionId;
@@ -23,6 +23,7 @@ use crate::access::rate::{Frequency, Pass, Rates};
 use crate::catalog::Verdict;
 use crate::error::invalid;
 use crate::limits;
+use crate::locks::lock;
 use crate::names::layout_id;
 use crate::site::majority::{every, on_majority_until};
 use crate::site::owner::check_meant;
@@ -96,7 +97,7 @@ impl Damages {
 
     /// The damage of a mirror, and how often it was repaired.
     pub(crate) fn of(&self, region: RegionId, unit: UnitId) -> (Damage, u32) {
-        let mirror = self.lock().copies.get(&(region, unit)).copied();
+        let mirror = lock(&self.known).copies.get(&(region, unit)).copied();
         let mirror = mirror.unwrap_or_default();
         let damage = match mirror.check {
             Check::NotNeeded if mirror.given_up.is_some() => Damage::BeyondRepair,
@@ -114,7 +115,7 @@ impl Damages {
 
     /// Whether the region has no mirrors, and its unit has found it damaged.
     pub(crate) fn has_damaged_only_copy(&self, region: &KnownRegion) -> bool {
-        let known = self.lock();
+        let known = lock(&self.known);
         let mut named = region
             .units
             .iter()
@@ -124,7 +125,7 @@ impl Damages {
 
     /// Whether the region has no mirrors, and a reader's report awaits the unit's verdict.
     pub(crate) fn is_suspected(&self, region: &KnownRegion) -> bool {
-        let known = self.lock();
+        let known = lock(&self.known);
         region
             .units
             .iter()
@@ -133,18 +134,18 @@ impl Damages {
 
     /// The unit has no request left to verify.
     pub(crate) fn end_suspicions(&self, unit: UnitId) {
-        self.lock()
+        lock(&self.known)
             .suspected
             .retain(|(_, on), at| *on != unit || at.elapsed() < REPORT_TRAVELS);
     }
 
     pub(crate) fn set_damaged_only_copies(&self, unit: UnitId, regions: HashSet<RegionId>) {
-        self.lock().only_copies.insert(unit, regions);
+        lock(&self.known).only_copies.insert(unit, regions);
     }
 
     /// The regions whose mirror on `unit` an owner could not repair.
     pub(crate) fn beyond_repair(&self, unit: UnitId) -> Vec<RegionId> {
-        let known = self.lock();
+        let known = lock(&self.known);
         let mirrors = known.copies.iter();
         let mirrors = mirrors.filter(|((_, on), mirror)| *on == unit && mirror.given_up.is_some());
         mirrors.map(|((region, _), _)| *region).collect()
@@ -158,7 +159,7 @@ impl Damages {
                 mirror.given_up.filter(|_| mirror.check == Check::NotNeeded)?,
             ))
         };
-        let mirrors: Vec<_> = self.lock().copies.iter().filter_map(given_up).collect();
+        let mirrors: Vec<_> = lock(&self.known).copies.iter().filter_map(given_up).collect();
         for ((region, unit), given_up) in mirrors {
             let is_back = |other: &Arc<ManagedUnit>| {
                 let usable = other.attached().map(|it| it.since + OWNER_RETURNS);
@@ -180,7 +181,7 @@ impl Damages {
             check: Check::Needed,
             ..Mirror::default()
         };
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         for region in damaged {
             known.copies.entry((region, unit)).or_insert(reported);
         }
@@ -188,7 +189,7 @@ impl Damages {
 
     /// How often a mirror on this unit was repaired.
     pub(crate) fn repairs(&self, unit: UnitId) -> u64 {
-        self.lock().repairs.get(&unit).copied().unwrap_or(0)
+        lock(&self.known).repairs.get(&unit).copied().unwrap_or(0)
     }
 
     /// Forgets the mirrors and units that do not exist any more.
@@ -197,7 +198,7 @@ impl Damages {
         has_copy: impl Fn(RegionId, UnitId) -> bool,
         has_unit: impl Fn(UnitId) -> bool,
     ) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         known.copies.retain(|(region, unit), _| has_copy(*region, *unit));
         known.suspected.retain(|(_, unit), _| has_unit(*unit));
         known.repairs.retain(|unit, _| has_unit(*unit));
@@ -227,7 +228,7 @@ impl Damages {
             tracing::info!(region = region.name, by, ?what, "a region is to be verified");
             if region.members.is_none() {
                 let copies = region.units.iter().map(|unit| (region.id, unit.id()));
-                self.lock()
+                lock(&self.known)
                     .suspected
                     .extend(copies.map(|copy| (copy, Instant::now())));
             }
@@ -244,7 +245,7 @@ impl Damages {
 
     /// Notes that the mirror on `unit` must be verified. `by` has found `what`.
     pub(crate) fn note_damage(&self, region: &KnownRegion, unit: UnitId, by: &str, what: &str) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         let check = &mut known.copies.entry((region.id, unit)).or_default().check;
         let is_news = *check == Check::NotNeeded;
         *check = match *check {
@@ -262,7 +263,7 @@ impl Damages {
 
     /// Notes what the region's owner has verified. Returns the units that it should verify.
     pub(crate) fn exchange_checks(&self, region: &KnownRegion, checked: &[CopyCheck]) -> Vec<Vec<u8>> {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         for check in checked.iter().take(MAX_MEMBERS) {
             let outcome = check.outcome();
             let unit = mirror_of(region, &check.unit).filter(|_| outcome != CheckOutcome::Unspecified);
@@ -346,7 +347,7 @@ impl Damages {
         match attachment.writer.verify().await {
             None | Some(Verdict::Whole) => {}
             Some(Verdict::Repaired(what)) => {
-                *self.lock().repairs.entry(unit.id()).or_default() += 1;
+                *lock(&self.known).repairs.entry(unit.id()).or_default() += 1;
                 tracing::warn!(
                     host,
                     what,
@@ -363,11 +364,6 @@ impl Damages {
                     .report(ControlError::new(ErrorCode::UnitUnreachable, why));
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn host(&self, unit: UnitId) -> String {

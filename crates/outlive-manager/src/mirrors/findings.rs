@@ -5,13 +5,14 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use outlive_fabric::RegionId;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1::{Damage, ScrubState, UnitStatus};
 
+use crate::locks::lock;
 use crate::mirrors::damage::Damages;
 use crate::site::majority::every;
 use crate::site::units::Units;
@@ -90,8 +91,7 @@ impl Findings {
 
     /// Has repairs begun. Returns the regions that the unit should verify.
     fn note(&self, unit: &Arc<ManagedUnit>, scrub: &ScrubState) -> Vec<RegionId> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&self.seen);
         seen.retain(|unit, _| self.units.unit(*unit).is_some());
         let seen = seen.entry(unit.id()).or_default();
         self.damages

@@ -1,7 +1,7 @@
 //! What owners report about the mirrors of their regions.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use outlive_fabric::RegionId;
@@ -9,6 +9,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1::{CopyReport, CopyState, TendRequest};
 use tokio::time::Instant;
 
+use crate::locks::lock;
 use crate::site::parts::KnownRegion;
 
 /// Owners repeat their report every 3 seconds, those of earlier builds every 10.
@@ -30,7 +31,7 @@ impl Reports {
     /// One entry for each member that the region's present owner knows; empty if it has said
     /// nothing yet.
     pub(crate) fn of(&self, region: &KnownRegion) -> Vec<CopyReport> {
-        let reports = self.lock();
+        let reports = lock(&self.0);
         let report = reports.get(&region.id);
         let report = report.filter(|report| report.generation == region.generation);
         report.map_or_else(Vec::new, |report| report.members.clone())
@@ -38,7 +39,7 @@ impl Reports {
 
     /// What the region's present owner has said about one member, and when.
     pub(crate) fn about(&self, region: &KnownRegion, unit: &[u8]) -> Option<(CopyReport, Instant)> {
-        let reports = self.lock();
+        let reports = lock(&self.0);
         let report = reports.get(&region.id)?;
         let member = report.members.iter().find(|member| member.unit == unit)?;
         (report.generation == region.generation).then(|| (member.clone(), report.heard))
@@ -46,14 +47,14 @@ impl Reports {
 
     /// The time of the last report, of any generation, if it calls this member in sync.
     pub(crate) fn confirmed(&self, region: RegionId, unit: UnitId) -> Option<Instant> {
-        let reports = self.lock();
+        let reports = lock(&self.0);
         let report = reports.get(&region)?;
         is_in_sync(&report.members, unit).then_some(report.heard)
     }
 
     /// The minimum of copies that the region's present owner goes by, if it has said that.
     pub(crate) fn min_copies(&self, region: &KnownRegion) -> Option<u32> {
-        let reports = self.lock();
+        let reports = lock(&self.0);
         let report = reports.get(&region.id)?;
         report
             .min_copies
@@ -90,7 +91,7 @@ impl Reports {
             members: members.cloned().collect(),
             min_copies: Some(request.min_copies.max(1)),
         };
-        let mut reports = self.lock();
+        let mut reports = lock(&self.0);
         let known = reports.get(&region.id);
         let is_news = known
             .is_none_or(|known| (known.generation, &known.members) != (report.generation, &report.members));
@@ -110,22 +111,17 @@ impl Reports {
             members: Vec::new(),
             min_copies: None,
         };
-        self.lock().insert(region.id, blank);
+        lock(&self.0).insert(region.id, blank);
     }
 
     /// Whether the region is mirrored, and no owner has called this manager lately.
     pub(crate) fn is_overdue(&self, region: &KnownRegion) -> bool {
-        let heard = self.lock().get(&region.id).map(|report| report.heard);
+        let heard = lock(&self.0).get(&region.id).map(|report| report.heard);
         region.members.is_some() && heard.is_none_or(|at| at.elapsed() > UNHEARD_AFTER)
     }
 
     pub(crate) fn forget(&self, region: RegionId) {
-        self.lock().remove(&region);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Report>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).remove(&region);
     }
 }
 

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use outlive_fabric::RegionId;
@@ -17,6 +17,7 @@ use outlive_proto::v1::{ErrorCode, ScrubRegionRequest, ScrubRegionResponse, Scru
 use tokio::sync::watch;
 
 use crate::access::call::Call;
+use crate::locks::lock;
 use crate::mirrors::damage::Damages;
 use crate::mirrors::findings::Findings;
 use crate::site::units::Units;
@@ -75,8 +76,7 @@ impl Scrubs {
 
     /// Ends the scrubs whose administrators have gone.
     fn running(&self) -> MutexGuard<'_, Running> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&self.running);
         running
             .scrubs
             .retain(|_, scrub| scrub.asked.elapsed() < ABANDONED_AFTER);

@@ -5,7 +5,7 @@
 //! status, and for regions that have no owner. Clients still choose their mirror themselves.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use outlive_fabric::RegionId;
 use outlive_layout::UnitId;
@@ -14,6 +14,7 @@ use outlive_proto::v1::CopyState;
 use tokio::time::Instant;
 
 use crate::limits;
+use crate::locks::lock;
 use crate::mirrors::reports::Reports;
 use crate::mirrors::shown::{Shown, ask_unit, judge, reverted_mirror};
 use crate::site::majority::every;
@@ -54,13 +55,13 @@ impl Surveys {
 
     /// Forgets every region for which `exists` returns false.
     pub(crate) fn forget_unless(&self, exists: impl Fn(RegionId) -> bool) {
-        self.lock().retain(|region, _| exists(*region));
+        lock(&self.last).retain(|region, _| exists(*region));
     }
 
     /// The state of a member, and when it was read, if that still holds.
     fn of(&self, region: &KnownRegion, unit: &ManagedUnit) -> Option<(CopyState, Instant)> {
         let (now, asked) = (Circumstances::of(region), (unit.id(), unit.incarnation()));
-        let surveys = self.lock();
+        let surveys = lock(&self.last);
         let survey = surveys.get(&region.id)?;
         let mut states = survey.states.iter();
         let (.., state) = states.find(|(unit, incarnation, _)| (*unit, *incarnation) == asked)?;
@@ -70,14 +71,9 @@ impl Surveys {
     /// Whether the last survey found this member in this state, even if that survey is void.
     fn was(&self, state: CopyState, region: &KnownRegion, unit: &ManagedUnit) -> bool {
         let found = (unit.id(), unit.incarnation(), state);
-        self.lock()
+        lock(&self.last)
             .get(&region.id)
             .is_some_and(|survey| survey.states.contains(&found))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Survey>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -162,7 +158,7 @@ impl Surveys {
             let begun = Instant::now();
             let before: Vec<_> = some.iter().map(|region| Circumstances::of(region)).collect();
             let mut shown = self.read_views(some).await;
-            let mut surveys = self.lock();
+            let mut surveys = lock(&self.last);
             for (region, circumstances) in some.iter().zip(before) {
                 let shown = shown.remove(&region.id).unwrap_or_default();
                 let states = shown.iter().map(|member| {

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use outlive_fabric::RegionId;
@@ -15,6 +15,7 @@ use outlive_proto::v1::{ReportTakeoverRequest, Takeover, TakeoverCause};
 
 use crate::access::rights::MANAGER;
 use crate::label;
+use crate::locks::lock;
 use crate::site::parts::KnownRegion;
 
 /// Takeovers kept in all. Each takes less than 1 KiB.
@@ -59,7 +60,7 @@ impl TakeoverLog {
     }
 
     pub(crate) fn newest_first(&self) -> Vec<Arc<TakeoverRecord>> {
-        self.lock().iter().rev().cloned().collect()
+        lock(&self.records).iter().rev().cloned().collect()
     }
 
     /// The manager gives a region to `owner`. Call it before the previous owner is fenced. Opening
@@ -107,7 +108,7 @@ impl TakeoverLog {
         if !self.is_kept() || generation <= 1 {
             return;
         }
-        let mut records = self.lock();
+        let mut records = lock(&self.records);
         let own: Vec<_> = (0..records.len())
             .filter(|&at| records[at].region == region)
             .collect();
@@ -130,11 +131,6 @@ impl TakeoverLog {
         };
         change(&mut record);
         records.push_back(Arc::new(record));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<TakeoverRecord>>> {
-        // Every change leaves the list valid, so a poisoned lock is harmless.
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

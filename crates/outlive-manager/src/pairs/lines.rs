@@ -3,10 +3,12 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use outlive_identity::Caller;
 use tokio::time::Instant;
+
+use crate::locks::lock;
 
 /// The control connections that are open now, by the callers' addresses. The listener bounds their
 /// number. Clones share them.
@@ -47,8 +49,7 @@ impl Lines {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<SocketAddr, Line>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use outlive_layout::UnitId;
@@ -21,6 +21,7 @@ use self::member::Member;
 use self::orders::Asking;
 use crate::error::invalid;
 use crate::limits;
+use crate::locks::lock;
 
 mod jobs;
 pub(crate) mod lines;
@@ -281,8 +282,7 @@ impl Pairs {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Pair>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.pairs.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pairs)
     }
 }
 

@@ -7,12 +7,14 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Mutex, MutexGuard, Weak};
 
 use outlive_fabric::RegionId;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CreateRegionRequest, ErrorCode};
 use tokio::sync::watch;
+
+use crate::locks::lock;
 
 /// How many creations are remembered that ended after their callers had given up. A caller may
 /// never repeat its call, so this needs a bound. Beyond it the region is created all the same, and
@@ -122,7 +124,7 @@ impl Creations {
     }
 
     fn known(&self) -> MutexGuard<'_, HashMap<String, Creation>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 }
 

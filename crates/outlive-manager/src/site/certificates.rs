@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_identity::{
@@ -13,6 +13,7 @@ use outlive_layout::UnitId;
 use outlive_layout::catalog::{IdentityEntry, UnitEntry};
 use outlive_proto::v1::{CertificateEnd, CertificateHolder, PairStatus, StandbyManagers};
 
+use crate::locks::lock;
 use crate::names::hex;
 use crate::site::trust_faults::{TrustFaults, plain};
 
@@ -120,7 +121,7 @@ struct Known {
 impl Certificates {
     /// `None` if this manager has no authority's key.
     pub(crate) fn signer(&self) -> Option<Arc<Signer>> {
-        self.lock().signer.clone()
+        lock(&self.known).signer.clone()
     }
 
     pub(crate) fn predecessors(&self) -> Predecessors {
@@ -131,7 +132,7 @@ impl Certificates {
     }
 
     pub(crate) fn sign_with(&self, signer: Option<Signer>) {
-        self.lock().signer = signer.map(Arc::new);
+        lock(&self.known).signer = signer.map(Arc::new);
     }
 
     /// Reads the manager's trust folder. After an error, the previous authority still signs.
@@ -150,7 +151,7 @@ impl Certificates {
         let files = files
             .map(|it| (it.file, InUse::new(it.validity, &obstacle)))
             .collect();
-        self.lock().files = files;
+        lock(&self.known).files = files;
         self.sign_with(signer?);
         Ok(())
     }
@@ -159,17 +160,17 @@ impl Certificates {
     #[cfg(feature = "etcd")]
     pub(crate) fn set_for_etcd(&self, name: &str, validity: Option<Validity>, obstacle: &str) {
         let found = validity.map(|it| (name.to_owned(), InUse::new(it, obstacle)));
-        self.lock().for_etcd.extend(found);
+        lock(&self.known).for_etcd.extend(found);
     }
 
     /// Records a unit's certificate. Returns whether that is news.
     pub(crate) fn set_unit(&self, unit: UnitId, certificate: InUse) -> bool {
-        self.lock().units.insert(unit, certificate.clone()) != Some(certificate)
+        lock(&self.known).units.insert(unit, certificate.clone()) != Some(certificate)
     }
 
     /// Records what standby managers have told a unit.
     pub(crate) fn heard(&self, standbys: &StandbyManagers) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         known.standbys.retain(|_, (_, at)| at.elapsed() < STANDBY_LASTS);
         for standby in &standbys.heard {
             if let (Some(process), Some(signer)) = (&standby.process, &known.signer)
@@ -194,7 +195,7 @@ impl Certificates {
     /// Records that a client cannot renew its certificate.
     pub(crate) fn reported(&self, caller: &Caller, certificate: InUse) {
         let certificate = certificate.fixed_if(fixed_end::is_in_serial(&caller.serial.0));
-        let reports = &mut self.lock().reports;
+        let reports = &mut lock(&self.known).reports;
         reports.retain(|key, (_, at)| at.elapsed() < REPORT_LASTS && *key != client(caller));
         if reports.len() < REPORTS {
             reports.insert(client(caller), (certificate, Instant::now()));
@@ -203,7 +204,7 @@ impl Certificates {
 
     /// Records a client's renewal. `is_listed`: the catalog has its identity.
     pub(crate) fn renewed(&self, caller: &Caller, validity: Validity, is_listed: bool) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         known.reports.remove(&client(caller));
         if is_listed {
             known.renewals.insert(caller.name.to_string(), validity);
@@ -212,20 +213,20 @@ impl Certificates {
 
     /// Forgets what an identity has reported, because it was revoked or has a new certificate.
     pub(crate) fn forget(&self, identity: &str) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         known.reports.retain(|(name, _), _| name != identity);
         known.renewals.remove(identity);
     }
 
     /// The certificates of one identity that end soon.
     pub(super) fn ends_of(&self, name: &str, listed: &[IdentityEntry]) -> Vec<CertificateEnd> {
-        self.lock().clients(listed, Some(name), SystemTime::now())
+        lock(&self.known).clients(listed, Some(name), SystemTime::now())
     }
 
     /// The certificates of all servers, and those of clients that end soon.
     pub(super) fn ends(&self, units: &[UnitEntry], identities: &[IdentityEntry]) -> Vec<CertificateEnd> {
         let now = SystemTime::now();
-        let known = self.lock();
+        let known = lock(&self.known);
         let files = known.files.iter();
         let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));
         let for_etcd = known.for_etcd.iter();
@@ -245,11 +246,6 @@ impl Certificates {
         });
         let clients = known.clients(identities, None, now);
         files.chain(standbys).chain(units).chain(clients).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        // Every change leaves the tables valid, so a poisoned lock is harmless.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

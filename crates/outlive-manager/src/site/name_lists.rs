@@ -18,8 +18,9 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
 use crate::access::rights::Sight;
+use crate::locks::lock;
 use crate::site::majority::every;
-use crate::site::pending_names::{Epoch, Names, Pending, lock};
+use crate::site::pending_names::{Epoch, Names, Pending};
 use crate::site::store::{Listing, Reserved};
 use crate::site::units::Units;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};

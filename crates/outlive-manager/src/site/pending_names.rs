@@ -1,10 +1,12 @@
 //! What the manager keeps in memory about the units' lists of names (see `name_lists.rs`).
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive_layout::UnitId;
+
+use crate::locks::lock;
 
 pub(super) type Names = BTreeSet<(UnitId, String)>;
 
@@ -60,9 +62,4 @@ impl Drop for Pending<'_> {
         }
         self.lists.changed();
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change leaves the data valid, so a poisoned lock is harmless.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

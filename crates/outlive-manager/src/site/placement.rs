@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use outlive_layout::catalog::footprint;
 use outlive_layout::view::WITNESS_BYTES;
@@ -10,6 +10,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1::ErrorCode;
 use outlive_proto::{ControlError, Epoch};
 
+use crate::locks::lock;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
@@ -73,7 +74,7 @@ impl Placement {
     }
 
     fn leaving(&self) -> MutexGuard<'_, Option<UnitId>> {
-        self.leaving.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.leaving)
     }
 
     /// The best units for more parts of a region of `size` bytes, one for each role. Each is on
@@ -142,8 +143,7 @@ impl Placement {
 
 impl Promised {
     fn lock(&self) -> MutexGuard<'_, HashMap<UnitId, u64>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

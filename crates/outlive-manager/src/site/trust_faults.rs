@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use outlive_identity::{Caller, Folder, Rejected};
 use outlive_proto::v1::{CertificateHolder, LiveConnection, TrustFault};
+
+use crate::locks::lock;
 
 /// Longest reason that a client or unit can put into a status.
 const OBSTACLE_CHARS: usize = 300;
@@ -103,8 +105,7 @@ impl Table {
     }
 
     fn recent(&self) -> MutexGuard<'_, BTreeMap<Who, Found>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = lock(&self.0);
         table.retain(|_, found| found.last.elapsed() < LASTS);
         table
     }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::access::rights::Sight;
 use crate::catalog::Catalog;
+use crate::locks::lock;
 use crate::names::no_such_region;
 use crate::site::certificates::Certificates;
 use crate::site::majority::on_most_of;
@@ -201,7 +202,7 @@ impl Units {
     }
 
     pub(super) fn claimed(&self) -> std::sync::MutexGuard<'_, HashSet<String>> {
-        self.claimed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.claimed)
     }
 
     /// All units, in the order in which they were added.

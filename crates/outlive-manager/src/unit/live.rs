@@ -2,12 +2,14 @@
 //! attaches, it reads the connections from the unit again and forgets the tickets.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use outlive_fabric::RegionId;
 use outlive_proto::v1::LiveConnection;
 use tokio::time::Instant;
+
+use crate::locks::lock;
 
 /// The live state of all regions that were used since the manager started. It has at most one entry
 /// per region of the catalog, since a region's entry goes with the region.
@@ -50,7 +52,7 @@ impl Live {
     /// programmed at the unit and which owners were seen: the unit may have been replaced, and an
     /// older copy of its medium issues the same manager generations a second time.
     pub(crate) fn replace_connections(&self, manager_generation: u64, connections: Vec<LiveConnection>) {
-        let mut regions = self.lock();
+        let mut regions = lock(&self.regions);
         for entry in regions.values_mut() {
             entry.connections.clear();
             entry.ticket = None;
@@ -71,7 +73,7 @@ impl Live {
 
     /// Adds a new connection. A write connection redeems the ticket of its generation.
     pub(crate) fn opened(&self, region: RegionId, manager_generation: u64, connection: LiveConnection) {
-        let mut regions = self.lock();
+        let mut regions = lock(&self.regions);
         let entry = regions.entry(region).or_default();
         if connection.writable {
             entry.owner_seen = manager_generation;
@@ -88,7 +90,7 @@ impl Live {
 
     /// Removes a connection. Returns whether it was known.
     pub(crate) fn closed(&self, region: RegionId, connection: u64) -> bool {
-        let mut regions = self.lock();
+        let mut regions = lock(&self.regions);
         regions
             .get_mut(&region)
             .is_some_and(|entry| entry.connections.remove(&connection).is_some())
@@ -96,7 +98,7 @@ impl Live {
 
     /// Whether any connection, to any region, is such a one.
     pub(crate) fn has(&self, is_one: impl Fn(&LiveConnection) -> bool) -> bool {
-        self.lock()
+        lock(&self.regions)
             .values()
             .flat_map(|entry| entry.connections.values())
             .any(is_one)
@@ -104,7 +106,7 @@ impl Live {
 
     /// The presence of an owner and readers, for a region whose current generation is `generation`.
     pub(crate) fn presence(&self, region: RegionId, generation: u64) -> Presence {
-        let regions = self.lock();
+        let regions = lock(&self.regions);
         let Some(entry) = regions.get(&region) else {
             return Presence {
                 connected: false,
@@ -140,7 +142,7 @@ impl Live {
             generation,
             valid_until: Instant::now() + valid,
         };
-        let mut regions = self.lock();
+        let mut regions = lock(&self.regions);
         let entry = regions.entry(region).or_default();
         entry.ticket = Some(ticket);
         entry.owner_seen = manager_generation;
@@ -149,14 +151,14 @@ impl Live {
 
     /// Whether the region's owner was seen, or granted access, under this manager generation.
     pub(crate) fn owner_was_seen(&self, region: RegionId, manager_generation: u64) -> bool {
-        self.lock()
+        lock(&self.regions)
             .get(&region)
             .is_some_and(|entry| entry.owner_seen == manager_generation)
     }
 
     /// Forgets a write ticket if the latest one still is `ticket`. Returns whether it was.
     pub(crate) fn forget_ticket(&self, region: RegionId, ticket: WriteTicket) -> bool {
-        let mut regions = self.lock();
+        let mut regions = lock(&self.regions);
         regions.get_mut(&region).is_some_and(|entry| {
             let same = entry.ticket == Some(ticket);
             if same {
@@ -168,7 +170,7 @@ impl Live {
 
     /// Whether the region's translation was programmed under this manager generation.
     pub(crate) fn is_programmed(&self, region: RegionId, manager_generation: u64) -> bool {
-        self.lock()
+        lock(&self.regions)
             .get(&region)
             .is_some_and(|entry| entry.programmed == manager_generation)
     }
@@ -176,22 +178,17 @@ impl Live {
     /// Records under which manager generation the region's translation was programmed. 0 means that
     /// it must be programmed again.
     pub(crate) fn set_programmed(&self, region: RegionId, manager_generation: u64) {
-        self.lock().entry(region).or_default().programmed = manager_generation;
+        lock(&self.regions).entry(region).or_default().programmed = manager_generation;
     }
 
     /// Forgets a deleted region.
     pub(crate) fn forget(&self, region: RegionId) {
-        self.lock().remove(&region);
+        lock(&self.regions).remove(&region);
     }
 
     /// Forgets every region for which `exists` returns false.
     pub(crate) fn forget_unless(&self, exists: impl Fn(RegionId) -> bool) {
-        self.lock().retain(|region, _| exists(*region));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Entry>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.regions.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.regions).retain(|region, _| exists(*region));
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::catalog::{Catalog, CatalogWriter, Change, CommitError};
 use crate::limits;
+use crate::locks::lock;
 use crate::unit::link::{Loss, UnitLink};
 use crate::unit::live::Live;
 use crate::unit::probes::Probes;
@@ -231,7 +232,7 @@ impl ManagedUnit {
 
     /// Remembers the task that keeps the manager attached, and ends the one before.
     pub(crate) fn set_task(&self, task: Option<AbortHandle>) {
-        let mut kept = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = lock(&self.task);
         if let Some(before) = std::mem::replace(&mut *kept, task) {
             before.abort();
         }

@@ -1,9 +1,11 @@
 //! How long small writes to the catalog of a unit take.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::locks::lock;
 
 /// The timed writes of one attachment.
 #[derive(Debug, Default)]
@@ -19,27 +21,24 @@ struct Times {
 impl Probes {
     /// How long the last write took, or the one under way if that is longer.
     pub(crate) fn write_time(&self) -> Duration {
-        let last = self.lock().last;
+        let last = lock(&self.0).last;
         last.max(self.waiting_for())
     }
 
     /// Notes that a write begins at `began`. Returns false if another one is under way.
     pub(crate) fn begin(&self, began: Instant) -> bool {
-        *self.lock().began.get_or_insert(began) == began
+        *lock(&self.0).began.get_or_insert(began) == began
     }
 
     /// Notes that the write has ended, and took `last`.
     pub(crate) fn end(&self, last: Duration) {
-        *self.lock() = Times { began: None, last };
+        *lock(&self.0) = Times { began: None, last };
     }
 
     /// How long the write under way has taken so far; zero without one.
     pub(crate) fn waiting_for(&self) -> Duration {
-        self.lock().began.map_or(Duration::ZERO, |began| began.elapsed())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Times> {
-        // Every change leaves the times valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
+            .began
+            .map_or(Duration::ZERO, |began| began.elapsed())
     }
 }

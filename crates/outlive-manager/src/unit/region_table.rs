@@ -2,7 +2,7 @@
 //! watchers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use outlive_fabric::RegionId;
 use outlive_layout::bugs;
@@ -10,6 +10,7 @@ use outlive_proto::v1::region_event::Kind;
 use tokio::sync::{OwnedMutexGuard, broadcast, watch};
 
 use crate::limits;
+use crate::locks::lock;
 
 /// All regions that were used since the manager started. It has at most one entry per region of the
 /// catalogs, since a region's entry goes with the region.
@@ -174,8 +175,7 @@ impl RegionTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Entry>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.regions.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.regions)
     }
 }
 

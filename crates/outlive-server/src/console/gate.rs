@@ -15,9 +15,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::logins::{Logins, Proof};
-use super::{lock, unix_ms};
+use super::unix_ms;
 use crate::ServerError;
 use crate::files::folder_of;
+use crate::locks::lock;
 use crate::text::hex;
 
 /// Long enough to carry a link to a phone.

@@ -11,9 +11,10 @@ use outlive_proto::v1::console_server::ConsoleServer;
 use outlive_proto::v1::{ConsoleLinkRequest, ConsoleLinkResponse, console_server};
 use tonic::{Request, Response, Status};
 
+use super::Console;
 use super::gate::CODE_VALID_MS;
 use super::logins::Proof;
-use super::{Console, lock};
+use crate::locks::lock;
 
 /// Serves `outlive.v1.Console`. Clones share it.
 #[derive(Clone)]

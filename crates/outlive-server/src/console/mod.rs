@@ -23,7 +23,7 @@ mod stream;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use outlive_audit::Audit;
@@ -143,9 +143,4 @@ impl Console {
 
 fn unix_ms(time: SystemTime) -> u64 {
     crate::text::micros(time.duration_since(UNIX_EPOCH).unwrap_or_default()) / 1000
-}
-
-/// Every change leaves the console's tables valid, so a poisoned lock is harmless.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::history::{History, Moment};
-use super::{lock, unix_ms};
+use super::unix_ms;
+use crate::locks::lock;
 
 /// Pause between two samples of the manager's memory. It bounds how late a kill shows.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);

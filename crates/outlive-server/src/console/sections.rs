@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 use super::history::History;
 use super::sampler::Sample;
 use super::selection::Selection;
-use super::{lock, unix_ms};
+use super::unix_ms;
 use crate::health::{Health, Kind, Problem, Severity, managers, mirrors, pairs, units, views};
+use crate::locks::lock;
 use crate::text::hex;
 
 /// Named parts of the page's state. A browser replaces those that it gets, and keeps the others.

@@ -20,7 +20,8 @@ use super::frames::{Frame, Frames};
 use super::gate::Gate;
 use super::sampler::Scene;
 use super::selection::Selection;
-use super::{lock, page, unix_ms};
+use super::{page, unix_ms};
+use crate::locks::lock;
 
 /// Most concurrent streams.
 pub(super) const MAX_STREAMS: usize = 64;

@@ -3,12 +3,14 @@
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use outlive_identity::{ClientTls, ConnectError, ListenOptions, ServerTls, Validity, connector, listen};
 use tokio::net::TcpListener;
+
+use crate::locks::lock;
 
 /// A standby counts as unreachable after this time without a probe. It is longer than the units
 /// take to notice that the active manager's host is silent.
@@ -156,8 +158,7 @@ impl Fitness {
     }
 
     fn lock(&self) -> MutexGuard<'_, Findings> {
-        // Every change leaves the findings valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -10,7 +10,7 @@ mod tables;
 mod text;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
@@ -24,6 +24,7 @@ use outlive_proto::v1::ErrorCode;
 use outlive_unit::Unit;
 use prometheus_client::collector::Collector;
 
+use crate::locks::lock;
 use crate::node::control::listen_at;
 use crate::{Listener, ServerError};
 #[cfg(feature = "daemon")]
@@ -114,7 +115,7 @@ impl Source {
         let status = match tokio::time::timeout(UNIT_ANSWER, self.manager.status()).await {
             Ok(Ok(status)) => {
                 if let Some(unit) = status.units.first() {
-                    self.last_unit().clone_from(&unit.id);
+                    lock(&self.last_unit).clone_from(&unit.id);
                 }
                 Ok(StatusView::from(status))
             }
@@ -134,7 +135,7 @@ impl Source {
 
     fn lost(&self, error: Option<&ControlError>) -> Lost {
         Lost {
-            unit: self.last_unit().clone(),
+            unit: lock(&self.last_unit).clone(),
             medium_failed: error.is_some_and(|error| error.code == ErrorCode::MediaFailed),
         }
     }
@@ -150,9 +151,5 @@ impl Source {
             copies
         });
         aged.await.unwrap_or_default()
-    }
-
-    fn last_unit(&self) -> std::sync::MutexGuard<'_, Vec<u8>> {
-        self.last_unit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{MutexGuard, PoisonError};
 
 use outlive_identity::{Credentials, Source};
 use rustix::fs::{Access, AtFlags, CWD, StatxAttributes, StatxFlags, access, statx};
@@ -11,6 +10,7 @@ use zeroize::Zeroizing;
 
 use super::Context;
 use crate::Error;
+use crate::locks::lock;
 use crate::transport::MANAGERS;
 
 const NO_FILE: &str = "it has no context file";
@@ -25,7 +25,7 @@ impl Context {
             error => error.to_string(),
         })?;
         let is_same_site = |it: &Self| now.shares_manager(it) || now.shares_key(it) && it.has_inline_key();
-        let mut last = self.last_read();
+        let mut last = lock(&self.last_read);
         if !is_same_site(self) && !last.as_ref().is_some_and(is_same_site) {
             return Err("its context file is for another manager now".to_owned());
         }
@@ -35,13 +35,8 @@ impl Context {
     /// The context for a new connection. Without a usable file, that is the one last read: the
     /// first may have expired long ago.
     pub(crate) fn current(&self) -> Self {
-        let now = self.reloaded().ok().or_else(|| self.last_read().clone());
+        let now = self.reloaded().ok().or_else(|| lock(&self.last_read).clone());
         now.unwrap_or_else(|| self.clone())
-    }
-
-    fn last_read(&self) -> MutexGuard<'_, Option<Self>> {
-        // It is only ever replaced whole, so a poisoned lock is harmless.
-        self.last_read.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A new login names the manager first that was active then.

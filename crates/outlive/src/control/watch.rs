@@ -13,6 +13,7 @@ use tokio::task::AbortHandle;
 
 use super::Client;
 use super::takeover_report::Predecessor;
+use crate::locks::lock;
 
 /// Pause before a broken event stream is requested again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -179,11 +180,11 @@ impl Drop for StandbyTickets {
 
 impl Shared {
     fn standby_ticket(&self) -> MutexGuard<'_, StandbyTickets> {
-        self.standby_ticket.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.standby_ticket)
     }
 
     fn lock(&self) -> MutexGuard<'_, Watched> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn apply(&self, event: RegionEvent) {

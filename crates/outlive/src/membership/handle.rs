@@ -8,6 +8,7 @@ use super::permission::Permission;
 use crate::TakeoverView;
 use crate::clock::now_ns;
 use crate::holding::stall;
+use crate::locks::lock;
 
 /// One process's part in a service. Clones share it, and any thread may use them.
 #[derive(Clone, Debug)]
@@ -136,7 +137,7 @@ impl Membership {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.state)
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut State)) {

@@ -1,9 +1,9 @@
 //! The surveys that an owner's endpoint is asked for, and their outcomes for the manager.
 
 use std::mem::take;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::survey::Patches;
@@ -12,6 +12,7 @@ use outlive_proto::v1::{CheckOutcome, CopyCheck};
 
 use super::inspection::Trigger;
 use crate::link::ReadAhead;
+use crate::locks::lock;
 
 /// See the module. Shared by the endpoint, the primary, and the thread that reports to the manager.
 #[derive(Default)]
@@ -51,32 +52,32 @@ impl Checks {
     pub(crate) fn ask(&self, trigger: Trigger) -> Receiver<Patches> {
         let (reply, replied) = channel();
         let reply = Some(reply);
-        self.state().request = Some(SurveyRequest { trigger, reply });
+        lock(&self.state).request = Some(SurveyRequest { trigger, reply });
         self.is_requested.store(true, Ordering::Release);
         replied
     }
 
     pub(super) fn set_missing(&self, mirrors: Vec<UnitId>) {
-        self.state().missing = mirrors;
+        lock(&self.state).missing = mirrors;
     }
 
     pub(super) fn take_missing(&self) -> Vec<UnitId> {
-        take(&mut self.state().missing)
+        take(&mut lock(&self.state).missing)
     }
 
     pub(super) fn note_dialling(&self) {
-        self.state().is_dialling = true;
+        lock(&self.state).is_dialling = true;
     }
 
     pub(super) fn add_peer(&self, ahead: Option<Box<ReadAhead>>) {
-        self.state().peers.push(ahead);
+        lock(&self.state).peers.push(ahead);
     }
 
     /// Whether another mirror in sync may have a set where a new owner has found the journal's end.
     /// A takeover usually knows that without another round trip. Only the first call can say yes.
     pub(crate) fn peer_may_go_on(&self, region: RegionId, end: &ResumePoint) -> bool {
         let offset = end.geometry.journal_offset(end.head);
-        take(&mut self.state().peers).into_iter().any(|ahead| {
+        take(&mut lock(&self.state).peers).into_iter().any(|ahead| {
             let mut header = [0; SET_HEADER_BYTES];
             !ahead.is_some_and(|ahead| ahead.read(offset, &mut header))
                 || SetHeader::decode_at(region, end.head, &header).is_ok()
@@ -85,7 +86,7 @@ impl Checks {
 
     /// Requests a survey of everything, without waiting for it.
     pub(super) fn suspect_damage(&self) {
-        self.state().request.get_or_insert(SurveyRequest {
+        lock(&self.state).request.get_or_insert(SurveyRequest {
             trigger: Trigger::Damage,
             reply: None,
         });
@@ -94,7 +95,7 @@ impl Checks {
 
     /// The manager names a mirror in sync as damaged. It does so until it has the outcome.
     pub(super) fn reported(&self, unit: UnitId) {
-        let state = self.state();
+        let state = lock(&self.state);
         if !state.is_verifying && state.outcomes.iter().all(|check| check.unit != unit) {
             drop(state);
             self.suspect_damage();
@@ -125,7 +126,7 @@ impl Checks {
 
     /// Whether a new owner's survey should wait for mirrors that are not connected yet.
     pub(super) fn awaits_mirrors(&self) -> bool {
-        let state = self.state();
+        let state = lock(&self.state);
         state.is_dialling
             || state
                 .request
@@ -135,7 +136,7 @@ impl Checks {
 
     /// Takes the request, for a survey that begins now.
     pub(super) fn begin(&self) -> Option<SurveyRequest> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         self.is_requested.store(false, Ordering::Relaxed);
         state.is_verifying = state
             .request
@@ -146,7 +147,7 @@ impl Checks {
 
     /// A survey and its repairs have ended.
     pub(super) fn end(&self, outcomes: impl IntoIterator<Item = (UnitId, CheckOutcome)>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.is_verifying = false;
         for (unit, outcome) in outcomes {
             let known = state.outcomes.iter().position(|check| check.unit == unit);
@@ -164,21 +165,17 @@ impl Checks {
     }
 
     pub(crate) fn has_outcomes(&self) -> bool {
-        !self.state().outcomes.is_empty()
+        !lock(&self.state).outcomes.is_empty()
     }
 
     pub(super) fn take_outcomes(&self) -> Vec<CopyCheck> {
-        take(&mut self.state().outcomes)
+        take(&mut lock(&self.state).outcomes)
     }
 
     /// Keeps outcomes that the manager has not got, unless there are newer ones.
     pub(super) fn keep(&self, mut outcomes: Vec<CopyCheck>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         outcomes.retain(|old| state.outcomes.iter().all(|new| new.unit != old.unit));
         state.outcomes.append(&mut outcomes);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use outlive_layout::UnitId;
@@ -11,6 +11,7 @@ use outlive_proto::v1;
 use super::arrival::MemberEvent;
 use super::checks::Checks;
 use super::in_flight::InFlight;
+use crate::locks::lock;
 
 /// How often the manager is asked for the members that are missing.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -129,14 +130,11 @@ impl MirrorStatus {
     }
 
     pub(crate) fn set_in_flight(&self, in_flight: InFlight) {
-        *self.in_flight.lock().unwrap_or_else(PoisonError::into_inner) = Some(in_flight);
+        *lock(&self.in_flight) = Some(in_flight);
     }
 
     pub(super) fn take_in_flight(&self) -> Option<InFlight> {
-        self.in_flight
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        lock(&self.in_flight).take()
     }
 
     /// Whether the owner's commits are persistent.
@@ -165,14 +163,14 @@ impl MirrorStatus {
     }
 
     pub(super) fn members(&self) -> MutexGuard<'_, Vec<(UnitId, MemberState)>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.members)
     }
 
     /// Whether a report to the manager is due. If so, no other one is due until it is
     /// [done](Self::report) or [given up](Self::end_report).
     pub(crate) fn begin_report(&self) -> bool {
         let members = self.members().clone();
-        let mut reporting = self.reporting();
+        let mut reporting = lock(&self.reporting);
         let is_news = members != reporting.reported
             || self.least_copies() != reporting.reported_least
             || self.checks.has_outcomes()
@@ -192,7 +190,7 @@ impl MirrorStatus {
     /// only after a report, so even the shortest owner makes one.
     pub(crate) fn owes_report(&self) -> bool {
         let members = self.members();
-        let reporting = self.reporting();
+        let reporting = lock(&self.reporting);
         let is_sure = *members == reporting.reported && !reporting.is_running;
         !is_sure && (reporting.is_awaited || reporting.has_reported_lag || !are_whole(&members))
             || self.checks.has_outcomes()
@@ -201,34 +199,30 @@ impl MirrorStatus {
     /// Gives the present state of the members and the least number of copies to `call`, which
     /// returns whether the manager got them.
     pub(super) fn report(&self, call: impl FnOnce(&[(UnitId, MemberState)], u32) -> bool) {
-        let _call = self.call.lock().unwrap_or_else(PoisonError::into_inner);
+        let _call = lock(&self.call);
         let members = self.members().clone();
-        self.reporting().has_reported_lag |= !are_whole(&members);
+        lock(&self.reporting).has_reported_lag |= !are_whole(&members);
         let least = self.least_copies();
         let reported = if call(&members, least) {
             members
         } else {
             Vec::new()
         };
-        self.reporting().reported = reported;
-        self.reporting().reported_least = least;
-        self.reporting().is_awaited = false;
+        lock(&self.reporting).reported = reported;
+        lock(&self.reporting).reported_least = least;
+        lock(&self.reporting).is_awaited = false;
         self.end_report();
     }
 
     /// Records a report that the owner must correct before it closes the region.
     pub(super) fn note_reported_lag(&self) {
-        self.reporting().has_reported_lag = true;
+        lock(&self.reporting).has_reported_lag = true;
     }
 
     pub(crate) fn end_report(&self) {
-        let mut reporting = self.reporting();
+        let mut reporting = lock(&self.reporting);
         reporting.is_running = false;
         reporting.last = Instant::now();
-    }
-
-    fn reporting(&self) -> MutexGuard<'_, Reporting> {
-        self.reporting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

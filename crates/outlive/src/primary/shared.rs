@@ -22,6 +22,7 @@ use super::engine::{Engine, Turn};
 use super::target::Target;
 use super::wait_queue::Bells;
 use crate::damage::DamagePoll;
+use crate::locks::lock;
 use crate::{Error, RegionId, Result, Session};
 
 pub(super) struct PrimaryShared {
@@ -118,7 +119,7 @@ impl PrimaryShared {
     pub(super) fn lock(&self) -> Held<'_> {
         let engine = self.engine.try_lock().unwrap_or_else(|_| {
             self.waiting.fetch_add(1, Ordering::Relaxed);
-            let engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner);
+            let engine = lock(&self.engine);
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             engine
         });

@@ -4,12 +4,13 @@
 //! at the next connect, which comes when a host is lost and the member has to take over.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use outlive_identity::{Credentials, Validity};
 
 use super::{Session, SessionOptions};
+use crate::locks::lock;
 use crate::{Context, Error, Transport};
 
 /// Least time between two looks at the file.
@@ -69,8 +70,7 @@ impl NextLogin {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Trial>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -4,12 +4,14 @@
 //! while it lets the open ones go on. Both would otherwise show only when a host is lost.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outlive_proto::PROBED_ADDRESSES;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::locks::lock;
 
 /// Pause after a probe that has connected.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -44,7 +46,7 @@ pub(super) struct Probes(Arc<Mutex<BTreeMap<String, Probe>>>);
 impl Probes {
     /// Begins to probe an address in the background, or goes on with it.
     pub(super) fn want(&self, runtime: &Handle, port: Port, address: &str) {
-        let (mut probes, wanted_at) = (self.lock(), Instant::now());
+        let (mut probes, wanted_at) = (lock(&self.0), Instant::now());
         if let Some(probe) = probes.get_mut(address) {
             (probe.port, probe.wanted_at) = (port, wanted_at);
         } else if probes.len() < PROBED_ADDRESSES {
@@ -62,7 +64,7 @@ impl Probes {
 
     /// The site's addresses that take no connection from here.
     pub(super) fn missed(&self) -> Vec<String> {
-        let probes = self.lock();
+        let probes = lock(&self.0);
         let reaches = |port| {
             probes
                 .values()
@@ -96,7 +98,7 @@ impl Probes {
 
     /// Returns the pause before the next attempt, if the address is still wanted.
     fn note(&self, address: &str, failing_since: Option<Instant>) -> Option<Duration> {
-        let mut probes = self.lock();
+        let mut probes = lock(&self.0);
         let probe = probes.get_mut(address)?;
         if probe.wanted_at.elapsed() >= FORGET_AFTER {
             probes.remove(address);
@@ -107,11 +109,6 @@ impl Probes {
         // An alias may be a host that has left the site long ago.
         let is_urgent = failing_since.is_some() && probe.port != Port::Alias;
         Some(if is_urgent { AGAIN_AFTER } else { PAUSE })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Probe>> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

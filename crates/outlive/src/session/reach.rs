@@ -2,10 +2,12 @@
 //! its own route to each unit.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use outlive_layout::UnitId;
 use outlive_proto::v1;
+
+use crate::locks::lock;
 
 /// The members of a mirrored region that answer one backup.
 #[derive(Default)]
@@ -38,9 +40,4 @@ impl Reaches {
         let units = lock(&reach.0).iter().map(|unit| unit.to_vec()).collect();
         Some(v1::ReachedUnits { units })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change leaves the value valid, so a poisoned lock is harmless.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

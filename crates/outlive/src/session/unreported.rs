@@ -1,7 +1,9 @@
 //! Notices that no manager takes the reports of a pair's member.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use crate::locks::lock;
 
 /// Longer than a change of managers takes.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -13,7 +15,7 @@ pub(super) struct Unreported(Mutex<Option<(Instant, bool)>>);
 impl Unreported {
     /// Notes the outcome of a report. Returns true once for each failure that lasts.
     pub(super) fn lasts(&self, has_failed: bool, now: Instant) -> bool {
-        let mut failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = lock(&self.0);
         if !has_failed {
             *failing = None;
             return false;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use etcdrs::client::LeaseKeeper;
@@ -18,6 +18,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use super::EtcdOptions;
 use super::roll::{MemberList, Roll};
 use crate::limits;
+use crate::locks::lock;
 use crate::unit::serial::SerialExecutor;
 
 /// Keys in one answer of a listing.
@@ -248,7 +249,7 @@ impl Member {
     }
 
     async fn renew(&self, lease: LeaseId) -> Result<(), KeepAliveError> {
-        let renewals = || self.renewals.lock().unwrap_or_else(PoisonError::into_inner);
+        let renewals = || lock(&self.renewals);
         // Taken out, so that a stream with an unanswered request is dropped with this future.
         let kept = renewals().take();
         let renewed = match kept {

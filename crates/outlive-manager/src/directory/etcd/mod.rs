@@ -25,7 +25,7 @@ mod tests;
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use outlive_layout::UnitId;
 use outlive_layout::catalog::{Catalog as State, Record};
@@ -42,6 +42,7 @@ use self::seat::{Seat, Turn};
 use crate::catalog::Catalog;
 use crate::directory::election::Election;
 use crate::limits;
+use crate::locks::lock;
 use crate::site::store::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
 use crate::site::units::Units;
 
@@ -263,7 +264,7 @@ impl Etcd {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 }
 

@@ -5,7 +5,7 @@
 //! calls to units: they refuse it when its successor has attached.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use etcdrs::client::{TransactionCheck, TransactionCheckOp, TransactionOp};
 use etcdrs::{Client, LeaseId, Metadata, Revision};
@@ -13,6 +13,7 @@ use etcdrs::{Client, LeaseId, Metadata, Revision};
 use super::cluster::{Cluster, EtcdError};
 use super::keys::{self, Edit};
 use crate::limits;
+use crate::locks::lock;
 
 /// One manager's claim to the seat.
 pub(super) struct Seat {
@@ -59,7 +60,7 @@ impl Seat {
             Some(lease) => lease,
             None => self.cluster.call(limits::ETCD_CALL, grant).await?.lease_id,
         };
-        match &mut *self.lease() {
+        match &mut *lock(&self.lease) {
             Lease { is_last: true, .. } => {
                 return Err(EtcdError::Unreachable("this manager was stopped".to_owned()));
             }
@@ -88,7 +89,7 @@ impl Seat {
     }
 
     async fn extend(&self) -> Result<(), EtcdError> {
-        let lease = self.lease().id;
+        let lease = lock(&self.lease).id;
         match lease {
             Some(lease) => self.cluster.renew(lease).await,
             None => Ok(()),
@@ -97,7 +98,7 @@ impl Seat {
 
     /// Gives the seat up. If etcd does not hear of it, the lease runs out.
     pub(super) async fn resign(&self) {
-        let lease = self.lease().id.take();
+        let lease = lock(&self.lease).id.take();
         if let Some(lease) = lease {
             let revoke = |client: Client| client.revoke_lease(lease).into_future();
             let revoked = self.cluster.call(limits::ETCD_CALL, revoke);
@@ -107,7 +108,7 @@ impl Seat {
 
     /// Gives the seat up permanently.
     pub(super) async fn retire(&self) {
-        self.lease().is_last = true;
+        lock(&self.lease).is_last = true;
         self.resign().await;
     }
 
@@ -153,10 +154,6 @@ impl Seat {
         }
         let revision = answer.revision();
         Ok(Turn { lease, revision })
-    }
-
-    fn lease(&self) -> std::sync::MutexGuard<'_, Lease> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

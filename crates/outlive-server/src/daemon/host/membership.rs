@@ -1,7 +1,7 @@
 //! A running host's membership: it has itself added, and follows the site's list of hosts.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use outlive_identity::{Folder, Party};
@@ -15,6 +15,7 @@ use super::record::{Record, Stage};
 use super::recovery::former_hosts;
 use crate::daemon::tokens;
 use crate::election::JoinedHost;
+use crate::locks::lock;
 use crate::{ServerError, SiteError};
 
 /// This host, and what it knows of the others.
@@ -28,7 +29,7 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn stage(&self) -> Stage {
-        self.record().stage
+        lock(&self.record).stage
     }
 
     /// Checks that this host's name leads to its own unit, before a site depends on that name.
@@ -58,7 +59,7 @@ impl Membership {
     pub(super) fn become_member(&self) -> Result<(), ServerError> {
         // Without it, a host that is removed later cannot return with the same token.
         let _ = std::fs::remove_file(self.trust.path().join(NONCE));
-        self.record().stage = Stage::Member;
+        lock(&self.record).stage = Stage::Member;
         self.save()
     }
 
@@ -79,7 +80,7 @@ impl Membership {
 
     /// Passes the list on, and saves each new one. A record that was deleted is written again.
     pub(super) async fn follow(&self) -> Infallible {
-        let given_up = self.record().given_up.clone();
+        let given_up = lock(&self.record).given_up.clone();
         let mut has_failed = false;
         let save = || {
             let saved = self.save();
@@ -99,7 +100,7 @@ impl Membership {
 
     /// Writes the record, with the newest list.
     pub(super) fn save(&self) -> Result<(), ServerError> {
-        let mut record = self.record();
+        let mut record = lock(&self.record);
         let list = self.host.links.known.list();
         // The revision also rises with each change of an identity, which is not worth a write.
         if list.hosts != record.list().hosts {
@@ -107,10 +108,5 @@ impl Membership {
             record.id = self.host.unit.to_vec();
         }
         record.save(&self.trust)
-    }
-
-    fn record(&self) -> MutexGuard<'_, Record> {
-        // Every change leaves the record valid, so a poisoned lock is harmless.
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -12,7 +12,7 @@ mod slice;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,7 @@ use self::api::{Api, ApiError};
 use self::slice::{Claim, GENERATION, Verdict};
 use super::probes::{self, Required};
 use crate::ServerError;
+use crate::locks::lock;
 
 /// Interval between two looks at the member's role. It adds to the time of a takeover.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
@@ -218,9 +219,4 @@ impl Service {
             _ => {}
         }
     }
-}
-
-fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
-    // Every change leaves it valid, so a poisoned lock is harmless.
-    progress.lock().unwrap_or_else(PoisonError::into_inner)
 }

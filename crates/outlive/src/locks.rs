@@ -1,0 +1,8 @@
+//! Locks that a panic does not poison.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a value that every change leaves valid, so that another thread's panic is harmless.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
