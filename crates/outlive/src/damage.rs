@@ -28,14 +28,15 @@ impl Session {
             what: what.to_owned(),
             ..v1::ReportDamageRequest::default()
         };
-        let mut mirrors = self.control().mirrors.clone();
-        let answer = self
-            .control()
-            .call_within(name, Duration::ZERO, CALL, |_| async move {
-                mirrors.report_damage(request).await
-            });
         let failed = |error: &Error| tracing::info!(region = name, %error, "cannot report damage");
-        answer.result.inspect_err(failed).is_ok()
+        self.send_damage(request).inspect_err(failed).is_ok()
+    }
+
+    pub(crate) fn send_damage(&self, request: v1::ReportDamageRequest) -> Result<(), Error> {
+        let (mut mirrors, name) = (self.control().mirrors.clone(), request.name.clone());
+        let report = |_| async move { mirrors.report_damage(request).await };
+        let answer = self.control().call_within(&name, Duration::ZERO, CALL, report);
+        answer.result.map(drop)
     }
 
     pub(crate) fn report_if_damage(&self, name: &str, error: &Error) {

@@ -208,36 +208,17 @@ impl SetInfo {
 /// and resizes.
 pub(crate) fn findings(found: &outlive_layout::Finding) -> Option<SetInfo> {
     use outlive_layout::Finding as Found;
+    let corrupt = |&offset: &u64| Finding::Corrupt { offset };
     let (kind, generation, sequence, finding) = match found {
-        Found::Corrupt { offset, after, .. } => (
-            SetKind::Update,
-            0,
-            after + 1,
-            Finding::Corrupt { offset: *offset },
-        ),
+        Found::Corrupt { offset, after, .. } => (SetKind::Update, 0, after + 1, corrupt(offset)),
         Found::SnapshotCorrupt {
             offset,
             generation,
             sequence,
             ..
-        } => (
-            SetKind::Snapshot,
-            *generation,
-            *sequence,
-            Finding::Corrupt { offset: *offset },
-        ),
-        Found::SnapshotLost { sequence, offset, .. } => (
-            SetKind::Snapshot,
-            0,
-            *sequence,
-            Finding::Corrupt { offset: *offset },
-        ),
-        Found::SealLost { newest, offset, .. } => (
-            SetKind::Snapshot,
-            0,
-            newest + 1,
-            Finding::Corrupt { offset: *offset },
-        ),
+        } => (SetKind::Snapshot, *generation, *sequence, corrupt(offset)),
+        Found::SnapshotLost { sequence, offset, .. } => (SetKind::Snapshot, 0, *sequence, corrupt(offset)),
+        Found::SealLost { newest, offset, .. } => (SetKind::Snapshot, 0, newest + 1, corrupt(offset)),
         Found::Torn { after, .. } => (SetKind::Update, 0, after + 1, Finding::Torn),
         Found::SealBroken { .. } => (SetKind::Snapshot, 0, 0, Finding::Torn),
         _ => return None,

@@ -86,15 +86,10 @@ where
     let mut backoff = Backoff::new(retry_for);
     let mut ambiguous = false;
     let mut previous = None;
-    loop {
+    let result = loop {
         let attempt = tokio::time::timeout(attempt_timeout, call.clone()(client.clone())).await;
         let failure = match attempt {
-            Ok(Ok(response)) => {
-                return Answer {
-                    result: Ok(response.into_inner()),
-                    ambiguous,
-                };
-            }
+            Ok(Ok(response)) => break Ok(response.into_inner()),
             Ok(Err(status)) => classify(&status, address, region),
             Err(_) => Failure::Unreachable {
                 what: MANAGER,
@@ -102,32 +97,24 @@ where
             },
         };
         let (what, reason) = match failure {
-            Failure::Final(error) => {
-                return Answer {
-                    result: Err(error),
-                    ambiguous,
-                };
-            }
+            Failure::Final(error) => break Err(error),
             Failure::Unreachable { what, reason } => (what, reason),
         };
         ambiguous = true;
         let Some(pause) = backoff.next() else {
             let (what, reason) = cause(previous, (what, reason));
-            let error = Error::Unreachable {
+            break Err(Error::Unreachable {
                 what,
                 address: address.to_owned(),
                 tried: backoff.tried(),
                 reason,
-            };
-            return Answer {
-                result: Err(error),
-                ambiguous,
-            };
+            });
         };
         tracing::debug!(what, address, reason, "unreachable, trying again");
         previous = Some((what, reason));
         tokio::time::sleep(pause).await;
-    }
+    };
+    Answer { result, ambiguous }
 }
 
 const MANAGER: &str = "the manager";

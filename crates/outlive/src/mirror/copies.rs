@@ -19,8 +19,6 @@ use crate::{Error, RegionView, Result, Session, Transport};
 
 /// How often a read is repeated with patches. A writer can make patches obsolete meanwhile.
 const ATTEMPTS: usize = 3;
-/// Longest time for a report of damage. The reader has its bytes, and does not wait longer.
-const REPORT: Duration = Duration::from_secs(1);
 
 /// The mirrors of a region that could be reached.
 pub(crate) struct Copies {
@@ -264,15 +262,9 @@ impl Copies {
             unit: unit.to_vec(),
             what: what.to_owned(),
         };
-        let mut mirrors = session.control().mirrors.clone();
-        let answer = session
-            .control()
-            .call_within(name, Duration::ZERO, REPORT, |_| async move {
-                mirrors.report_damage(request).await
-            });
         let failed =
             |error: &Error| tracing::warn!(region = name, %error, "cannot report damage to the manager");
-        answer.result.inspect_err(failed).is_ok()
+        session.send_damage(request).inspect_err(failed).is_ok()
     }
 
     /// Where a member runs; its id if the manager has not said that.

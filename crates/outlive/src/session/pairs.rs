@@ -69,10 +69,8 @@ impl Session {
             timeout_ms: millis(timeout),
             order: order.into(),
         };
-        let (mut pairs, within) = (
-            self.control.pairs.clone(),
-            timeout.saturating_add(SWITCHOVER_MARGIN),
-        );
+        let mut pairs = self.control.pairs.clone();
+        let within = timeout.saturating_add(SWITCHOVER_MARGIN);
         let answer = self
             .control
             .call_within(pair, self.options.retry_for, within, |_| async move {
