@@ -36,9 +36,9 @@ struct Type {
     std::set<const void *> open;
 };
 
-template <class T> void describe(Type &type);
+template <class T> [[gnu::cold]] void describe(Type &type);
 
-template <class T> std::string name_of() {
+template <class T> [[gnu::cold]] std::string name_of() {
     std::string signature = __PRETTY_FUNCTION__;
     size_t start = signature.find("T = ") + 4, end = signature.find(';', start);
     return signature.substr(start, (end == std::string::npos ? signature.size() - 1 : end) - start);
@@ -128,7 +128,7 @@ template <class T> constexpr bool shows_members() {
         return false;
 }
 
-template <class T, size_t I = 0> void describe_members(Type &type) {
+template <class T, size_t I = 0> [[gnu::cold]] void describe_members(Type &type) {
     if constexpr (has<Place<I>::template Exists, T>) {
         if constexpr (!accepts<T, I, Inert>) {
             using P = std::conditional_t<accepts<T, I, OptionalProbe<T, I>>, OptionalProbe<T, I>,
@@ -148,17 +148,17 @@ template <class T, size_t I = 0> void describe_members(Type &type) {
     }
 }
 
-template <class... T> void describe_all(Type &type, std::tuple<T...> *) {
+template <class... T> [[gnu::cold]] void describe_all(Type &type, std::tuple<T...> *) {
     [[maybe_unused]] char before = '(';
     ((type.form += std::exchange(before, ','), describe<T>(type)), ...);
     if (sizeof...(T) > 0) type.form += ')';
 }
 
-template <class T> std::string extent_of() {
+template <class T> [[gnu::cold]] std::string extent_of() {
     return std::to_string(sizeof(T)) + '/' + std::to_string(alignof(T));
 }
 
-template <class T> void describe_container(Type &type) {
+template <class T> [[gnu::cold]] void describe_container(Type &type) {
     using Element = typename T::value_type;
     using Allocator = typename T::allocator_type;
     if (!std::is_same_v<Allocator, std::pmr::polymorphic_allocator<Element>>) {
@@ -176,8 +176,8 @@ template <class T> void describe_container(Type &type) {
     describe_all(type, static_cast<std::tuple<Element> *>(nullptr));
 }
 
-template <class T> void describe_class(Type &type) {
-    constexpr bool may_own_memory = !std::is_trivially_destructible_v<T>;
+template <class T> [[gnu::cold]] void describe_class(Type &type) {
+    constexpr bool may_own_memory = std::is_destructible_v<T> && !std::is_trivially_destructible_v<T>;
     // A pair passes the resource on, and the members of a root get it as the default.
     bool passes_resource = is_pair<T> || (shows_members<T>() && type.form.empty());
     type.needs_guard |= may_own_memory && !passes_resource;
@@ -199,7 +199,7 @@ template <class T> void describe_class(Type &type) {
                       " is compared with later builds: list its members as `outlive_members`";
 }
 
-template <class Qualified> void describe(Type &type) {
+template <class Qualified> [[gnu::cold]] void describe(Type &type) {
     using T = std::remove_cv_t<std::remove_all_extents_t<Qualified>>;
     if constexpr (!std::is_object_v<T> || !has<Size, T>) {
         type.form += '?';
@@ -225,7 +225,7 @@ template <class Qualified> void describe(Type &type) {
 }
 
 // It is never destroyed, because the destructor of a static object may ask for a root.
-template <class T> const Type &type_of() {
+template <class T> [[gnu::cold]] const Type &type_of() {
     static const Type *const described = [] {
         auto *type = new Type;
         type->name = name_of<T>();
