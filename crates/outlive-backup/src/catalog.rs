@@ -1,11 +1,11 @@
 //! Which times a backup can restore.
 
 use crate::format::frame::Kind;
-use crate::format::{Content, Doubt, Entry, Span};
-use crate::store::{heads, index};
+use crate::format::{Chain, Content, Doubt, Entry, Head, Span};
+use crate::store::index;
 use crate::{Error, Result, Store};
 
-/// A backup as of its newest commit.
+/// The backup of one region as of its newest commit.
 pub struct Catalog {
     pub(crate) store: Store,
     name: String,
@@ -15,6 +15,7 @@ pub struct Catalog {
     lost: Vec<(u64, u64)>,
     doubts: Vec<(u64, u64, Doubt)>,
     damage: Option<String>,
+    removed_ms: Option<u64>,
 }
 
 /// Times without a gap, in milliseconds since 1970. Both ends belong to it.
@@ -27,16 +28,11 @@ pub struct Stretch {
 }
 
 impl Catalog {
-    /// Reads the newest head.
-    ///
-    /// # Errors
-    /// [`Error::NoBackup`], [`Error::Damaged`], [`Error::Version`]; errors of the store.
-    pub fn read(store: &Store) -> Result<Self> {
-        let (_, mut head) = heads::newest(store)?.unwrap_or_default();
-        Ok(Self {
-            current: head
-                .current
-                .ok_or_else(|| Error::NoBackup(store.name().to_owned()))?,
+    /// `None` if the head has no state.
+    pub(crate) fn of(store: &Store, head: &Head) -> Option<Self> {
+        let mut head = head.clone();
+        Some(Self {
+            current: head.current?,
             store: store.clone(),
             name: head.name,
             kept_from_ms: head.kept_from_ms,
@@ -44,6 +40,7 @@ impl Catalog {
             lost: head.lost,
             doubts: head.doubts,
             damage: head.checked.damaged.pop().map(|(_, what)| what),
+            removed_ms: head.presence.removed_ms,
         })
     }
 
@@ -83,21 +80,48 @@ impl Catalog {
     /// # Errors
     /// [`Error::Damaged`]; errors of the store.
     pub fn before_going_back(&self) -> Result<Option<u64>> {
-        let Some(now) = self.current.parts.first().map(|part| part.chain) else {
+        self.before_break(None, |before, now| {
+            before.region == now.region && before.since_ms != now.since_ms
+        })
+    }
+
+    /// If the region of this moment, or else the newest one, was made anew: the last time of the
+    /// region that had its name before, and whose data it may lack.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchTime`], [`Error::Damaged`]; errors of the store.
+    pub fn before_replacement(&self, at_ms: Option<u64>) -> Result<Option<u64>> {
+        self.before_break(at_ms, |before, now| before.region != now.region)
+    }
+
+    /// The last time before the history of a moment began, if it began in this way.
+    fn before_break(&self, at_ms: Option<u64>, is_meant: fn(Chain, Chain) -> bool) -> Result<Option<u64>> {
+        let chain_of = |span: Span| span.parts.first().map(|part| part.chain);
+        let now = chain_of(self.span_at(at_ms.unwrap_or(self.until_ms()))?);
+        let Some(now) = now.filter(|now| now.since_ms > self.kept_from_ms) else {
             return Ok(None);
         };
-        let Some(last) = self
-            .earlier()?
-            .into_iter()
-            .rfind(|span| span.first < now.since_ms)
-        else {
+        let Some(last) = index::last_from(&self.store, &self.earlier, now.since_ms - 1)? else {
             return Ok(None);
         };
-        let span: Span = self.store.record(last.object, Kind::Span)?;
-        let before = span.parts.first().map(|part| part.chain);
-        Ok(before
-            .filter(|it| it.region == now.region && it.since_ms != now.since_ms)
-            .map(|_| last.last))
+        let before = chain_of(self.store.record(last.object, Kind::Span)?);
+        Ok(before.filter(|before| is_meant(*before, now)).map(|_| last.last))
+    }
+
+    /// When the backup of a site found that no region has this name any more.
+    pub fn removed_ms(&self) -> Option<u64> {
+        self.removed_ms
+    }
+
+    /// The names and ids of the regions that this moment restores, or else the newest one.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchTime`], [`Error::Damaged`]; errors of the store.
+    pub fn members(&self, at_ms: Option<u64>) -> Result<Vec<(String, [u8; 16])>> {
+        let parts = self.span_at(at_ms.unwrap_or(self.until_ms()))?.parts.into_iter();
+        Ok(parts
+            .map(|part| (format!("{}{}", self.name, part.suffix), part.chain.region))
+            .collect())
     }
 
     /// All times that can be restored, in order.

@@ -3,6 +3,7 @@
 //! The names and labels are those of `outlive::group` and of the Python package.
 
 use outlive::group::Manifest;
+use outlive_layout::catalog::RESTORING;
 
 /// The snapshots of one region, oldest first, as sequence and label.
 pub(crate) struct Member<'a> {
@@ -34,6 +35,22 @@ pub(crate) fn suffix_of<'a>(name: &str, region: &'a str, manifest: Option<&Manif
     let is_named = manifest.is_some_and(|manifest| manifest.sequence_in(region).is_some());
     (is_named || is_numbered("+rank", 10) || is_numbered("+shard", 10) || is_numbered("+file-", 16))
         .then_some(suffix)
+}
+
+/// The checkpoint to which a region could belong by its name.
+pub(crate) fn possible_parent(region: &str) -> Option<&str> {
+    let (parent, last) = region.rsplit_once(['+', '.'])?;
+    let is_shard = last.starts_with(|it: char| it.is_ascii_digit());
+    (is_shard || suffix_of(parent, region, None).is_some()).then_some(parent)
+}
+
+/// Whether a restore or a reshape is filling this region, which then gets another name.
+pub(crate) fn is_temporary(region: &str) -> bool {
+    let numbered = region.rsplit_once("+resized-");
+    numbered.is_some_and(|(_, generation)| generation.parse::<u64>().is_ok())
+        || [RESTORING, "+restored", "+resized"]
+            .iter()
+            .any(|end| region.ends_with(end))
 }
 
 /// The snapshots without which the newest complete step cannot be loaded, as the member's position

@@ -1,26 +1,28 @@
 //! Internal to Outlive: `outlive backup` and `outlive restore`. Programs use the `outlive` crate.
 //!
-//! A backup lies in a [`Store`]: a folder, or a prefix in an object store. It is a row of *spans*.
-//! Each span has the snapshots that a region kept at one moment and the journal after them, and so
-//! restores any commit of a stretch of time. `docs/internals/backup-format.md` specifies the bytes.
+//! A backup lies in a [`Store`]: a folder, or a prefix in an object store. It has a *head* for each
+//! region, which leads to a row of *spans*. Each span has the snapshots that the region kept at one
+//! moment and the journal after them, and so restores any commit of a stretch of time.
+//! `docs/internals/backup-format.md` specifies the bytes.
 //!
 //! Invariants:
-//! - Objects never change. A commit creates the next *head*, after all that it refers to.
-//! - Only one writer can create a head of a given number. That fences the others.
-//! - An object is deleted only if a committed head does not need it, and no later head can.
+//! - Objects never change. A commit carries all that its heads refer to, or follows it.
+//! - Only one writer can create a commit of a given number. That fences the others.
+//! - An object is deleted only if no head of a confirmed commit needs it, and no later head can.
 //! - A time is listed only if no set before it is missing.
 //! - File contents, snapshots and journal pass through buffers of fixed size.
 //!
 //! | module | job |
 //! |---|---|
 //! | `take` | reads regions, commits spans, removes expired objects |
-//! | `restore`, `verify`, `catalog` | read a backup |
+//! | `restore`, `verify`, `contents`, `catalog` | read a backup |
 //! | `site` | describes a site, and restores its settings and identities |
 //! | `family`, `places`, `source` | what regions hold: ranks, chunks, seals and sets |
-//! | `store` | objects, heads, indexes and stripes in a store |
+//! | `store` | objects, packs, commits, indexes and stripes in a store |
 //! | `format` | the bytes; no I/O and no clock |
 
 mod catalog;
+mod contents;
 mod error;
 mod family;
 mod format;
@@ -35,6 +37,7 @@ mod verify;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use catalog::{Catalog, Stretch};
+pub use contents::Contents;
 pub use error::{Error, Result};
 pub use format::Doubt;
 #[doc(hidden)]
@@ -42,7 +45,7 @@ pub use format::fuzzing;
 pub use restore::{Copied, Restore, Restored, copy_directory};
 pub use site::{Access, Describer, Outcome, Target};
 pub use store::Store;
-pub use take::{Event, Job, Summary, forget};
+pub use take::{Describe, Event, Job, Plan, Scope, Summary, forget};
 pub use verify::{Verified, verify};
 
 /// Is told the number of bytes that were just handled.

@@ -12,7 +12,7 @@ use crate::format::{Content, Id, Span, Stripe};
 use crate::places::Places;
 use crate::source::journal_bytes;
 use crate::store::{index, stripes};
-use crate::{Catalog, Error, Progress, Result, Store, Stretch};
+use crate::{Catalog, Contents, Error, Progress, Result, Store, Stretch};
 
 /// The result of [`verify`].
 #[derive(Debug, Default)]
@@ -50,8 +50,7 @@ pub fn verify(catalog: &Catalog, progress: Progress<'_>) -> Result<Verified> {
     for (from_ms, until_ms, span) in earlier.chain([(current.from_ms, current.until_ms, Ok(current))]) {
         match span.and_then(|span| check.span(&span)) {
             Ok(()) => catalog.add_span(&mut verified.whole, from_ms, until_ms),
-            // The span has expired meanwhile.
-            Err(Error::Damaged(_)) if Catalog::read(store)?.kept_from_ms > until_ms => {}
+            Err(Error::Damaged(_)) if has_expired(catalog, until_ms)? => {}
             Err(Error::Damaged(what)) => verified.damaged.push((Stretch { from_ms, until_ms }, what)),
             Err(error) => return Err(error),
         }
@@ -63,6 +62,12 @@ pub fn verify(catalog: &Catalog, progress: Progress<'_>) -> Result<Verified> {
     }
     verified.bytes = bytes.get();
     Ok(verified)
+}
+
+/// Whether a time has expired since the catalog was read.
+fn has_expired(catalog: &Catalog, at_ms: u64) -> Result<bool> {
+    let now = Contents::read(&catalog.store)?.region(catalog.name()).ok();
+    Ok(now.is_none_or(|now| now.kept_from_ms > at_ms))
 }
 
 struct Check<'a> {
@@ -122,8 +127,8 @@ impl Check<'_> {
             if !is_known {
                 (self.progress)(u64::from(layer.blocks) * block_bytes as u64);
             }
-            self.store.spawn(|objects| async move {
-                let object = objects
+            self.store.spawn(|view| async move {
+                let object = view
                     .read(layer.object, is_known.then(|| layer.sums_bytes()))
                     .await?;
                 match is_known {

@@ -8,7 +8,8 @@ use super::{Id, Set};
 use crate::{Error, Result, index_of};
 
 const MAGIC: &[u8; 8] = b"OutlvBAK";
-const VERSION: u16 = 1;
+/// The kinds of format 1 still have version 1.
+const VERSION: u16 = 2;
 pub(crate) const HEADER_BYTES: usize = 24;
 /// Where the bytes begin that the checksum covers.
 const SUMMED_FROM: usize = 12;
@@ -26,6 +27,10 @@ pub(crate) enum Kind {
     /// Never compressed, so that a reader knows its length.
     Sums = 6,
     Blocks = 7,
+    Commit = 8,
+    Pack = 9,
+    Description = 10,
+    Number = 11,
 }
 
 pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
@@ -40,7 +45,12 @@ pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
         frame.extend_from_slice(plain);
     }
     frame[..8].copy_from_slice(MAGIC);
-    frame[12..14].copy_from_slice(&VERSION.to_le_bytes());
+    let version = if kind as u8 <= Kind::Blocks as u8 {
+        1
+    } else {
+        VERSION
+    };
+    frame[12..14].copy_from_slice(&version.to_le_bytes());
     (frame[14], frame[15]) = (kind as u8, packed.is_some().into());
     frame[16..HEADER_BYTES].copy_from_slice(&(plain.len() as u64).to_le_bytes());
     set_checksum(id, &mut frame);
@@ -57,6 +67,11 @@ pub(crate) fn check(id: Id, object: &[u8]) -> Result<()> {
         Some((sums, blocks)) => verified(id, sums).and(verified(id, blocks)).map(drop),
         None => verified(id, object).map(drop),
     }
+}
+
+/// Whether a frame says that it is of this kind.
+pub(super) fn holds(frame: &[u8], kind: Kind) -> bool {
+    frame.get(14) == Some(&(kind as u8))
 }
 
 fn plain_bytes(header: &[u8; HEADER_BYTES]) -> usize {
@@ -77,7 +92,7 @@ fn verified(id: Id, frame: &[u8]) -> Result<(&[u8; HEADER_BYTES], &[u8])> {
 pub(crate) fn open(id: Id, kind: Kind, frame: &Bytes) -> Result<Bytes> {
     let (header, body) = verified(id, frame)?;
     let version = u16::from_le_bytes([header[12], header[13]]);
-    if version != VERSION {
+    if version > VERSION {
         return Err(Error::Version(version));
     }
     let length = plain_bytes(header);
@@ -170,11 +185,11 @@ mod tests {
     #[test]
     fn a_later_version_is_no_damage() {
         let mut frame = seal(ID, Kind::Head, b"").to_vec();
-        frame[12] = 2;
+        frame[12] = 3;
         set_checksum(ID, &mut frame);
         assert!(matches!(
             open(ID, Kind::Head, &frame.into()),
-            Err(Error::Version(2))
+            Err(Error::Version(3))
         ));
     }
 }

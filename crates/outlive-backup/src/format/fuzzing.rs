@@ -3,15 +3,16 @@
 use bytes::Bytes;
 use outlive_directory::{BadRecord, SnapshotParser};
 
+use super::commit::{Commit, Level, State};
 use super::frame::{self, Kind};
 use super::layer::{self, BLOCK_BYTES};
-use super::{Content, Entry, Head, Id, Image, Layer, Part, Span, Track};
+use super::{Content, Entry, Head, Id, Image, Layer, Part, Span, Track, pack};
 use crate::family;
 
 const ID: Id = Id { epoch: 1, number: 1 };
 
 /// Inputs that get past the first checks.
-pub fn seeds() -> [(&'static str, Vec<u8>); 3] {
+pub fn seeds() -> [(&'static str, Vec<u8>); 5] {
     let head = Head {
         current: Some(Span {
             from_ms: 1,
@@ -22,7 +23,13 @@ pub fn seeds() -> [(&'static str, Vec<u8>); 3] {
         tracks: vec![Track::default()],
         ..Head::default()
     };
+    let (mut state, mut packed) = (State::default(), Vec::new());
+    pack::append(ID, &mut packed, |id| frame::seal(id, Kind::Segment, b"").into());
+    state.heads.insert(head.name.clone(), head.clone().into());
+    state.loose.insert(ID, packed.clone().into());
     [
+        ("commit", frame::encode(&state.commit_over(&[], Level::Whole))),
+        ("pack", packed),
         ("head", frame::encode(&head)),
         ("blocks", frame::seal(ID, Kind::Blocks, &[0; BLOCK_BYTES]).into()),
         (
@@ -44,6 +51,13 @@ pub fn decode(bytes: &[u8]) -> usize {
     frame::set_checksum(ID, &mut blocks);
     let sums = layer::encode_sums(&[(0, layer::sum(&[0; BLOCK_BYTES]))]);
     let object = Bytes::from([&frame::seal(ID, Kind::Sums, &sums)[..], &blocks].concat());
+    let is_commit = |kind| {
+        let opened = Commit::open(ID, &frame::seal(ID, kind, bytes));
+        opened
+            .and_then(|(_, commit)| State::default().apply(1, commit))
+            .is_ok()
+    };
+    let packed = pack::append(ID, &mut Vec::new(), |_| Vec::new());
     let accepted = [
         Layer {
             object: ID,
@@ -51,7 +65,9 @@ pub fn decode(bytes: &[u8]) -> usize {
         }
         .open(&object, BLOCK_BYTES)
         .is_ok(),
-        frame::decode::<Head>(ID, bytes).is_ok(),
+        is_commit(Kind::Head),
+        is_commit(Kind::Commit),
+        pack::locate(packed, bytes).is_ok_and(|range| frame::check(packed, &bytes[range]).is_ok()),
         frame::decode::<Image>(ID, bytes).is_ok(),
         frame::decode::<Vec<Entry>>(ID, bytes).is_ok(),
         frame::sets(ID, bytes).is_ok(),

@@ -1,10 +1,13 @@
 //! The records of a backup. `postcard` encodes them, so the order of fields and variants is part of
 //! the format. Times are in milliseconds since 1970.
 
+pub(crate) mod commit;
 pub(crate) mod frame;
 pub mod fuzzing;
 mod history;
 pub(crate) mod layer;
+pub(crate) mod pack;
+mod presence;
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -12,6 +15,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub(crate) use self::history::History;
+use self::presence::Presence;
 
 /// Objects in one folder of the store.
 const FOLDER_OBJECTS: u64 = 4096;
@@ -26,17 +30,16 @@ pub(crate) struct Id {
     pub(crate) number: u64,
 }
 
-/// The root of a backup.
+/// The root of all that is stored under one name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) name: String,
-    /// Random, so that the heads of two writers always differ.
-    pub(crate) writer: u64,
-    /// The writer has ended, so another one need not wait.
-    pub(crate) is_closed: bool,
+    /// Format 1 keeps these two fields of the [root](commit::Root) here.
+    writer: u64,
+    is_closed: bool,
     /// Spans that end before this time have expired.
     pub(crate) kept_from_ms: u64,
-    /// The spans before the current one, by time.
+    /// The spans before the current one, or the descriptions of a site, by time.
     pub(crate) earlier: Vec<Entry>,
     pub(crate) current: Option<Span>,
     pub(crate) tracks: Vec<Track>,
@@ -50,6 +53,8 @@ pub(crate) struct Head {
     pub(crate) doubts: Vec<(u64, u64, Doubt)>,
     #[serde(deserialize_with = "optional")]
     pub(crate) history: History,
+    #[serde(deserialize_with = "optional")]
+    pub(crate) presence: Presence,
 }
 
 /// Why a backup cannot vouch that a moment restores exactly what was committed by then.
@@ -229,6 +234,12 @@ impl Id {
     /// For what is not stored yet. No head has this number.
     pub(crate) const NONE: Self = Self { epoch: 0, number: 0 };
 
+    /// Holds a number below which a listing need not look for commits.
+    pub(crate) const FIRST_HEAD: Self = Self {
+        epoch: 0,
+        number: u64::MAX,
+    };
+
     pub(crate) fn of_head(number: u64) -> Self {
         Self { epoch: 0, number }
     }
@@ -250,7 +261,8 @@ impl Id {
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
+        match self.stored() {
+            Self::FIRST_HEAD => f.write_str("first-head"),
             Self { epoch: 0, number } => write!(f, "heads/{number:012}"),
             Self { epoch, number } => write!(f, "data/{epoch}/{}/{number}", number / FOLDER_OBJECTS),
         }
@@ -258,6 +270,37 @@ impl fmt::Display for Id {
 }
 
 impl Head {
+    pub(crate) fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether anything can be restored.
+    pub(crate) fn has_times(&self) -> bool {
+        self.current.is_some() || !self.earlier.is_empty()
+    }
+
+    /// The last time that can be restored.
+    pub(crate) fn until_ms(&self) -> Option<u64> {
+        self.current.as_ref().map(|span| span.until_ms)
+    }
+
+    /// The last time that can be restored, or at which there was nothing to store.
+    pub(crate) fn known_ms(&self) -> u64 {
+        self.until_ms().unwrap_or(0).max(self.presence.seen_ms)
+    }
+
+    /// Forgets the spans that end before this time.
+    pub(crate) fn expire_before(&mut self, kept_from_ms: u64) {
+        self.earlier.retain(|entry| entry.last >= kept_from_ms);
+        self.lost.retain(|(_, last)| *last >= kept_from_ms);
+        self.doubts.retain(|(_, last, _)| *last >= kept_from_ms);
+        self.history.forget_loss_before(kept_from_ms);
+        self.kept_from_ms = kept_from_ms;
+    }
+
     /// Adds times that end now. Once the list is full, they widen the last entry of their kind.
     pub(crate) fn doubt(&mut self, first: u64, last: u64, doubt: Doubt) {
         let is_full = self.doubts.len() >= MOST_DOUBTS;

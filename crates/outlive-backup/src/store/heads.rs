@@ -1,150 +1,100 @@
-//! Commits. The head with the highest number counts, and only one writer can create it.
+//! Finds and reads the newest commit, which is the one with the highest number.
 
-use std::sync::atomic::Ordering;
+use futures_util::{StreamExt, stream};
 
-use object_store::PutMode;
-
-use super::{Store, folder};
-use crate::format::frame::{self, Kind};
-use crate::format::{Head, Id};
+use super::{IN_FLIGHT, Listed, Store};
+use crate::format::Id;
+use crate::format::commit::{Base, Commit, Format, State};
+use crate::format::frame::Kind;
 use crate::{Error, Result};
 
-/// Attempts to read or to follow the newest head while another writer commits.
-const ATTEMPTS: usize = 16;
-/// Heads that stay, in case the newest is damaged. Older ones go when there are twice as many.
-const KEPT: usize = 4;
+/// Attempts to read or to follow the newest commit while another writer commits.
+pub(super) const ATTEMPTS: usize = 16;
 /// How far the clocks of writers and manager may differ. Listed times can be wrong by that much.
 pub(crate) const MOST_SKEW_MS: u64 = 5000;
 
-/// The newest head with its number.
-pub(crate) fn newest(store: &Store) -> Result<Option<(u64, Head)>> {
-    let mut listed = list(store)?.pop();
-    for _ in 0..ATTEMPTS {
-        let Some(id) = listed else { return Ok(None) };
-        let what = match store.record(id, Kind::Head) {
-            Err(Error::Damaged(what)) => what,
-            head => return Ok(Some((id.number, head?))),
-        };
-        listed = list(store)?.pop();
-        if listed == Some(id) {
-            return Err(Error::Damaged(format!(
-                "{what}; move that file away to go back one commit"
-            )));
+/// The newest state, and what a writer needs to go on from it.
+#[derive(Default)]
+pub(crate) struct Newest {
+    pub(crate) state: State,
+    pub(super) number: u64,
+    /// The commits that make up the state, oldest first.
+    pub(super) chain: Vec<Base>,
+    pub(super) spare: Vec<u64>,
+    /// What [`Id::FIRST_HEAD`] says.
+    pub(super) first: u64,
+}
+
+/// One commit, without those that it builds on.
+pub(crate) struct Tip {
+    pub(crate) number: u64,
+    pub(crate) commit: Commit,
+    format: Format,
+}
+
+pub(crate) fn newest(store: &Store) -> Result<Option<Newest>> {
+    with_newest(
+        store,
+        |Tip {
+             number,
+             commit,
+             format,
+         },
+         first| {
+            let (mut state, mut chain) = (
+                State {
+                    format,
+                    ..State::default()
+                },
+                Vec::new(),
+            );
+            let mut bases = stream::iter(commit.bases.clone())
+                .map(|number| read(store, number))
+                .buffered(IN_FLIGHT);
+            while let Some(base) = store.wait(async { bases.next().await.transpose() })? {
+                chain.push(state.apply(base.number, base.commit)?);
+            }
+            let spare = commit.spare.clone();
+            chain.push(state.apply(number, commit)?);
+            Ok(Newest {
+                state,
+                number,
+                chain,
+                spare,
+                first,
+            })
+        },
+    )
+}
+
+pub(crate) fn tip(store: &Store) -> Result<Option<Tip>> {
+    with_newest(store, |tip, _| Ok(tip))
+}
+
+/// Some commit after the `known` one, which must be recent. A listing costs as much as 12 reads,
+/// so this reads ahead in growing steps where it can. Repeated calls arrive at the newest commit.
+pub(crate) fn later(store: &Store, known: &Tip) -> Result<Option<Tip>> {
+    if !keeps_recent(store, known.format) {
+        return Ok(tip(store)?.filter(|tip| tip.number != known.number));
+    }
+    let mut found = None;
+    for power in 1..ATTEMPTS {
+        match store.wait(read(store, known.number.saturating_add((1 << power) - 1))) {
+            Err(Error::Damaged(_)) => break,
+            tip => found = Some(tip?),
         }
     }
-    Err(Error::Store(
-        "its head changes faster than it can be read".to_owned(),
-    ))
+    Ok(found)
 }
 
-/// Becomes the store's only writer. Returns the head that says so, with its number.
-pub(crate) fn claim(store: &Store, name: &str, now_ms: fn() -> u64) -> Result<(u64, Head)> {
-    for _ in 0..ATTEMPTS {
-        let (last, mut head) = match newest(store)? {
-            Some(found) => found,
-            None => prepare(store).map(|()| Default::default())?,
-        };
-        if head.current.is_some() && head.name != name {
-            return Err(Error::Refused(format!(
-                "{} holds the backup of region {}: give {name} a place of its own",
-                store.name(),
-                head.name
-            )));
-        }
-        if head
-            .current
-            .as_ref()
-            .is_some_and(|span| span.until_ms > now_ms() + MOST_SKEW_MS)
-        {
-            return Err(Error::Refused(format!(
-                "the backup in {} ends in the future, so new states would get wrong times: correct this host's clock, or back up to a new place",
-                store.name()
-            )));
-        }
-        (head.name, head.writer, head.is_closed) = (name.to_owned(), fastrand::u64(1..), false);
-        let number = last.saturating_add(1);
-        match commit(store, number, &head) {
-            Err(Error::Superseded) => continue,
-            committed => committed?,
-        }
-        if create(store, number, &head)? {
-            // Unless a successor has deleted the head meanwhile, the store has ignored the mode.
-            confirm(store, number)?;
-            return Err(Error::Refused(format!(
-                "{} ignores conditional writes (If-None-Match), so two processes could break a backup there: upgrade that store, or use another",
-                store.name()
-            )));
-        }
-        store.0.writer.store(head.writer, Ordering::Relaxed);
-        return Ok((number, head));
-    }
-    Err(Error::Superseded)
+/// Whether writers leave recent commits in the store, so that no process must list them often.
+pub(super) fn keeps_recent(store: &Store, format: Format) -> bool {
+    format == Format::Two && store.folder().is_none()
 }
 
-/// Makes `head` the newest one, as the successor of the number before.
-pub(crate) fn commit(store: &Store, number: u64, head: &Head) -> Result<()> {
-    establish(store, number, head)?;
-    let heads = confirm(store, number)?;
-    if number > 1 && !heads.contains(&Id::of_head(number - 1)) {
-        store.wait(store.objects().delete(&[Id::of_head(number)]))?;
-        return Err(Error::Damaged(
-            "it was removed or replaced while it was written".to_owned(),
-        ));
-    }
-    if heads.len() >= 2 * KEPT {
-        store.wait(store.objects().delete(&heads[..heads.len() - KEPT]))?;
-    }
-    Ok(())
-}
-
-/// Creates a head, unless another writer has.
-fn establish(store: &Store, number: u64, head: &Head) -> Result<()> {
-    for _ in 0..ATTEMPTS {
-        if create(store, number, head)? {
-            return Ok(());
-        }
-        match newest(store)? {
-            // An attempt whose answer was lost has created it.
-            Some((found, newest)) if (found, newest.writer) == (number, head.writer) => return Ok(()),
-            Some((found, _)) if found >= number => return Err(Error::Superseded),
-            // S3 also reports a conflict with a write that then fails.
-            _ => {}
-        }
-    }
-    Err(Error::Store(format!(
-        "it refuses {}, but does not list it",
-        Id::of_head(number)
-    )))
-}
-
-/// Lists the heads, and fails unless this one is the newest. Old heads are deleted, so a writer
-/// that was paused for long can create one that does not count.
-fn confirm(store: &Store, number: u64) -> Result<Vec<Id>> {
-    let heads = list(store)?;
-    (heads.last() == Some(&Id::of_head(number)))
-        .then_some(heads)
-        .ok_or(Error::Superseded)
-}
-
-fn create(store: &Store, number: u64, head: &Head) -> Result<bool> {
-    let id = Id::of_head(number);
-    let frame = frame::seal(id, Kind::Head, &frame::encode(head));
-    store.wait(store.objects().write(id, frame.into(), PutMode::Create))
-}
-
-fn list(store: &Store) -> Result<Vec<Id>> {
-    let listed = store.wait(store.objects().list("heads"))?;
-    Ok(listed.iter().map(|head| head.id).collect())
-}
-
-/// Whether this process's last writer has committed `head`.
-pub(crate) fn is_own(store: &Store, head: &Head) -> bool {
-    head.writer == store.0.writer.load(Ordering::Relaxed)
-}
-
-/// Whether the store is known to have no head.
-pub(crate) fn are_gone(store: &Store) -> bool {
-    list(store).is_ok_and(|heads| heads.is_empty())
+/// Whether the store has no commit.
+pub(crate) fn are_gone(store: &Store) -> Result<bool> {
+    Ok(locate(store)?.is_none())
 }
 
 pub(crate) fn vanished(store: &Store) -> Error {
@@ -154,22 +104,60 @@ pub(crate) fn vanished(store: &Store) -> Error {
     ))
 }
 
-fn prepare(store: &Store) -> Result<()> {
-    // A new backup might lie below a mount point, and would pass for the old one.
-    if store.0.writer.load(Ordering::Relaxed) != 0 {
-        return Err(vanished(store));
+/// Begins again if a writer has deleted a commit that `work` needs.
+fn with_newest<T>(store: &Store, work: impl Fn(Tip, u64) -> Result<T>) -> Result<Option<T>> {
+    let mut located = locate(store)?;
+    for _ in 0..ATTEMPTS {
+        let Some((first, number)) = located else {
+            return Ok(None);
+        };
+        let what = match store.wait(read(store, number)).and_then(|tip| work(tip, first)) {
+            Err(Error::Damaged(what)) => what,
+            done => return done.map(Some),
+        };
+        located = locate(store)?;
+        if located.is_some_and(|(_, newest)| newest == number) {
+            return Err(Error::Damaged(format!(
+                "{what}; move that file away, with any higher numbers beside it, to go back to an earlier commit"
+            )));
+        }
     }
-    // Data without a head may be half of a copy, and the first sweep would delete it. Another
-    // writer may also have begun just now.
-    if let Some(example) = store.wait(store.objects().any_file())?
-        && list(store)?.is_empty()
-    {
-        return Err(Error::Refused(format!(
-            "{} holds other files, such as {example}, and no backup's heads: name an empty or new place, or finish copying the backup there",
-            store.name()
-        )));
-    }
-    store
+    Err(Error::Store(
+        "its head changes faster than it can be read".to_owned(),
+    ))
+}
+
+/// Where a listing may begin, and the highest number. In a bucket with versions, a listing from the
+/// start would step over a marker for each commit that was ever deleted.
+fn locate(store: &Store) -> Result<Option<(u64, u64)>> {
+    let hint = match store
         .folder()
-        .map_or(Ok(()), |path| folder::create(path).map_err(Error::file(path)))
+        .is_none()
+        .then(|| store.record(Id::FIRST_HEAD, Kind::Number))
+    {
+        Some(Err(Error::Damaged(_))) => None,
+        hint => hint.transpose()?,
+    };
+    for first in hint.into_iter().chain([0]) {
+        if let Some(last) = list(store, first)?.pop() {
+            return Ok(Some((first, last.id.number)));
+        }
+    }
+    Ok(None)
+}
+
+/// The commits from this number on.
+pub(super) fn list(store: &Store, first: u64) -> Result<Vec<Listed>> {
+    let after = first.checked_sub(1).map(Id::of_head);
+    store.wait(store.objects().list("heads", after))
+}
+
+async fn read(store: &Store, number: u64) -> Result<Tip> {
+    let id = Id::of_head(number);
+    let (format, commit) = Commit::open(id, &store.objects().read(id, None).await?)?;
+    Ok(Tip {
+        number,
+        commit,
+        format,
+    })
 }

@@ -42,15 +42,27 @@ pub(crate) fn walk(
     for entry in index.iter().filter(overlaps) {
         visit(*entry)?;
         if entry.level > 0 {
-            let inner: Vec<Entry> = store.record(entry.object, Kind::Entries)?;
-            let is_ordered = inner.is_sorted_by(|a, b| a.last < b.first);
-            if !is_ordered || inner.iter().any(|inner| inner.level >= entry.level) {
-                return Err(frame::undecodable(entry.object));
-            }
-            walk(store, &inner, range, visit)?;
+            walk(store, &children(store, *entry)?, range, visit)?;
         }
     }
     Ok(())
+}
+
+/// The last leaf that begins at `at` or before. `at` must not have expired.
+pub(crate) fn last_from(store: &Store, index: &[Entry], at: u64) -> Result<Option<Entry>> {
+    match index.iter().rfind(|entry| entry.first <= at) {
+        Some(node) if node.level > 0 => last_from(store, &children(store, *node)?, at),
+        leaf => Ok(leaf.copied()),
+    }
+}
+
+fn children(store: &Store, node: Entry) -> Result<Vec<Entry>> {
+    let inner: Vec<Entry> = store.record(node.object, Kind::Entries)?;
+    let is_ordered = inner.is_sorted_by(|a, b| a.last < b.first);
+    if !is_ordered || inner.iter().any(|inner| inner.level >= node.level) {
+        return Err(frame::undecodable(node.object));
+    }
+    Ok(inner)
 }
 
 pub(crate) fn leaves(store: &Store, index: &[Entry], range: &RangeInclusive<u64>) -> Result<Vec<Entry>> {

@@ -4,16 +4,19 @@ mod failure;
 pub(crate) mod folder;
 pub(crate) mod heads;
 pub(crate) mod index;
+pub(crate) mod log;
 mod objects;
+pub(crate) mod outbox;
 pub(crate) mod stripes;
 mod target;
 pub(crate) mod uploads;
+mod view;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -24,7 +27,9 @@ use tokio::task::JoinHandle;
 
 pub(crate) use self::objects::{Listed, Objects};
 use self::target::Target;
+use self::view::View;
 use crate::format::frame::{self, Kind};
+use crate::format::pack::Loose;
 use crate::format::{Entry, Id, Set};
 use crate::{Error, Result, lock};
 
@@ -37,9 +42,15 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// How long requests may go on after the order to stop, for a last commit.
 const GRACE: Duration = Duration::from_secs(10);
 
+#[cfg(test)]
+thread_local! {
+    /// Lets a test count the requests of hours in seconds.
+    pub(crate) static TEST_CLOCK: std::cell::Cell<Option<Instant>> = const { std::cell::Cell::new(None) };
+}
+
 /// The place of one backup. Cheap to clone.
 #[derive(Clone)]
-pub struct Store(Arc<Inner>);
+pub struct Store(Arc<Inner>, Arc<View>);
 
 struct Inner {
     objects: Arc<Objects>,
@@ -51,8 +62,8 @@ struct Inner {
     runtime: Option<Runtime>,
     stop: Arc<AtomicBool>,
     stopped_at: OnceLock<Instant>,
-    /// The writer that this process last was here. 0 if it never was one.
-    writer: AtomicU64,
+    /// Whether this process has ever been the writer here.
+    has_written: AtomicBool,
 }
 
 /// A transfer in the background. Dropping it cancels it.
@@ -99,7 +110,8 @@ impl Store {
             trouble: None.into(),
             sent_bytes: 0.into(),
         });
-        Ok(Self(Arc::new(Inner {
+        let view = View::new(&objects, Loose::new(), Arc::default());
+        let inner = Inner {
             objects,
             name,
             host,
@@ -108,8 +120,9 @@ impl Store {
             runtime: Some(runtime),
             stop,
             stopped_at: OnceLock::new(),
-            writer: 0.into(),
-        })))
+            has_written: false.into(),
+        };
+        Ok(Self(Arc::new(inner), view))
     }
 
     /// The absolute path, or the URL.
@@ -132,6 +145,42 @@ impl Store {
 
     pub(crate) fn objects(&self) -> &Objects {
         &self.0.objects
+    }
+
+    pub(crate) fn view(&self) -> &View {
+        &self.1
+    }
+
+    /// The same store, in which these packs are not stored yet.
+    pub(crate) fn with_loose(&self, loose: Loose) -> Self {
+        let view = View::new(&self.0.objects, loose, Arc::clone(&self.1.is_abandoned));
+        Self(Arc::clone(&self.0), view)
+    }
+
+    /// The same store, for work that can be [abandoned](Self::abandon) by itself.
+    pub(crate) fn branch(&self) -> Self {
+        Self(
+            Arc::clone(&self.0),
+            View::new(&self.0.objects, Loose::new(), Arc::default()),
+        )
+    }
+
+    /// Interrupts all waits and pauses of this branch, now and later.
+    pub(crate) fn abandon(&self) {
+        self.1.is_abandoned.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.1.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    /// The clock that paces requests.
+    pub(crate) fn now(&self) -> Instant {
+        #[cfg(test)]
+        if let Some(now) = TEST_CLOCK.get() {
+            return now;
+        }
+        Instant::now()
     }
 
     /// Why a request is being repeated, if one is.
@@ -160,7 +209,10 @@ impl Store {
     /// Sleeps for `time`, or until the order to stop.
     pub(crate) fn pause(&self, time: Duration) {
         let began = Instant::now();
-        while let Some(left) = time.checked_sub(began.elapsed()).filter(|_| !self.must_stop()) {
+        while let Some(left) = time
+            .checked_sub(began.elapsed())
+            .filter(|_| !self.must_stop() && !self.is_abandoned())
+        {
             std::thread::sleep(left.min(CHECK_EVERY));
         }
     }
@@ -168,7 +220,7 @@ impl Store {
     pub(crate) fn wait<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
         self.0.handle.block_on(async {
             let mut request = pin!(request);
-            while !self.has_stopped_for(GRACE) {
+            while !self.has_stopped_for(GRACE) && !self.is_abandoned() {
                 if let Ok(answer) = tokio::time::timeout(CHECK_EVERY, &mut request).await {
                     return answer;
                 }
@@ -177,11 +229,11 @@ impl Store {
         })
     }
 
-    pub(crate) fn spawn<T: Send + 'static, F>(&self, request: impl FnOnce(Arc<Objects>) -> F) -> Task<T>
+    pub(crate) fn spawn<T: Send + 'static, F>(&self, request: impl FnOnce(Arc<View>) -> F) -> Task<T>
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        Task(self.0.handle.spawn(request(Arc::clone(&self.0.objects))))
+        Task(self.0.handle.spawn(request(Arc::clone(&self.1))))
     }
 
     pub(crate) fn join<T>(&self, mut task: Task<T>) -> Result<T> {
@@ -207,7 +259,7 @@ impl Store {
     }
 
     pub(crate) fn record<T: DeserializeOwned>(&self, id: Id, kind: Kind) -> Result<T> {
-        let object = self.wait(self.objects().read(id, None))?;
+        let object = self.wait(self.view().read(id, None))?;
         frame::decode(id, &frame::open(id, kind, &object)?)
     }
 
@@ -218,9 +270,7 @@ impl Store {
         mut visit: impl FnMut(Set<'_>) -> Result<ControlFlow<()>>,
     ) -> Result<()> {
         let fetch = |id| {
-            self.spawn(
-                |objects| async move { frame::open(id, Kind::Segment, &objects.read(id, None).await?) },
-            )
+            self.spawn(|view| async move { frame::open(id, Kind::Segment, &view.read(id, None).await?) })
         };
         let ids = segments.iter().map(|segment| segment.object);
         for (plain, id) in self.ahead(ids.clone().map(fetch)).zip(ids) {

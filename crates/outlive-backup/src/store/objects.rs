@@ -87,10 +87,14 @@ impl Objects {
         }
     }
 
-    /// The objects below `heads` or `data`, in order.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
+    /// The objects below `heads` or `data`, in order: all, or those after one.
+    pub(crate) async fn list(&self, folder: &str, after: Option<Id>) -> Result<Vec<Listed>> {
         let attempt = || async {
-            let (mut listing, mut all) = (self.client.list(Some(&folder.into())), Vec::new());
+            let (folder, mut all) = (Path::from(folder), Vec::new());
+            let mut listing = match after {
+                Some(after) => self.client.list_with_offset(Some(&folder), &path(after)),
+                None => self.client.list(Some(&folder)),
+            };
             let now = SystemTime::now();
             while let Some(object) = self.timed(0, listing.try_next()).await? {
                 let age = now

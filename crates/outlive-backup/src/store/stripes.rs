@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 
-use super::{Objects, Store};
+use super::{Store, View};
 use crate::format::frame::{self, Kind};
 use crate::format::layer::{self, BLOCK_BYTES, MOST_LAYERS, STRIPE_BYTES, Sums};
 use crate::format::{Id, Image, Stripe};
@@ -60,22 +60,21 @@ pub(crate) fn load_all<'a>(
     stripes: impl Iterator<Item = &'a Stripe>,
     block_bytes: usize,
 ) -> impl Iterator<Item = Result<Loaded>> {
-    let begin =
-        move |stripe| store.spawn(|objects| async move { load(&objects, &stripe, block_bytes).await });
+    let begin = move |stripe| store.spawn(|view| async move { load(&view, &stripe, block_bytes).await });
     store.ahead(stripes.cloned().map(begin))
 }
 
 /// The sums of each layer, without the blocks.
-pub(crate) async fn sums(objects: &Objects, stripe: &Stripe) -> Result<Vec<Sums>> {
+pub(crate) async fn sums(view: &View, stripe: &Stripe) -> Result<Vec<Sums>> {
     let reads = stripe
         .layers
         .iter()
-        .map(|layer| async { layer.sums(&objects.read(layer.object, Some(layer.sums_bytes())).await?) });
+        .map(|layer| async { layer.sums(&view.read(layer.object, Some(layer.sums_bytes())).await?) });
     try_join_all(reads).await
 }
 
-async fn load(objects: &Objects, stripe: &Stripe, block_bytes: usize) -> Result<Loaded> {
-    let stored = try_join_all(stripe.layers.iter().map(|layer| objects.read(layer.object, None))).await?;
+async fn load(view: &View, stripe: &Stripe, block_bytes: usize) -> Result<Loaded> {
+    let stored = try_join_all(stripe.layers.iter().map(|layer| view.read(layer.object, None))).await?;
     let (mut bytes, mut present) = (Vec::new(), BTreeMap::new());
     for (layer, object) in stripe.layers.iter().zip(stored) {
         let (sums, blocks) = layer.open(&object, block_bytes)?;

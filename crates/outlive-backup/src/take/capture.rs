@@ -8,6 +8,7 @@ use super::tail::Tail;
 use crate::format::frame::Kind;
 use crate::format::{Chain, Content, Id, Image, Part, Snapshot, Span};
 use crate::source::Kept;
+use crate::store::outbox::SMALL_BYTES;
 use crate::store::stripes;
 use crate::store::uploads::Uploads;
 use crate::{Error, Progress, Result};
@@ -66,7 +67,7 @@ impl Capture {
                 }
                 let stored = stored
                     .iter()
-                    .find(|stored| stored.mark == kept.mark() && stored.image >= trusted_from);
+                    .find(|stored| stored.mark == kept.mark() && stored.image.stored() >= trusted_from);
                 wanted.extend(stored.is_none().then(|| Wanted {
                     chain,
                     kept: kept.clone(),
@@ -119,6 +120,14 @@ impl Capture {
             span.parts[0].needed = tail.track.last.sequence;
             span.from_ms = span.from_ms.max(tail.track.last.time_ms().min(now_ms()));
         }
+    }
+
+    /// Whether the next steps may need the memory for whole stripes.
+    pub(super) fn is_large(&self) -> bool {
+        let has_files = self.spans[0].content == Content::Directory;
+        self.wanted
+            .iter()
+            .any(|wanted| has_files || wanted.kept.length() > SMALL_BYTES as u64)
     }
 
     /// Copies one stripe.
@@ -269,7 +278,7 @@ fn latest_image<'a>(
     let part = current.and_then(|span| span.parts.iter().find(|part| part.suffix == suffix));
     if let Some(base) = part
         .and_then(|part| part.snapshots.last())
-        .filter(|base| base.image >= trusted_from && !images.contains_key(suffix))
+        .filter(|base| base.image.stored() >= trusted_from && !images.contains_key(suffix))
     {
         match stripes::image(&uploads.store, base.image) {
             Err(error @ Error::Damaged(_)) => tracing::warn!(%error, "the whole snapshot is sent again"),

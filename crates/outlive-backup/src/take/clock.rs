@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use outlive::ArchiveReport;
 
-use super::Job;
+use super::Plan;
 use crate::store::heads::MOST_SKEW_MS;
 use crate::{Error, Result, now_ms};
 
@@ -20,20 +20,20 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    pub(super) fn checked(job: &Job<'_>) -> Result<Self> {
+    pub(super) fn checked(plan: &Plan<'_>) -> Result<Self> {
         let (at, at_ms) = (Instant::now(), now_ms());
-        check(job, at_ms).map(|_| Self { at, at_ms })
+        check(plan, at_ms).map(|_| Self { at, at_ms })
     }
 
     /// Refuses a clock that has become wrong.
-    pub(super) fn recheck(&mut self, job: &Job<'_>) -> Result<()> {
+    pub(super) fn recheck(&mut self, plan: &Plan<'_>) -> Result<()> {
         let (at, at_ms) = (Instant::now(), now_ms());
         let expected = Duration::from_millis(self.at_ms) + (at - self.at);
         let has_jumped = expected.abs_diff(Duration::from_millis(at_ms)) >= JUMP;
         if !has_jumped && at - self.at < CHECK_EVERY {
             return Ok(());
         }
-        if !check(job, at_ms)? && has_jumped {
+        if !check(plan, at_ms)? && has_jumped {
             return Err(Error::Refused(
                 "this host's clock has jumped, and no manager confirms it: synchronise it".to_owned(),
             ));
@@ -45,8 +45,11 @@ impl Clock {
 
 /// Refuses a clock that differs from the manager's: the backup would list states at wrong times for
 /// good. Returns whether the manager has told its time, which one of an earlier release does not.
-fn check(job: &Job<'_>, asked_ms: u64) -> Result<bool> {
-    let Ok(told_ms) = job.session.report_backup(ArchiveReport::new(job.name, "", "")) else {
+fn check(plan: &Plan<'_>, asked_ms: u64) -> Result<bool> {
+    let Ok(told_ms) = plan
+        .session
+        .report_backup(ArchiveReport::new(plan.reported_name(), "", ""))
+    else {
         return Ok(false);
     };
     let skew_ms = asked_ms

@@ -7,7 +7,6 @@ use crate::format::layer::{self, BLOCK_BYTES, STRIPE_BYTES, Sums};
 use crate::format::{Image, Layer, Stripe};
 use crate::places::Places;
 use crate::source::{Chunks, Kept};
-use crate::store::stripes;
 use crate::store::uploads::Uploads;
 use crate::{Error, Result};
 
@@ -72,7 +71,7 @@ impl Imaging {
         let length = bytes.len();
         bytes.resize(length.next_multiple_of(BLOCK_BYTES), 0);
         let wanted = (0..).zip(bytes.chunks(BLOCK_BYTES).map(layer::sum)).collect();
-        update(stripe, wanted, uploads, |lacking| {
+        update((self.next, stripe), wanted, uploads, |lacking| {
             for (at, (block, _)) in lacking.iter().enumerate() {
                 let start = usize::from(*block) * BLOCK_BYTES;
                 bytes.copy_within(start..start + BLOCK_BYTES, at * BLOCK_BYTES);
@@ -104,7 +103,7 @@ impl Imaging {
         };
         let wanted = places.sums(number)?;
         let bytes = wanted.len() as u64 * image.chunk_bytes;
-        update(stripe, wanted, uploads, |lacking| {
+        update((number, stripe), wanted, uploads, |lacking| {
             chunks.read(places, number, lacking)
         })?;
         Ok(Step::Advanced(bytes))
@@ -113,7 +112,7 @@ impl Imaging {
 
 /// Gives a stripe the `wanted` blocks, as far as `fetch` finds those that it lacks.
 fn update(
-    stripe: &mut Stripe,
+    (number, stripe): (usize, &mut Stripe),
     mut wanted: Sums,
     uploads: &mut Uploads,
     fetch: impl FnOnce(&Sums) -> Result<(Sums, Vec<u8>)>,
@@ -121,7 +120,7 @@ fn update(
     if stripe.digest == layer::digest(&wanted) {
         return Ok(());
     }
-    let layers = match uploads.store.wait(stripes::sums(uploads.store.objects(), stripe)) {
+    let mut layers = match uploads.take_sums(stripe) {
         Err(error @ Error::Damaged(_)) => {
             tracing::warn!(%error, "these blocks are sent again");
             Vec::new()
@@ -133,14 +132,20 @@ fn update(
     wanted.retain(|block| lacking.binary_search(block).is_err() || found.binary_search(block).is_ok());
     stripe.digest = layer::digest(&wanted);
     stripe.layers.truncate(kept);
+    layers.truncate(kept);
     if !found.is_empty() {
+        let frames = vec![(Kind::Sums, layer::encode_sums(&found)), (Kind::Blocks, bytes)];
         stripe.layers.push(Layer {
-            object: uploads.add(vec![
-                (Kind::Sums, layer::encode_sums(&found)),
-                (Kind::Blocks, bytes),
-            ])?,
+            // Packs are read whole, so the layers of a large image must not be spread over them.
+            object: if number == 0 {
+                uploads.add(frames)
+            } else {
+                uploads.send(frames)
+            }?,
             blocks: u16::try_from(found.len()).expect("a stripe has at most 1,024 blocks"),
         });
+        layers.push(found);
     }
+    uploads.keep_sums(stripe, layers);
     Ok(())
 }

@@ -1,29 +1,87 @@
 //! Takes a backup, once or continuously.
+//!
+//! | module | job |
+//! |---|---|
+//! | `admission`, `following` | who may write to a store, and when |
+//! | `run`, `ledger` | one commit for all regions |
+//! | `survey`, `roster` | a site's description, and which regions it has |
+//! | `lane`, `writer`, `tail`, `capture`, `imaging`, `reach` | the head of one region |
+//! | `expiry`, `sweep`, `reread` | what is removed, and what is checked |
+//! | `report`, `clock` | what the manager is told and asked |
 
+mod admission;
 mod capture;
 mod clock;
+#[cfg(test)]
+mod costs;
+mod expiry;
 mod following;
 mod imaging;
+mod lane;
+mod ledger;
 mod reach;
 mod report;
 mod reread;
+mod roster;
+mod run;
+mod survey;
 mod sweep;
 mod tail;
 mod writer;
 
+use std::ops::RangeInclusive;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-use outlive::{RegionKind, Session};
+use outlive::{RegionView, Session, WHOLE_SITE};
 
 pub use self::report::forget;
 
+use self::ledger::Ledger;
 use self::report::Report;
-use self::writer::{Round, Writer};
-use crate::format::Span;
-use crate::store::{folder, heads};
+use crate::format::commit::{Heads, SITE};
+use crate::store::no_threads;
 use crate::{Error, Result, Store, now_ms};
 
-/// A region, and where it is backed up.
+/// What is backed up, where, and how.
+#[non_exhaustive]
+pub struct Plan<'a> {
+    /// Needs the right to read the regions.
+    pub session: &'a Session,
+    /// One region, or all.
+    pub scope: Scope<'a>,
+    /// The backup's place.
+    pub store: &'a Store,
+    /// Is told what happens, and to which region. The name is empty for the whole site.
+    pub tell: &'a (dyn Fn(&str, Event) + Sync),
+    /// Spans that were replaced longer ago are removed, and so are a site's regions that were
+    /// removed longer ago. `None` keeps everything.
+    pub keep_for: Option<Duration>,
+    /// `keep_for` may remove most of what the backup has.
+    pub shorten: bool,
+    /// The shortest time between two commits, within [`INTERVALS`](Self::INTERVALS).
+    pub interval: Duration,
+    /// Continues the backup of another site, which is refused from then on.
+    pub takes_over: bool,
+    /// A single run ends the status's warning about commits that regions have lost. They stay in
+    /// the backup.
+    pub accepts_loss: bool,
+}
+
+/// What a backup holds.
+#[derive(Clone, Copy)]
+pub enum Scope<'a> {
+    /// The region of this name, with those of its ranks.
+    Region(&'a str),
+    /// All checkpoint regions, also later ones, and the site's description.
+    Site(Describe<'a>),
+}
+
+/// Describes a site that has these regions. It is called before they are opened, and its bytes are
+/// stored whenever they differ from the last ones.
+pub type Describe<'a> = &'a (dyn Fn(&[RegionView]) -> Result<Vec<u8>> + Sync);
+
+/// The [`Plan`] for one region, with the usual options.
 pub struct Job<'a> {
     /// Needs the right to read the region, and those of its ranks.
     pub session: &'a Session,
@@ -71,33 +129,46 @@ pub enum Event {
 pub struct Summary {
     /// The last time that can be restored, in milliseconds since 1970.
     pub until_ms: u64,
-    /// The named region and those of its ranks.
+    /// The regions, with those of their ranks.
     pub regions: usize,
 }
 
-impl Job<'_> {
+impl<'a> Plan<'a> {
+    /// A writer that commits less often would count as silent.
+    pub const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(30);
+
+    /// Keeps everything, and commits every second.
+    pub fn new(
+        session: &'a Session,
+        scope: Scope<'a>,
+        store: &'a Store,
+        tell: &'a (dyn Fn(&str, Event) + Sync),
+    ) -> Self {
+        Self {
+            session,
+            scope,
+            store,
+            tell,
+            keep_for: None,
+            shorten: false,
+            interval: Duration::from_secs(1),
+            takes_over: false,
+            accepts_loss: false,
+        }
+    }
+
     /// Brings the backup up to date, and removes what has expired.
     ///
     /// # Errors
-    /// Any [`Error`]. The times that were restorable before stay so.
+    /// Any [`Error`]. The times that were restorable before stay so. If some of a site's regions
+    /// fail, the others are backed up, and each failure is told as [`Event::Failing`].
     pub fn once(&self) -> Result<Summary> {
-        self.run_once(false)
-    }
-
-    /// Like [`once`](Self::once), and ends the status's warning about commits that the region has
-    /// lost. They stay in the backup.
-    ///
-    /// # Errors
-    /// As for [`once`](Self::once).
-    pub fn once_accepting_loss(&self) -> Result<Summary> {
-        self.run_once(true)
-    }
-
-    fn run_once(&self, accepts_loss: bool) -> Result<Summary> {
         Report::during(self, false, Option::default, |report| {
             self.check()?;
-            match self.attempt(report, accepts_loss) {
-                Err(error) if self.make_room(&error, report) => self.attempt(report, accepts_loss),
+            let attempt =
+                || Ledger::claim(self, report).and_then(|ledger| ledger.explain(run::once(&ledger)));
+            match attempt() {
+                Err(error) if run::make_room(self, report, &error) => attempt(),
                 done => done,
             }
         })
@@ -106,136 +177,116 @@ impl Job<'_> {
     /// Keeps the backup up to date until the store's order to stop. After its start it outlasts
     /// every failure. Returns `None` if it has nothing, or another process is the writer.
     ///
-    /// # Errors
-    /// If it cannot start, or cannot commit the last sets.
-    pub fn follow(&self) -> Result<Option<Summary>> {
-        self.follow_minding(|| None)
-    }
-
-    /// Like [`follow`](Self::follow), but asks `accident` at the end. If that names a cause, nobody
-    /// meant to retire the backup, and the status goes on missing it.
+    /// It asks `accident` at the end. If that names a cause, nobody meant to retire the backup, and
+    /// the status goes on missing it.
     ///
     /// # Errors
-    /// As for [`follow`](Self::follow).
-    pub fn follow_minding(&self, accident: impl FnOnce() -> Option<String>) -> Result<Option<Summary>> {
+    /// If it cannot start, or cannot commit the last sets.
+    pub fn follow(&self, accident: impl FnOnce() -> Option<String>) -> Result<Option<Summary>> {
         Report::during(self, true, accident, |report| {
             self.check()?;
             following::run(self, report)
         })
     }
 
-    fn check(&self) -> Result<()> {
-        if self.store.folder().is_some_and(outlive_directory::is_kept) {
-            return Err(Error::Refused(format!(
-                "{} lies in a directory of `outlive run`, so the backup would fill a region, and be lost with it: name a place outside",
-                self.store.name()
-            )));
-        }
-        match self.session.describe(self.name)?.kind {
-            // An identity that may not read must not fence a writer that may.
-            RegionKind::Checkpoint => Ok(self.session.backup(self.name).map(drop)?),
-            RegionKind::Raw => Err(Error::Refused(format!(
-                "region {} is raw, so it has no commits to back up: copy its bytes with `outlive region read`",
-                self.name
-            ))),
+    fn is_site(&self) -> bool {
+        matches!(self.scope, Scope::Site(_))
+    }
+
+    /// The name of the backup's first head.
+    fn name(&self) -> &'a str {
+        match self.scope {
+            Scope::Region(name) => name,
+            Scope::Site(_) => SITE,
         }
     }
 
-    /// Refuses a place to which a living process backs up another region of this name, as of
-    /// another site. A writer follows its own site's region when that is made anew.
-    fn refuse_rival(&self) -> Result<()> {
-        let Some((_, head)) = heads::newest(self.store)? else {
-            return Ok(());
-        };
-        let age = |span: &Span| Duration::from_millis(now_ms().saturating_sub(span.until_ms));
-        let is_recent = head
-            .current
-            .as_ref()
-            .is_some_and(|span| age(span) < following::SILENT);
-        let is_foreign = head.name == self.name && !heads::is_own(self.store, &head);
-        let Some(theirs) = head
-            .tracks
-            .first()
-            .map(|track| track.chain)
-            .filter(|_| is_foreign)
-        else {
-            return Ok(());
-        };
-        let ours = self.session.describe(self.name)?;
-        if theirs.region == ours.id.0 {
-            return Ok(());
-        }
-        if is_recent && !head.is_closed {
-            return Err(self.rival());
-        }
-        // A site that returns after its region was restored elsewhere has an outdated state.
-        if ours.created_unix_ms < theirs.since_ms
-            && self.session.regions()?.iter().all(|it| it.id.0 != theirs.region)
-        {
-            return Err(Error::Refused(format!(
-                "{} has gone on with a newer region {}, probably of another site: back this one up to a new place",
-                self.store.name(),
-                self.name
-            )));
-        }
-        Ok(())
-    }
-
-    fn rival(&self) -> Error {
-        Error::Refused(format!(
-            "another process is backing another region {} up to {}: give each site a place of its own, or end that process and wait a minute",
-            self.name,
-            self.store.name()
-        ))
-    }
-
-    fn attempt(&self, report: &Report, accepts_loss: bool) -> Result<Summary> {
-        let mut writer = Writer::claim(self, report)?;
-        let caught_up = self.catch_up(&mut writer).and_then(|()| {
-            let swept = writer.expire()?.run()?;
-            let verdict = swept.checked.verdict();
-            if writer.heed(swept) {
-                self.catch_up(&mut writer)?;
-            }
-            Ok(verdict)
-        });
-        if accepts_loss {
-            writer.accept_loss();
-        }
-        if caught_up.as_ref().err().is_none_or(Error::spares_writer) {
-            writer.close()?;
-        }
-        caught_up??;
-        writer.summary().ok_or_else(|| Error::Empty(self.name.to_owned()))
-    }
-
-    /// After an `error` of a folder, whose disk may be full: removes what has expired, and what the
-    /// failed writer has left. Returns whether anything has expired.
-    fn make_room(&self, error: &Error, report: &Report) -> bool {
-        let (Error::Store(_), Some(path)) = (error, self.store.folder()) else {
-            return false;
-        };
-        folder::release_reserve(path);
-        let expired = Writer::claim(self, report).and_then(|mut writer| {
-            let kept_from_ms = writer.kept_from_ms();
-            writer
-                .close_and_sweep()
-                .map(|_| writer.kept_from_ms() > kept_from_ms)
-        });
-        expired.is_ok_and(|has_expired| has_expired)
-    }
-
-    fn catch_up(&self, writer: &mut Writer<'_>) -> Result<()> {
-        while writer.round()? == Round::Busy {
-            if self.store.must_stop() {
-                return Err(Error::Interrupted);
-            }
-        }
-        Ok(())
+    /// The name by which the manager knows the backup.
+    fn reported_name(&self) -> &'a str {
+        if self.is_site() { WHOLE_SITE } else { self.name() }
     }
 }
 
+impl Job<'_> {
+    /// See [`Plan::once`].
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub fn once(&self) -> Result<Summary> {
+        self.as_plan(|plan| plan.once())
+    }
+
+    /// Like [`follow_minding`](Self::follow_minding), without an accident.
+    ///
+    /// # Errors
+    /// As for [`Plan::follow`].
+    pub fn follow(&self) -> Result<Option<Summary>> {
+        self.follow_minding(|| None)
+    }
+
+    /// See [`Plan::follow`].
+    ///
+    /// # Errors
+    /// As for [`Plan::follow`].
+    pub fn follow_minding(&self, accident: impl FnOnce() -> Option<String>) -> Result<Option<Summary>> {
+        self.as_plan(|plan| plan.follow(accident))
+    }
+
+    fn as_plan<T>(&self, work: impl FnOnce(Plan<'_>) -> T) -> T {
+        let tell = |_: &str, event| (self.tell)(event);
+        work(Plan {
+            keep_for: self.keep_for,
+            shorten: true,
+            ..Plan::new(self.session, Scope::Region(self.name), self.store, &tell)
+        })
+    }
+}
+
+impl Summary {
+    fn of(heads: &Heads) -> Option<Self> {
+        let present = heads.values().filter(|head| head.presence.removed_ms.is_none());
+        let until_ms = match heads.contains_key(SITE) {
+            true => present.clone().map(|head| head.known_ms()).min(),
+            false => present.clone().find_map(|head| head.until_ms()),
+        };
+        let regions = present.filter(|head| head.name != SITE);
+        Some(Self {
+            until_ms: until_ms?,
+            regions: regions
+                .map(|head| head.current.as_ref().map_or(1, |span| span.parts.len()))
+                .sum(),
+        })
+    }
+}
+
+fn spawn<'a, T: Send + 'a>(
+    scope: &'a thread::Scope<'a, '_>,
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'a,
+) -> Result<ScopedJoinHandle<'a, T>> {
+    let builder = thread::Builder::new().name(name.to_owned());
+    builder.spawn_scoped(scope, work).map_err(no_threads)
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl Error {
+    /// Whether it concerns all regions alike.
+    fn is_of_store(&self) -> bool {
+        matches!(
+            self,
+            Self::Store(_) | Self::Unreachable(_) | Self::Unavailable(_) | Self::Denied(_)
+        )
+    }
+
     /// Whether it concerns only the source, so that the writer has lost no object and may commit.
     fn spares_writer(&self) -> bool {
         matches!(

@@ -1,17 +1,18 @@
 //! Tells the manager and the user how a backup is doing. A thread of its own does that, because the
 //! writer may be waiting for the store.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{ArchiveReport, ArchiveView, Session};
+use outlive::{ArchiveReport, ArchiveView, Session, WHOLE_SITE};
 use outlive_proto::with_causes;
 
-use super::{Event, Job, now_ms};
+use super::{Event, Plan, now_ms, spawn};
+use crate::format::commit::{Heads, SITE};
 use crate::format::{Head, layer};
-use crate::store::no_threads;
 use crate::{Error, Result, lock};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -21,6 +22,8 @@ const REMIND_AFTER: Duration = Duration::from_secs(60);
 const STALLED: Duration = Duration::from_secs(60);
 /// Reports that may fail in a row before the user is told, as while a manager restarts.
 const UNHEARD_REPORTS: u32 = 10;
+/// Failing regions that a report names.
+const MOST_NAMED: usize = 3;
 /// What the manager takes of a target, and of a failure.
 const TEXT_BYTES: (usize, usize) = (200, 500);
 
@@ -31,7 +34,7 @@ const TEXT_BYTES: (usize, usize) = (200, 500);
 pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
     let mut known = session.status()?.archives;
     known.retain(|it| it.region == name);
-    if known.is_empty() {
+    if known.is_empty() && name != WHOLE_SITE {
         session.describe(name)?;
     }
     session.expect_backups(name, Duration::ZERO)?;
@@ -44,26 +47,29 @@ pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
 
 pub(super) struct Report {
     facts: Mutex<Facts>,
-    is_single_run: bool,
+    pub(super) follows: bool,
+    is_site: bool,
     process: u64,
     began: Instant,
 }
 
 #[derive(Default)]
 pub(super) struct Facts {
-    /// The last time that is committed.
+    /// The last time that is committed for all regions.
     until_ms: Option<u64>,
-    /// The last time before the region lost commits.
-    before_loss_ms: Option<u64>,
+    /// A region that has lost commits, and its last time before that.
+    loss: Option<(String, u64)>,
     /// When the last new head was written or seen.
     advanced: Option<Instant>,
     /// The damage that this head names.
     damage: Option<String>,
-    pub(super) failure: Option<String>,
+    /// By region. A failure of the whole backup is under the plan's name.
+    pub(super) failures: BTreeMap<String, String>,
     /// Why the last sweep failed.
     pub(super) unswept: Option<String>,
     /// Whether this process has claimed the store, and knows no successor.
     is_writer: bool,
+    pub(super) has_claimed: bool,
     /// When the user was last told of a failure that has not ended.
     told: Option<Instant>,
     /// Reports in a row that the manager has not taken.
@@ -75,45 +81,65 @@ impl Report {
         lock(&self.facts)
     }
 
-    pub(super) fn committed(&self, head: &Head) {
-        self.saw(head);
-        self.facts().is_writer = true;
+    pub(super) fn committed(&self, heads: &Heads) {
+        self.saw(heads.values().map(Arc::as_ref));
+        let mut facts = self.facts();
+        (facts.is_writer, facts.has_claimed) = (true, true);
     }
 
-    pub(super) fn saw(&self, head: &Head) {
+    /// Takes the heads of a commit. A process that stands by sees only those that have changed.
+    pub(super) fn saw<'a>(&self, heads: impl Iterator<Item = &'a Head> + Clone) {
         let mut facts = self.facts();
-        facts.until_ms = head.current.as_ref().map(|span| span.until_ms);
-        facts.damage = head.checked.verdict().err().map(|error| error.to_string());
-        facts.before_loss_ms = head.history.before_loss_ms();
+        let mut present = heads.clone().filter(|head| head.presence.removed_ms.is_none());
+        // A site may have empty regions, but the backup of just one would be of no use.
+        let until = |head: &Head| match self.is_site {
+            true => (head.name != SITE || head.has_times()).then(|| head.known_ms()),
+            false => head.until_ms(),
+        };
+        facts.until_ms = present.clone().map(until).min().unwrap_or(facts.until_ms);
+        facts.damage = heads
+            .filter_map(|head| head.checked.verdict().err())
+            .map(|it| it.to_string())
+            .next();
+        facts.loss = present.find_map(|head| head.history.before_loss_ms().map(|ms| (head.name.clone(), ms)));
         facts.advanced = Some(Instant::now());
     }
 
     pub(super) fn stand_by(&self) {
         let mut facts = self.facts();
-        (facts.is_writer, facts.failure, facts.unswept, facts.told) = Default::default();
+        (facts.is_writer, facts.failures, facts.unswept, facts.told) = Default::default();
     }
 
-    /// Notes the failure of a backup that keeps trying.
-    pub(super) fn fail(&self, job: &Job<'_>, error: &Error) {
+    /// Notes and tells the failure of a backup that keeps trying.
+    pub(super) fn fail(&self, plan: &Plan<'_>, name: &str, error: &Error) {
+        self.note(name, error);
+        self.tell(plan);
+    }
+
+    pub(super) fn note(&self, name: &str, error: &Error) {
         let mut failure = with_causes(error);
         if let Error::Region(outlive::Error::NoSuchRegion { .. }) = error {
             failure += "; if it was made anew, this identity needs `outlive region grant` again";
         }
-        self.facts().failure = Some(failure);
-        self.tell(job);
+        self.facts().failures.insert(name.to_owned(), failure);
+    }
+
+    pub(super) fn recover(&self, name: &str) {
+        self.facts().failures.remove(name);
     }
 
     /// Runs `work`, and reports meanwhile and at its end. `accident` is as for
-    /// [`Job::follow_minding`].
+    /// [`Plan::follow`].
     pub(super) fn during<T>(
-        job: &Job<'_>,
+        plan: &Plan<'_>,
         follows: bool,
         accident: impl FnOnce() -> Option<String>,
         work: impl FnOnce(&Self) -> Result<T>,
     ) -> Result<T> {
         let report = &Self {
             facts: Mutex::default(),
-            is_single_run: !follows,
+            follows,
+            is_site: plan.is_site(),
             process: fastrand::u64(..),
             began: Instant::now(),
         };
@@ -121,14 +147,13 @@ impl Report {
             let (_working, ended) = channel::<()>();
             let keep_reporting = move || {
                 while ended.recv_timeout(REPORT_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    report.send(job, follows);
+                    report.send(plan, follows);
                     if follows {
-                        report.tell(job);
+                        report.tell(plan);
                     }
                 }
             };
-            let builder = thread::Builder::new().name("outlive-report".to_owned());
-            builder.spawn_scoped(scope, keep_reporting).map_err(no_threads)?;
+            spawn(scope, "outlive-report", keep_reporting)?;
             work(report)
         });
         let has_begun = follows || report.facts().is_writer;
@@ -136,30 +161,47 @@ impl Report {
             Err(Error::Superseded) if !follows => return result,
             // A single run that was refused has not touched the place, which may be mistyped.
             Err(Error::Region(_) | Error::Refused(_))
-                if !has_begun && known(job).is_none_or(|it| it.follows) =>
+                if !has_begun && known(plan).is_none_or(|it| it.follows) =>
             {
                 return result;
             }
             // The manager retires a follower that ends without a failure.
-            Ok(_) | Err(Error::Empty(_)) => report.facts().failure = accident(),
+            Ok(_) | Err(Error::Empty(_)) => report.end_with(plan, accident()),
             Err(Error::Interrupted) if follows => {
-                report.facts().failure = Some("its process ended without the last commits".to_owned());
+                report.end_with(
+                    plan,
+                    Some("its process ended without the last commits".to_owned()),
+                );
             }
             Err(Error::Interrupted) => {}
-            Err(error) => report.facts().failure = Some(with_causes(error)),
+            // The error of one of a site's regions is noted with its name.
+            Err(error)
+                if report
+                    .facts()
+                    .failures
+                    .values()
+                    .any(|it| *it == with_causes(error)) => {}
+            Err(error) => report.end_with(plan, Some(with_causes(error))),
         }
-        report.send(job, false);
+        report.send(plan, false);
         result
     }
 
-    fn tell(&self, job: &Job<'_>) {
+    fn end_with(&self, plan: &Plan<'_>, failure: Option<String>) {
+        self.facts().failures = failure
+            .map(|it| (plan.name().to_owned(), it))
+            .into_iter()
+            .collect();
+    }
+
+    fn tell(&self, plan: &Plan<'_>) {
         let mut facts = self.facts();
-        match facts.failure(job).or_else(|| self.stall(&facts)) {
+        match facts.failure(plan).or_else(|| self.stall(&facts)) {
             Some(failure) if facts.told.is_none_or(|at| at.elapsed() >= REMIND_AFTER) => {
                 facts.told = Some(Instant::now());
-                (job.tell)(Event::Failing(failure));
+                (plan.tell)(plan.name(), Event::Failing(failure));
             }
-            None if facts.told.take().is_some() => (job.tell)(Event::Recovered),
+            None if facts.told.take().is_some() => (plan.tell)(plan.name(), Event::Recovered),
             _ => {}
         }
     }
@@ -172,21 +214,29 @@ impl Report {
 "the backup is {} s behind: check that the region's units and the place answer, and are fast enough", behind.as_secs()))
     }
 
-    pub(super) fn send(&self, job: &Job<'_>, follows: bool) {
+    pub(super) fn send(&self, plan: &Plan<'_>, follows: bool) {
         let facts = self.facts();
-        let failure = facts.failure(job);
-        if self.is_single_run && failure.is_none() && facts.until_ms.is_none() {
+        let failure = facts.failure(plan);
+        if !self.follows && failure.is_none() && facts.until_ms.is_none() {
             return;
         }
-        let mut report =
-            ArchiveReport::new(job.name, &distinct(job.store.name()), &distinct(job.store.host()));
+        let mut report = ArchiveReport::new(
+            plan.reported_name(),
+            &distinct(plan.store.name()),
+            &distinct(plan.store.host()),
+        );
         report.age = facts.age_ms().map(Duration::from_millis);
-        report.before_loss_unix_ms = facts.before_loss_ms;
+        if let Some((name, before_ms)) = &facts.loss {
+            report.before_loss_unix_ms = Some(*before_ms);
+            if self.is_site {
+                report.went_back.clone_from(name);
+            }
+        }
         report.failure = printable(&failure.unwrap_or_default(), TEXT_BYTES.1);
-        (report.follows, report.is_single_run) = (follows, self.is_single_run);
+        (report.follows, report.is_single_run) = (follows, !self.follows);
         (report.process, report.stands_by) = (self.process, !facts.is_writer);
         drop(facts);
-        let sent = job.session.report_backup(report);
+        let sent = plan.session.report_backup(report);
         let mut facts = self.facts();
         facts.unheard = if sent.is_ok() {
             0
@@ -194,15 +244,24 @@ impl Report {
             facts.unheard.saturating_add(1)
         };
         if let (Err(error), UNHEARD_REPORTS) = (sent, facts.unheard) {
-            (job.tell)(Event::Unheard(with_causes(&error)));
+            (plan.tell)(plan.name(), Event::Unheard(with_causes(&error)));
         }
     }
 }
 
 impl Facts {
-    fn failure(&self, job: &Job<'_>) -> Option<String> {
-        let known = [&self.failure, &self.damage, &self.unswept];
-        job.store
+    fn failure(&self, plan: &Plan<'_>) -> Option<String> {
+        let named = self
+            .failures
+            .iter()
+            .take(MOST_NAMED)
+            .map(|(name, why)| match name == plan.name() {
+                true => why.clone(),
+                false => format!("region {name}: {why}"),
+            });
+        let failures = named.reduce(|all, next| format!("{all}; {next}"));
+        let known = [&failures, &self.damage, &self.unswept];
+        plan.store
             .trouble()
             .or_else(|| known.into_iter().find_map(Clone::clone))
     }
@@ -212,11 +271,11 @@ impl Facts {
     }
 }
 
-/// What the status says about this job's place.
-pub(super) fn known(job: &Job<'_>) -> Option<ArchiveView> {
-    let (target, host) = (distinct(job.store.name()), distinct(job.store.host()));
-    let mut known = job.session.status().ok()?.archives.into_iter();
-    known.find(|it| it.region == job.name && it.target == target && it.host == host)
+/// What the status says about this plan's place.
+pub(super) fn known(plan: &Plan<'_>) -> Option<ArchiveView> {
+    let (target, host) = (distinct(plan.store.name()), distinct(plan.store.host()));
+    let mut known = plan.session.status().ok()?.archives.into_iter();
+    known.find(|it| it.region == plan.reported_name() && it.target == target && it.host == host)
 }
 
 /// A name that the manager takes. Names that differ still do.

@@ -27,8 +27,8 @@ pub(super) fn in_turn(objects: &[Listed], last: Option<Id>, bytes: u64) -> Vec<I
 
 /// The objects that somebody may have cut or overwritten in the last `elapsed_ms`, newest first.
 ///
-/// An object is complete before the one [`IN_FLIGHT`] places later begins. If it is younger than a
-/// later one, it was written again. Nothing vouches for the last few.
+/// Most objects are complete before the one [`IN_FLIGHT`] places later begins. One that is younger
+/// than a later one may have been written again. Nothing vouches for the last few.
 pub(super) fn touched(objects: &[Listed], elapsed_ms: u64, bytes: u64) -> Vec<Id> {
     let (mut touched, mut oldest_later) = (Vec::new(), None);
     for (at, object) in objects.iter().enumerate().rev() {

@@ -5,9 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::{now_ms, reread};
+use crate::format::commit::{SITE, State};
 use crate::format::frame::{self, Kind};
+use crate::format::pack::Loose;
 use crate::format::{Checked, Entry, Head, Id, Image, Span};
 use crate::store::{Listed, folder, heads, index, stripes};
 use crate::{Error, Result, Store};
@@ -16,21 +19,39 @@ use crate::{Error, Result, Store};
 const FIRST_BYTES: (u64, u64) = (64 << 20, 4 << 20);
 /// Damaged objects that a head names.
 const MOST_NAMED: usize = 16;
+/// Objects on one page of a listing. A page costs as much as so many reads, and so does a write.
+const PAGE_OBJECTS: u64 = 1000;
+const READS_FOR_LISTING: u64 = 13;
+/// A sweep's commit, its confirmation, and the first page.
+const LEAST_REQUESTS: u64 = 3;
 
 pub(super) struct Sweep {
-    pub(super) store: Store,
-    /// A committed head.
-    pub(super) head: Head,
-    /// The spans and images that the writer is working on, which a later head may need.
-    pub(super) drafts: Vec<Span>,
-    pub(super) images: Vec<Image>,
+    /// That of a confirmed commit.
+    pub(super) state: State,
+    /// One for each head.
+    pub(super) drafts: Vec<Arc<Drafts>>,
+    /// The objects that were added after their region's head was published.
+    pub(super) unpublished: BTreeSet<Id>,
     /// Only lower ids are removed.
     pub(super) below: Id,
-    pub(super) is_first: bool,
 }
 
-/// What a sweep has found.
+/// What a region's writer is working on, and a later head may need.
+#[derive(Default)]
+pub(super) struct Drafts {
+    pub(super) spans: Vec<Span>,
+    pub(super) images: Vec<Image>,
+}
+
 pub(super) struct Swept {
+    pub(super) findings: BTreeMap<String, Finding>,
+    /// What it cost to find the needed objects, in reads.
+    pub(super) reads: u64,
+    pub(super) has_expired: bool,
+}
+
+/// What a sweep has found under one name.
+pub(super) struct Finding {
     pub(super) checked: Checked,
     /// The newest damaged object that further commits would build on.
     pub(super) present: Option<(Id, String)>,
@@ -47,10 +68,21 @@ enum Need {
 struct Marks<'a> {
     store: &'a Store,
     listed: Vec<Listed>,
-    needs: Vec<Option<Need>>,
+    loose: &'a Loose,
+    /// With the position of the head that needs the object. Heads share none.
+    needs: Vec<Option<(u32, Need)>>,
     /// What is being marked. An object is marked right before it is read.
+    head: u32,
     at: (Need, Id),
-    damaged: BTreeMap<(Need, Id), String>,
+    damaged: BTreeMap<u32, BTreeMap<(Need, Id), String>>,
+}
+
+impl Swept {
+    pub(super) fn verdict(&self) -> Result<()> {
+        self.findings
+            .values()
+            .try_for_each(|found| found.checked.verdict())
+    }
 }
 
 impl Checked {
@@ -64,53 +96,70 @@ impl Checked {
 
 impl Sweep {
     /// Removes nothing from a damaged backup, so that it can be mended by hand.
-    pub(super) fn run(&self) -> Result<Swept> {
-        let (store, at_ms) = (&self.store, now_ms());
-        let listed = store.wait(store.objects().list("data"))?;
+    pub(super) fn run(&self, store: &Store, is_first: bool) -> Result<Swept> {
+        let State {
+            root, heads, loose, ..
+        } = &self.state;
+        let (store, at_ms) = (&store.with_loose(loose.clone()), now_ms());
+        let mut listed = store.wait(store.objects().list("data", None))?;
+        let pages = listed.len() as u64 / PAGE_OBJECTS;
+        listed.retain(|it| !loose.contains_key(&it.id));
         let mut marks = Marks {
             store,
             needs: vec![None; listed.len()],
             listed,
+            loose,
+            head: 0,
             at: (Need::Present, Id::NONE),
             damaged: BTreeMap::new(),
         };
-        self.mark(&mut marks)?;
+        for (head, drafts) in heads.values().zip(&self.drafts) {
+            marks.all_of(head, drafts)?;
+            marks.head += 1;
+        }
+        let reads = store.view().requests() + (pages + LEAST_REQUESTS) * READS_FOR_LISTING;
         let mut unneeded = marks.take_unneeded();
-        unneeded.retain(|id| *id < self.below);
-        let reread = self.reread(&mut marks)?;
+        unneeded.retain(|id| *id < self.below && !self.unpublished.contains(id));
+        let reread = self.reread(&mut marks, is_first)?;
         if marks.damaged.is_empty() {
-            self.remove(&unneeded)?;
-        } else if heads::newest(store)?.is_some_and(|(_, it)| it.writer != self.head.writer) {
-            // A successor may have removed what this head still has.
+            self.remove(store, &unneeded)?;
+        } else if heads::tip(store)?.is_some_and(|tip| tip.commit.root.writer != root.writer) {
+            // A successor may have removed what these heads still have.
             marks.damaged.clear();
         }
         let named = |((_, id), what): (&(Need, Id), &String)| (*id, what.clone());
-        let damaged = marks.damaged.iter().map(named).collect();
-        Ok(Swept {
-            checked: Checked {
+        let findings = heads.keys().zip(0..).map(|(name, at)| {
+            let damaged = marks.damaged.remove(&at).unwrap_or_default();
+            let present = damaged.range((Need::Present, Id::NONE)..).next_back().map(named);
+            let damaged = damaged.iter().map(named).collect();
+            let checked = Checked {
                 at_ms,
                 reread,
                 damaged,
-            },
-            present: marks
-                .damaged
-                .range((Need::Present, Id::NONE)..)
-                .next_back()
-                .map(named),
+            };
+            (name.clone(), Finding { checked, present })
+        });
+        Ok(Swept {
+            findings: findings.collect(),
+            reads,
+            has_expired: false,
         })
     }
 
     /// Reads the objects that are suspect or due, one at a time. Returns whose turn was the last.
-    fn reread(&self, marks: &mut Marks<'_>) -> Result<Option<Id>> {
-        let (store, last) = (&self.store, &self.head.checked);
+    fn reread(&self, marks: &mut Marks<'_>, is_first: bool) -> Result<Option<Id>> {
+        let (store, checks) = (marks.store, self.state.heads.values().map(|head| &head.checked));
+        let Some(last) = checks.clone().max_by_key(|checked| checked.at_ms) else {
+            return Ok(None);
+        };
         let elapsed_ms = now_ms().saturating_sub(last.at_ms);
         let least = match store.folder() {
-            _ if !self.is_first => 0,
+            _ if !is_first => 0,
             Some(_) => FIRST_BYTES.0,
             None => FIRST_BYTES.1,
         };
         // Nothing is overdue in a new backup. Nor could a closed head record the work.
-        let is_due = last.at_ms > 0 && !self.head.is_closed;
+        let is_due = last.at_ms > 0 && !self.state.root.is_closed;
         let bytes = least.max(reread::due_bytes(
             &marks.listed,
             if is_due { elapsed_ms } else { 0 },
@@ -121,18 +170,22 @@ impl Sweep {
             elapsed_ms + heads::MOST_SKEW_MS,
             bytes,
         ));
-        all.extend(last.damaged.iter().map(|(id, _)| id).chain(&in_turn));
+        all.extend(
+            checks
+                .flat_map(|it| &it.damaged)
+                .map(|(id, _)| id)
+                .chain(&in_turn),
+        );
         for id in all {
-            if let Some(need) = marks.position(id).and_then(|at| marks.needs[at]) {
-                marks.at = (need, id);
+            if let Some((head, need)) = marks.position(id).and_then(|at| marks.needs[at]) {
+                (marks.head, marks.at) = (head, (need, id));
                 marks.noting(|_| frame::check(id, &store.wait(store.objects().read(id, None))?))?;
             }
         }
         Ok(in_turn.last().copied())
     }
 
-    fn remove(&self, unneeded: &[Id]) -> Result<()> {
-        let store = &self.store;
+    fn remove(&self, store: &Store, unneeded: &[Id]) -> Result<()> {
         store.wait(store.objects().delete(unneeded))?;
         if let Some(Err(error)) = store.folder().map(|path| folder::tidy(path, self.below.epoch)) {
             tracing::debug!(%error, "files of an earlier writer stay until the next sweep");
@@ -142,44 +195,51 @@ impl Sweep {
         }
         Ok(())
     }
-
-    fn mark(&self, marks: &mut Marks<'_>) -> Result<()> {
-        let Head {
-            earlier,
-            current,
-            tracks,
-            kept_from_ms,
-            ..
-        } = &self.head;
-        for span in current.iter().chain(&self.drafts) {
-            marks.noting(|marks| marks.span(span))?;
-        }
-        self.images.iter().try_for_each(|image| marks.layers(image))?;
-        for track in tracks {
-            marks.noting(|marks| marks.journal(&track.journal, &(track.start + 1..=u64::MAX)))?;
-        }
-        marks.at.0 = Need::Past;
-        marks.noting(|marks| {
-            index::walk(&self.store, earlier, &(*kept_from_ms..=u64::MAX), &mut |entry| {
-                marks.object(entry.object)?;
-                match entry.level {
-                    0 => marks.noting(|marks| marks.span(&self.store.record(entry.object, Kind::Span)?)),
-                    _ => Ok(()),
-                }
-            })
-        })
-    }
 }
 
 impl Marks<'_> {
+    fn all_of(&mut self, head: &Head, drafts: &Drafts) -> Result<()> {
+        let (store, is_site) = (self.store, head.name == SITE);
+        self.at.0 = Need::Present;
+        for span in head.current.iter().chain(&drafts.spans) {
+            self.noting(|marks| marks.span(span))?;
+        }
+        drafts.images.iter().try_for_each(|image| self.layers(image))?;
+        for track in &head.tracks {
+            self.noting(|marks| marks.journal(&track.journal, &(track.start + 1..=u64::MAX)))?;
+        }
+        if let Some(newest) = head.earlier.last().filter(|_| is_site) {
+            self.noting(|marks| marks.journal(&head.earlier, &(newest.last..=u64::MAX)))?;
+        }
+        self.at.0 = Need::Past;
+        self.noting(|marks| {
+            index::walk(
+                store,
+                &head.earlier,
+                &(head.kept_from_ms..=u64::MAX),
+                &mut |entry| {
+                    marks.object(entry.object)?;
+                    match entry.level {
+                        0 if !is_site => {
+                            marks.noting(|marks| marks.span(&store.record(entry.object, Kind::Span)?))
+                        }
+                        _ => Ok(()),
+                    }
+                },
+            )
+        })
+    }
+
     /// Notes the damage at which `work` ends.
     fn noting(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        match work(self) {
-            Err(Error::Damaged(what)) => self.damaged.insert(self.at, what),
+        let what = match work(self) {
+            Err(Error::Damaged(what)) => what,
             done => return done,
         };
-        if self.damaged.len() > MOST_NAMED {
-            self.damaged.pop_first();
+        let damaged = self.damaged.entry(self.head).or_default();
+        damaged.insert(self.at, what);
+        if damaged.len() > MOST_NAMED {
+            damaged.pop_first();
         }
         Ok(())
     }
@@ -224,16 +284,19 @@ impl Marks<'_> {
         })
     }
 
-    /// Returns whether the object exists, and was not marked before.
+    /// Returns whether the object exists, and may not have been marked before.
     fn object(&mut self, id: Id) -> Result<bool> {
-        self.at.1 = id;
-        let Some(at) = self.position(id) else {
+        self.at.1 = id.stored();
+        if self.loose.contains_key(&id.stored()) {
+            return Ok(true);
+        }
+        let Some(at) = self.position(id.stored()) else {
             return self
                 .noting(|_| Err(frame::damaged(id, "is missing")))
                 .map(|()| false);
         };
-        let is_new = self.needs[at].is_none();
-        self.needs[at].get_or_insert(self.at.0);
+        let is_new = id.is_packed() || self.needs[at].is_none();
+        self.needs[at].get_or_insert((self.head, self.at.0));
         Ok(is_new)
     }
 }

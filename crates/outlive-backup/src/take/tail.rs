@@ -17,6 +17,8 @@ const MOST_RUNS: usize = 256;
 /// A segment is stored early at this size. Each object costs a folder two flushes, for which a
 /// program on the same disk waits.
 const SEGMENT_BYTES: usize = 8 << 20;
+/// Smaller shares would cost a busy region too many requests.
+const MOST_SHARES: usize = 4;
 
 pub(super) struct Tail {
     pub(super) track: Track,
@@ -33,7 +35,7 @@ pub(super) struct Tail {
     session: Session,
     pub(super) name: String,
     region: Option<Backup>,
-    looked_ms: u64,
+    pub(super) looked_ms: u64,
     runs: Vec<Run>,
     /// The sets after the sequence `stored`, and what they take in a journal.
     segment: (Vec<u8>, u64),
@@ -107,9 +109,10 @@ impl Tail {
 
     fn read_once(&mut self, known_ms: u64) -> Result<Option<Break>> {
         let (position, last) = (Position::decode(&self.track.position), self.track.last);
+        let known = self.track.chain.region;
         let region = self.region()?;
         let view = region.region();
-        let Some(position) = position.ok().filter(|position| position.region.0 == view.id.0) else {
+        let Some(position) = position.ok().filter(|_| known == view.id.0) else {
             return Ok(Some(Break::OtherRegion));
         };
         let (at_ms, incarnation) = (now_ms(), region.incarnation());
@@ -208,9 +211,9 @@ impl Tail {
         self.track.last.sequence > self.stored
     }
 
-    /// All `tails` share the memory for a segment.
-    pub(super) fn is_full(&self, tails: usize) -> bool {
-        self.segment.0.len() >= SEGMENT_BYTES / tails
+    /// The `tails` of a name share the memory for a segment, and so do some of the `names`.
+    pub(super) fn is_full(&self, tails: usize, names: usize) -> bool {
+        self.segment.0.len() >= SEGMENT_BYTES / tails / names.clamp(1, MOST_SHARES)
     }
 
     /// Stores the sets that were read as a segment.

@@ -1,5 +1,5 @@
-//! The one writer of a store. It reads the journals and copies snapshots in turns, so that a large
-//! snapshot does not hold the journal back.
+//! Builds the head of one name. It reads the journals and copies snapshots in turns, so that a
+//! large snapshot does not hold the journal back.
 
 use std::time::{Duration, Instant};
 
@@ -8,15 +8,15 @@ use outlive_layout::recognise::{self, FILE_LIST, SNAPSHOT_HEAD_BYTES};
 
 use super::capture::{Capture, Images, State};
 use super::clock::Clock;
-use super::report::Report;
-use super::sweep::{Sweep, Swept};
+use super::ledger::Ledger;
+use super::sweep::Drafts;
 use super::tail::{Break, Tail};
-use super::{Event, Job, Summary, now_ms};
+use super::{Event, now_ms};
 use crate::family::{self, Member};
 use crate::format::frame::Kind;
 use crate::format::{Content, Entry, Head, History, Id, Part, Track};
+use crate::store::index;
 use crate::store::uploads::Uploads;
-use crate::store::{heads, index};
 use crate::{Error, Result};
 
 /// Longest turn of the journals, and of the snapshots.
@@ -30,10 +30,9 @@ const LONGEST_SPAN_MS: u64 = 24 * 3600 * 1000;
 const MOST_FAILURES: u32 = 16;
 
 pub(super) struct Writer<'a> {
-    job: &'a Job<'a>,
-    report: &'a Report,
+    ledger: &'a Ledger<'a>,
+    name: &'a str,
     clock: Clock,
-    number: u64,
     head: Head,
     uploads: Uploads,
     /// The named region first.
@@ -41,11 +40,8 @@ pub(super) struct Writer<'a> {
     capture: Option<Capture>,
     images: Images,
     failures: u32,
-    /// The next object's id at the last commit.
-    committed: Id,
     /// Damage was found below this id, so no new span builds on those objects.
     trusted_from: Id,
-    has_checked: bool,
 }
 
 /// The result of one round.
@@ -53,60 +49,36 @@ pub(super) struct Writer<'a> {
 pub(super) enum Round {
     /// More work is waiting.
     Busy,
-    /// A new span is committed.
+    /// A new span is published.
     Captured,
     /// The current span has everything that the regions had.
     CaughtUp,
 }
 
 impl<'a> Writer<'a> {
-    /// Fences the store's last writer, and goes on where that one was.
-    pub(super) fn claim(job: &'a Job<'a>, report: &'a Report) -> Result<Self> {
-        job.refuse_rival()?;
-        let clock = Clock::checked(job)?;
-        let (number, mut head) = heads::claim(job.store, job.name, now_ms)?;
-        report.committed(&head);
+    /// Goes on from the head that was last published.
+    pub(super) fn new(ledger: &'a Ledger<'a>, name: &'a str) -> Result<Self> {
+        let mut head = Head::clone(&ledger.head(name));
         if head.tracks.is_empty() {
             head.tracks.push(Track::default());
         }
-        let uploads = Uploads::new(job.store, number);
+        let tail = |track| Tail::new(ledger.plan.session, name, track);
         Ok(Self {
-            tails: head
-                .tracks
-                .drain(..)
-                .map(|track| Tail::new(job.session, job.name, track))
-                .collect(),
-            committed: uploads.next_id(),
-            job,
-            report,
-            clock,
-            number,
+            tails: head.tracks.drain(..).map(tail).collect(),
+            ledger,
+            name,
+            clock: Clock::checked(ledger.plan)?,
             head,
-            uploads,
+            uploads: Uploads::new(&ledger.outbox),
             capture: None,
             images: Images::new(),
             failures: 0,
             trusted_from: Id::NONE,
-            has_checked: false,
         })
     }
 
-    /// What the backup has, if this is called right after a commit.
-    pub(super) fn summary(&self) -> Option<Summary> {
-        let span = self.head.current.as_ref()?;
-        Some(Summary {
-            until_ms: span.until_ms,
-            regions: span.parts.len(),
-        })
-    }
-
-    /// Stops reporting the commits that the region has lost.
-    pub(super) fn accept_loss(&mut self) {
-        self.head.history.forget_loss_before(u64::MAX);
-    }
-
-    pub(super) fn kept_from_ms(&self) -> u64 {
-        self.head.kept_from_ms
+    pub(super) fn until_ms(&self) -> Option<u64> {
+        self.head.until_ms()
     }
 
     /// The size of the journal, if all changes pass through it. Otherwise 0.
@@ -116,10 +88,11 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn has_news(&self) -> bool {
-        self.uploads.next_id() != self.committed || self.tails.iter().any(Tail::has_unstored)
+        self.uploads.has_unpublished() || self.tails.iter().any(Tail::has_unstored)
     }
 
     pub(super) fn round(&mut self) -> Result<Round> {
+        self.heed_damage();
         let began = Instant::now();
         while !self.read_journals()? && began.elapsed() < TURNS.0 {}
         if self.capture.is_none() && self.wants_span()? {
@@ -130,98 +103,36 @@ impl<'a> Writer<'a> {
         self.copy()
     }
 
-    pub(super) fn commit(&mut self) -> Result<()> {
+    /// Hands all that was read to the next commit.
+    pub(super) fn publish(&mut self) -> Result<()> {
         self.flush()?;
-        self.uploads.finish()?;
-        self.clock.recheck(self.job)?;
+        self.clock.recheck(self.ledger.plan)?;
         self.head.tracks = self.tails.iter().map(|tail| tail.track.clone()).collect();
-        let committed = heads::commit(self.job.store, self.number + 1, &self.head);
-        if matches!(committed, Err(Error::Damaged(_))) && heads::are_gone(self.job.store) {
-            self.remove_uncommitted()?;
-        }
-        committed?;
-        self.report.committed(&self.head);
-        (self.number, self.committed) = (self.number + 1, self.uploads.next_id());
-        Ok(())
-    }
-
-    /// In a store that was emptied, these objects would pass for half of another backup.
-    fn remove_uncommitted(&self) -> Result<()> {
-        let (first, store) = (self.committed, self.job.store);
-        let numbers = first.number..self.uploads.next_id().number;
-        let objects: Vec<_> = numbers.map(|number| Id { number, ..first }).collect();
-        store.wait(store.objects().delete(&objects))
-    }
-
-    /// Commits for the last time.
-    pub(super) fn close(&mut self) -> Result<()> {
-        self.head.is_closed = true;
-        self.commit()
-    }
-
-    /// Commits for the last time, and removes what has expired.
-    pub(super) fn close_and_sweep(&mut self) -> Result<Swept> {
-        self.head.is_closed = true;
-        self.expire()?.run()
-    }
-
-    /// Takes a sweep's findings for the next commit. Returns whether the present state is damaged,
-    /// so that the next rounds copy all of it anew.
-    pub(super) fn heed(&mut self, swept: Swept) -> bool {
-        (self.head.checked, self.has_checked) = (swept.checked, true);
-        let Some((_, what)) = swept.present.filter(|(id, _)| *id >= self.trusted_from) else {
-            return false;
-        };
-        (self.job.tell)(Event::Renewing(what));
-        (self.capture, self.images) = Default::default();
-        self.trusted_from = self.uploads.next_id();
-        self.tails.iter_mut().for_each(|tail| tail.must_begin = true);
-        true
-    }
-
-    /// Commits without the expired spans. Returns the work of removing what is no longer needed.
-    pub(super) fn expire(&mut self) -> Result<Sweep> {
-        if let (Some(keep_for), Some(current)) = (self.job.keep_for, &self.head.current) {
-            // The owner's clock must agree, so that one wrong clock cannot remove the past.
-            let commit_ms = current
-                .parts
-                .iter()
-                .map(|part| part.reach.time_ms())
-                .max()
-                .unwrap_or(0);
-            let limit_ms = now_ms()
-                .min(commit_ms)
-                .saturating_sub(u64::try_from(keep_for.as_millis()).unwrap_or(u64::MAX));
-            // The last state before the limit stays, also if a gap follows it.
-            let times = self.head.kept_from_ms..=limit_ms;
-            let old = match index::leaves(self.job.store, &self.head.earlier, &times) {
-                // The sweep reports the damage. It must not stop new commits, and can expire, too.
-                Err(Error::Damaged(_)) => self.head.earlier.clone(),
-                old => old?,
-            };
-            let begins = old.iter().map(|span| span.first).chain([current.from_ms]);
-            let kept_from_ms = begins
-                .filter(|from_ms| *from_ms <= limit_ms)
-                .fold(self.head.kept_from_ms, u64::max);
-            self.head.earlier.retain(|entry| entry.last >= kept_from_ms);
-            self.head.lost.retain(|(_, last)| *last >= kept_from_ms);
-            self.head.doubts.retain(|(_, last, _)| *last >= kept_from_ms);
-            self.head.history.forget_loss_before(kept_from_ms);
-            self.head.kept_from_ms = kept_from_ms;
-        }
-        self.commit()?;
-        Ok(Sweep {
-            store: self.job.store.clone(),
-            head: self.head.clone(),
-            drafts: self
+        let drafts = Drafts {
+            spans: self
                 .capture
                 .iter()
                 .flat_map(|capture| capture.spans.clone())
                 .collect(),
             images: self.images.values().cloned().collect(),
-            below: self.committed,
-            is_first: !self.has_checked,
-        })
+        };
+        self.ledger.publish(&mut self.head, drafts, &mut self.uploads)
+    }
+
+    /// If a sweep has found the present state damaged, the next rounds copy all of it anew.
+    fn heed_damage(&mut self) {
+        let damage = self.ledger.take_damage(self.name);
+        if let Some((_, what)) = damage.filter(|(id, _)| *id >= self.trusted_from) {
+            self.teller()(Event::Renewing(what));
+            (self.capture, self.images) = Default::default();
+            self.trusted_from = self.uploads.begin_anew();
+            self.tails.iter_mut().for_each(|tail| tail.must_begin = true);
+        }
+    }
+
+    fn teller(&self) -> impl Fn(Event) + use<'a> {
+        let (tell, name) = (self.ledger.plan.tell, self.name);
+        move |event| tell(name, event)
     }
 
     /// Reads a batch of each journal. Returns whether all are at their end.
@@ -261,8 +172,8 @@ impl<'a> Writer<'a> {
             }
             tail.begin(why)?;
             match why {
-                Break::OtherRegion if was_known => (self.job.tell)(Event::Replaced),
-                Break::Diverged if was_known => (self.job.tell)(Event::WentBack),
+                Break::OtherRegion if was_known => self.teller()(Event::Replaced),
+                Break::Diverged if was_known => self.teller()(Event::WentBack),
                 _ => {}
             }
         }
@@ -272,7 +183,7 @@ impl<'a> Writer<'a> {
             self.head.history.observe(&commits);
         }
         self.note_losses(at);
-        if self.tails[at].is_full(self.tails.len()) {
+        if self.tails[at].is_full(self.tails.len(), self.ledger.names()) {
             self.tails[at].flush(&mut self.uploads)?;
         }
         self.advance(at);
@@ -289,12 +200,12 @@ impl<'a> Writer<'a> {
         for doubt in self.tails[at].doubts.drain(..) {
             self.head.doubt(known_ms + 1, now_ms(), doubt);
         }
-        for (before_ms, after_ms) in self.tails[at].losses.drain(..) {
+        for (before_ms, after_ms) in std::mem::take(&mut self.tails[at].losses) {
             let before_ms = before_ms.max(known_ms);
             if before_ms > 0 && before_ms + 1 < after_ms {
                 self.head.lost.push((before_ms + 1, after_ms - 1));
                 self.head.lost.sort_unstable();
-                (self.job.tell)(Event::Gap(before_ms, after_ms));
+                self.teller()(Event::Gap(before_ms, after_ms));
             }
         }
     }
@@ -354,15 +265,19 @@ impl<'a> Writer<'a> {
     }
 
     fn begin_capture(&mut self) -> Result<Option<Capture>> {
-        let (name, first) = (self.job.name, &self.tails[0]);
+        let (name, first) = (self.name, &self.tails[0]);
         // An empty region gets no span, so that it never makes the last real state expire.
         if first.look.kept.is_empty() && first.track.began.is_none() {
             return if first.is_at_end {
+                self.head
+                    .presence
+                    .note_empty(first.track.chain.since_ms, first.looked_ms);
                 Err(Error::Empty(name.to_owned()))
             } else {
                 Ok(None)
             };
         }
+        self.head.presence.is_empty = false;
         let Some((content, manifest)) = stored_as(&mut self.tails[0])? else {
             return self.fail(Error::Outpaced).map(|()| None);
         };
@@ -388,7 +303,7 @@ impl<'a> Writer<'a> {
         let needed =
             family::needed(name, &members, manifest.as_ref()).filter(|_| family::has_files(&members, &files));
         let Some(needed) = needed.filter(|_| self.tails.iter().all(Tail::has_looked)) else {
-            self.job.store.pause(TURNS.1);
+            self.ledger.store.pause(TURNS.1);
             return self.fail(Error::Incomplete).map(|()| None);
         };
 
@@ -403,7 +318,7 @@ impl<'a> Writer<'a> {
 
     /// Follows just the regions that belong to the named one, and reads them after it.
     fn find_members(&mut self, manifest: Option<&Manifest>) -> Result<()> {
-        let Job { session, name, .. } = *self.job;
+        let (session, name) = (self.ledger.plan.session, self.name);
         let regions = session.regions()?;
         let suffixes: Vec<_> = regions
             .iter()
@@ -428,7 +343,16 @@ impl<'a> Writer<'a> {
     }
 
     fn copy(&mut self) -> Result<Round> {
-        let (began, tell) = (Instant::now(), self.job.tell);
+        let (ledger, is_large) = (self.ledger, self.capture.as_ref().is_some_and(Capture::is_large));
+        let turn = ledger.large_copies.acquire_many(is_large.into());
+        // The journal must not wait long for the copies of other regions.
+        let Ok(_turn) = ledger
+            .store
+            .wait(async { Ok(tokio::time::timeout(TURNS.0, turn).await) })?
+        else {
+            return Ok(Round::Busy);
+        };
+        let (began, tell) = (Instant::now(), self.teller());
         while let Some(capture) = &mut self.capture {
             let earlier = (&mut self.images, self.head.current.as_ref());
             match capture.step(&mut self.tails, earlier, &mut self.uploads, &|bytes| {
@@ -454,7 +378,7 @@ impl<'a> Writer<'a> {
     fn fail(&mut self, error: fn(String) -> Error) -> Result<()> {
         (self.capture, self.failures) = (None, (self.failures + 1) % MOST_FAILURES);
         match self.failures {
-            0 => Err(error(self.job.name.to_owned())),
+            0 => Err(error(self.name.to_owned())),
             _ => Ok(()),
         }
     }
@@ -485,8 +409,8 @@ impl<'a> Writer<'a> {
             self.tails.iter_mut().for_each(|tail| tail.rebase(part));
         }
         (self.images, self.failures) = Default::default();
-        self.commit()?;
-        gaps.into_iter().for_each(self.job.tell);
+        self.publish()?;
+        gaps.into_iter().for_each(self.teller());
         Ok(())
     }
 }

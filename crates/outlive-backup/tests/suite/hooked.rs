@@ -1,10 +1,11 @@
-//! A store in memory that asks a hook before each request, and again after each write.
+//! A store in memory that counts requests. It asks a hook before each, and again after each write.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
@@ -12,20 +13,40 @@ use object_store::{
     PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Hooked {
     pub(crate) objects: Arc<InMemory>,
     /// Returns whether the request goes on.
-    pub(crate) hook: Arc<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) hook: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
     pub(crate) ignores_conditions: bool,
     /// The next write of this path reports a conflict, and stores nothing.
-    pub(crate) conflict: Arc<std::sync::Mutex<Option<Path>>>,
+    pub(crate) conflict: Arc<Mutex<Option<Path>>>,
+    /// Listings say that every object is very old.
+    pub(crate) is_aged: bool,
+    pub(crate) deleted: Arc<Mutex<Vec<Path>>>,
+    pub(crate) requests: Arc<Mutex<Requests>>,
+}
+
+/// The requests that S3 charges for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Requests {
+    pub(crate) puts: u64,
+    pub(crate) gets: u64,
+    pub(crate) lists: u64,
+    /// The most deleted objects that one listing would step over in a bucket with versions.
+    pub(crate) most_markers: usize,
 }
 
 impl Hooked {
+    /// Those since the last call.
+    pub(crate) fn take_requests(&self) -> Requests {
+        std::mem::take(&mut self.requests.lock().unwrap())
+    }
+
     fn ask(&self) -> Result<()> {
+        let Some(hook) = &self.hook else { return Ok(()) };
         // On a thread of its own, a hook may use another store.
-        match std::thread::scope(|scope| scope.spawn(|| (self.hook)()).join().unwrap()) {
+        match std::thread::scope(|scope| scope.spawn(|| hook()).join().unwrap()) {
             true => Ok(()),
             false => Err(object_store::Error::Generic {
                 store: "test",
@@ -39,6 +60,7 @@ impl Hooked {
 impl ObjectStore for Hooked {
     async fn put_opts(&self, path: &Path, bytes: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.ask()?;
+        self.requests.lock().unwrap().puts += 1;
         if self.conflict.lock().unwrap().take_if(|it| it == path).is_some() {
             let (path, source) = (path.to_string(), "conflict".into());
             return Err(object_store::Error::AlreadyExists { path, source });
@@ -54,20 +76,42 @@ impl ObjectStore for Hooked {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.ask()?;
+        self.requests.lock().unwrap().gets += 1;
         self.objects.get_opts(path, options).await
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        let this = self.clone();
-        self.objects
-            .delete_stream(paths.map(move |path| this.ask().and(path)).boxed())
+        let (this, deleted) = (self.clone(), self.deleted.clone());
+        let paths = paths.map(move |path| this.ask().and(path));
+        let noted = paths.inspect_ok(move |path| deleted.lock().unwrap().push(path.clone()));
+        self.objects.delete_stream(noted.boxed())
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        match self.ask() {
-            Ok(()) => self.objects.list(prefix),
-            Err(error) => stream::iter([Err(error)]).boxed(),
+        self.list_with_offset(prefix, &Path::default())
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        after: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        if let Err(error) = self.ask() {
+            return stream::iter([Err(error)]).boxed();
         }
+        let is_passed = |path: &&Path| *path > after && prefix.is_none_or(|it| path.prefix_matches(it));
+        let markers = self.deleted.lock().unwrap().iter().filter(is_passed).count();
+        let (mut requests, is_aged) = (self.requests.lock().unwrap(), self.is_aged);
+        (requests.lists, requests.most_markers) = (requests.lists + 1, requests.most_markers.max(markers));
+        let dated = move |object: ObjectMeta| ObjectMeta {
+            last_modified: if is_aged {
+                UNIX_EPOCH.into()
+            } else {
+                object.last_modified
+            },
+            ..object
+        };
+        self.objects.list_with_offset(prefix, after).map_ok(dated).boxed()
     }
 
     async fn put_multipart_opts(&self, _: &Path, _: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {

@@ -8,4 +8,5 @@ mod doubts;
 mod faults;
 mod hooked;
 mod ranks;
+mod sites;
 mod support;

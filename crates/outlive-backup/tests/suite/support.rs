@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::{FutureExt, TryStreamExt};
 use object_store::memory::InMemory;
-use object_store::{ObjectMeta, ObjectStore};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use outlive::{OpenOptions, Primary, RegionSpec, Session};
-use outlive_backup::{Catalog, Event, Job, Restore, Result, Store, Stretch, verify};
+use outlive_backup::{Catalog, Event, Job, Plan, Restore, Result, Scope, Store, Stretch, verify};
+use outlive_layout::checksum::Checksum;
 use outlive_testing::Server;
 
 use crate::hooked::Hooked;
@@ -31,6 +32,14 @@ pub(crate) fn site() -> (Server, Site) {
     (server, site)
 }
 
+/// Runs a test on a backup of format 1, and on a new one.
+pub(crate) fn in_both_formats(test: impl Fn(Site)) {
+    for begin in [Site::in_format_1, |site| site] {
+        let (_server, site) = site();
+        test(begin(site));
+    }
+}
+
 impl Site {
     pub(crate) fn new(session: Session, objects: InMemory) -> Self {
         let objects = Arc::new(objects);
@@ -40,6 +49,27 @@ impl Site {
             objects,
             store,
             keep_for: None,
+        }
+    }
+
+    /// Begins the backup with a first head as release 0.1.0 writes it.
+    pub(crate) fn in_format_1(self) -> Self {
+        let head = b"\x04shop\x07\x01\0\0\0\0";
+        let summed = [&[1, 0, 1, 0][..], &(head.len() as u64).to_le_bytes(), head].concat();
+        let sum = Checksum::unseeded()
+            .with(&[0; 8])
+            .with(&1_u64.to_le_bytes())
+            .with(&summed);
+        let frame = [&b"OutlvBAK"[..], &sum.value().to_le_bytes(), &summed].concat();
+        now(self.objects.put(&"heads/000000000001".into(), frame.into()));
+        self
+    }
+
+    /// The backup's objects, for faults and counts.
+    pub(crate) fn bucket(&self) -> Hooked {
+        Hooked {
+            objects: self.objects.clone(),
+            ..Hooked::default()
         }
     }
 
@@ -60,10 +90,8 @@ impl Site {
         let count = AtomicUsize::new(0);
         let hook = Arc::new(move || hook(count.fetch_add(1, Ordering::Relaxed)));
         let hooked = Hooked {
-            objects: self.objects.clone(),
-            hook,
-            ignores_conditions: false,
-            conflict: Arc::default(),
+            hook: Some(hook),
+            ..self.bucket()
         };
         Self {
             store: Store::over(Arc::new(hooked), retry_for, Arc::default()).unwrap(),
@@ -97,6 +125,12 @@ impl Site {
             keep_for: self.keep_for,
             tell,
         }
+    }
+
+    pub(crate) fn plan(&self) -> Plan<'_> {
+        let mut plan = Plan::new(&self.session, Scope::Region(NAME), &self.store, &|_, _| ());
+        (plan.keep_for, plan.shorten) = (self.keep_for, true);
+        plan
     }
 
     /// Returns the events but for the progress.

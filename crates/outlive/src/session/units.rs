@@ -56,6 +56,20 @@ impl UnitSpec {
 }
 
 impl Session {
+    /// The ids of the units that hold a region, or vote on its mirrors. This needs only the right
+    /// to read the region.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchRegion`], [`Error::NoAccess`], [`Error::Unreachable`].
+    pub fn units_of(&self, name: &str) -> Result<Vec<Vec<u8>>> {
+        let opened = self.reader_grant(name, self.options.retry_for)?;
+        let members = opened.region.map(|region| region.members).unwrap_or_default();
+        Ok(match members.is_empty() {
+            true => vec![opened.unit],
+            false => members.into_iter().map(|member| member.unit).collect(),
+        })
+    }
+
     /// Adds a unit, which may then hold regions. Returns its identity.
     ///
     /// # Errors

@@ -138,8 +138,7 @@ fn a_follower_that_stands_by_for_another_sites_writer_has_failed() {
     shop(&other);
     let follower = following(&world, world.command(["--json"]), place, "backup.log");
     follower.stop();
-    // This closes the backup, so the other site is not refused.
-    world.ok(&["backup", "shop", "--to", place]);
+    other.ok(&["backup", "shop", "--to", place, "--take-over"]);
     let _rival = following(&other, other.command(["--json"]), place, "backup.log");
     follower.signal(Signal::CONT);
     eventually(|| has_alarm(&world, "a place of its own"));

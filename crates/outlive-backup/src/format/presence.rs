@@ -1,0 +1,37 @@
+//! The times at which a name had no state, because its region was empty or removed.
+
+use serde::{Deserialize, Serialize};
+
+/// Empty stretches that a head remembers. Each region that takes the name can add one.
+const MOST_STRETCHES: usize = 64;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Presence {
+    /// The last time at which there was nothing to store. For a site: when it was last described.
+    pub(crate) seen_ms: u64,
+    /// The region held nothing when it was last read.
+    pub(crate) is_empty: bool,
+    /// First and last times at which it held nothing, in order.
+    empty: Vec<(u64, u64)>,
+    /// When a site's backup found that no region has the name.
+    pub(crate) removed_ms: Option<u64>,
+}
+
+impl Presence {
+    pub(crate) fn note_empty(&mut self, since_ms: u64, until_ms: u64) {
+        self.empty.pop_if(|(first, _)| *first == since_ms);
+        self.empty.push((since_ms, until_ms));
+        self.empty
+            .drain(..self.empty.len().saturating_sub(MOST_STRETCHES));
+        (self.seen_ms, self.is_empty) = (until_ms, true);
+    }
+
+    pub(crate) fn was_empty(&self, at_ms: Option<u64>) -> bool {
+        let has = |at_ms| {
+            self.empty
+                .iter()
+                .any(|&(first, last)| (first..=last).contains(&at_ms))
+        };
+        at_ms.map_or(self.is_empty, has)
+    }
+}

@@ -1,0 +1,156 @@
+//! Decides whether a process may write to a place. A backup belongs to one site, and holds either
+//! one region or all of them.
+
+use std::sync::Arc;
+
+use outlive::RegionKind;
+use outlive_proto::formats;
+
+use super::{Plan, Scope, millis, roster};
+use crate::format::Head;
+use crate::format::commit::{Format, Root, State};
+use crate::store::heads::MOST_SKEW_MS;
+use crate::{Error, Result, now_ms};
+
+/// The format level of a site from which new backups have format 2.
+const LEVEL_OF_FORMAT_2: u32 = 2;
+/// Units by which a commit names its site. The most recently seen ones stay.
+const MOST_UNITS: usize = 32;
+
+/// The ids by which a site is recognised. Keys and names cannot tell a site from one that was
+/// restored from its backup, but units and regions get random ids when they are created.
+pub(super) struct Origin {
+    units: Vec<Vec<u8>>,
+    regions: Vec<[u8; 16]>,
+}
+
+impl Origin {
+    /// As much as the plan's identity may see.
+    pub(super) fn of(plan: &Plan<'_>) -> Result<Self> {
+        let mut units = match plan.scope {
+            Scope::Region(name) => plan.session.units_of(name)?,
+            Scope::Site(_) => Vec::new(),
+        };
+        units.extend(plan.session.status()?.units.into_iter().map(|unit| unit.id));
+        // The manager may not know the id of a unit that it has never reached.
+        units.retain(|id| id.iter().any(|byte| *byte != 0));
+        let regions = plan.session.regions()?.iter().map(|region| region.id.0).collect();
+        Ok(Self { units, regions })
+    }
+
+    /// One common id is enough, since a site replaces its units and regions one at a time.
+    pub(super) fn has_written<'a>(&self, root: &Root, heads: impl Iterator<Item = &'a Head>) -> bool {
+        if root.units.iter().any(|unit| self.units.contains(unit)) {
+            return true;
+        }
+        let mut tracks = heads.flat_map(|head| &head.tracks);
+        tracks.any(|track| self.regions.contains(&track.chain.region))
+    }
+}
+
+impl Plan<'_> {
+    /// Refuses a plan that cannot work, before it fences a writer that does.
+    pub(super) fn check(&self) -> Result<()> {
+        if !Self::INTERVALS.contains(&self.interval) {
+            return Err(Error::Refused(
+                "the time between commits must be from 100 ms to 30 s: a longer one would save nothing, since a backup also commits while it is idle".to_owned(),
+            ));
+        }
+        if self.store.folder().is_some_and(outlive_directory::is_kept) {
+            return Err(Error::Refused(format!(
+                "{} lies in a directory of `outlive run`, so the backup would fill a region, and be lost with it: name a place outside",
+                self.store.name()
+            )));
+        }
+        if self.store.is_encrypted() {
+            self.require_format_2("an encrypted backup")?;
+        }
+        match self.scope {
+            Scope::Site(describe) => {
+                self.require_format_2("a backup of the whole site")?;
+                describe(&roster::regions(self.session)?).map(drop)
+            }
+            Scope::Region(name) if self.session.describe(name)?.kind == RegionKind::Raw => {
+                Err(Error::Refused(format!(
+                    "region {name} is raw, so it has no commits to back up: copy its bytes with `outlive region read`"
+                )))
+            }
+            Scope::Region(name) => Ok(self.session.backup(name).map(drop)?),
+        }
+    }
+
+    /// Makes the `state` of a place that of this plan, or refuses to.
+    pub(super) fn admit(&self, state: &mut State, origin: &Origin, may_take_over: bool) -> Result<()> {
+        let (name, place) = (self.name(), self.store.name());
+        let is_used = state.heads.values().any(|head| head.has_times());
+        if !is_used && state.heads.keys().next().is_none_or(|held| held != name) {
+            *state = State::default();
+            if self.session.format_level()? >= LEVEL_OF_FORMAT_2 {
+                state.format = Format::Two;
+            }
+            state.heads.insert(name.to_owned(), Arc::new(Head::named(name)));
+        }
+        // The site's head comes first.
+        if let Some(held) = state.heads.keys().next().filter(|held| *held != name) {
+            let held = if state.is_site() {
+                "a whole site".to_owned()
+            } else {
+                format!("region {held}")
+            };
+            let own = if self.is_site() { "the whole site" } else { name };
+            return Err(Error::Refused(format!(
+                "{place} holds the backup of {held}: give {own} a place of its own"
+            )));
+        }
+        if !origin.has_written(&state.root, state.heads.values().map(Arc::as_ref)) {
+            if is_used && !may_take_over {
+                return Err(self.other_site());
+            }
+            if is_used && state.format == Format::Two {
+                self.require_format_2("continuing this backup")?;
+            }
+            disown(state);
+        }
+        if state
+            .heads
+            .values()
+            .any(|head| head.known_ms() > now_ms() + MOST_SKEW_MS)
+        {
+            return Err(Error::Refused(format!(
+                "the backup in {place} ends in the future, so new states would get wrong times: correct this host's clock, or back up to a new place"
+            )));
+        }
+        let Root {
+            units, keep_for_ms, ..
+        } = &mut state.root;
+        for unit in origin.units.iter().rev() {
+            units.retain(|known| known != unit);
+            units.insert(0, unit.clone());
+        }
+        units.truncate(MOST_UNITS);
+        *keep_for_ms = self.keep_for.map(millis);
+        Ok(())
+    }
+
+    pub(super) fn other_site(&self) -> Error {
+        Error::Refused(format!(
+            "the backup in {} belongs to another site: give each site a place of its own or, if this site replaces that one for good, run this once with --take-over",
+            self.store.name()
+        ))
+    }
+
+    fn require_format_2(&self, feature: &str) -> Result<()> {
+        formats::require(self.session.format_level()?, LEVEL_OF_FORMAT_2, feature)
+            .map_err(|error| Error::Refused(error.message))
+    }
+}
+
+/// Forgets the ids by which the site before would be recognised.
+fn disown(state: &mut State) {
+    state.root.units.clear();
+    for head in state.heads.values_mut() {
+        for track in &mut Arc::make_mut(head).tracks {
+            track.chain.region = Default::default();
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Which regions of a site are stored under their own names. Ranks and shards are stored with the
+//! checkpoint that they belong to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outlive::{Content, RegionKind, RegionView, Session};
+
+use crate::format::commit::Heads;
+use crate::{Result, family};
+
+#[derive(Default)]
+pub(super) struct Roster<'a> {
+    /// Each name with the time at which its region was created.
+    pub(super) names: BTreeMap<&'a str, u64>,
+    /// Regions that may turn out to belong to a checkpoint which has not been read yet.
+    pub(super) postponed: BTreeSet<&'a str>,
+}
+
+/// The site's regions, without those that are being filled to replace another.
+pub(super) fn regions(session: &Session) -> Result<Vec<RegionView>> {
+    let mut regions = session.regions()?;
+    regions.retain(|region| !family::is_temporary(&region.name));
+    Ok(regions)
+}
+
+impl<'a> Roster<'a> {
+    pub(super) fn new(regions: &'a [RegionView], heads: &Heads, was_read: impl Fn(&str) -> bool) -> Self {
+        let checkpoints = regions.iter().filter(|it| it.kind == RegionKind::Checkpoint);
+        let checkpoints: BTreeMap<_, _> = checkpoints.map(|it| (it.name.as_str(), it)).collect();
+        let (mut roster, mut members) = (Self::default(), BTreeSet::new());
+        // In the order of names, a checkpoint comes before its members.
+        for (&name, region) in &checkpoints {
+            let parent = family::possible_parent(name).filter(|parent| roster.names.contains_key(parent));
+            let is_declared = parent.is_some_and(|parent| {
+                let is_group = checkpoints[parent].purpose.content == Some(Content::Group);
+                region.purpose.parent == parent
+                    && (is_group || family::suffix_of(parent, name, None).is_some())
+            });
+            if is_declared || members.contains(name) {
+                continue;
+            }
+            let may_belong = region.purpose.content.is_none() || !region.purpose.parent.is_empty();
+            if may_belong && !heads.contains_key(name) && parent.is_some_and(|parent| !was_read(parent)) {
+                roster.postponed.insert(name);
+                continue;
+            }
+            roster.names.insert(name, region.created_unix_ms);
+            let parts = heads
+                .get(name)
+                .and_then(|head| head.current.as_ref())
+                .map_or(&[][..], |span| &span.parts);
+            if parts
+                .first()
+                .is_some_and(|first| first.chain.region == region.id.0)
+            {
+                members.extend(parts.iter().map(|part| format!("{name}{}", part.suffix)));
+            }
+        }
+        roster
+    }
+}
