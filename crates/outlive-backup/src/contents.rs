@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::format::commit::{SITE, State};
 use crate::format::frame::{self, Kind};
+use crate::format::purpose::Purpose;
 use crate::format::{Entry, Head};
 use crate::store::{heads, index};
 use crate::{Catalog, Error, Result, Store, Stretch};
@@ -45,6 +46,10 @@ impl Contents {
     /// The retention of the last writer. Release 0.1.0 records none.
     pub fn keep_for(&self) -> Option<Duration> {
         self.state.root.keep_for_ms.map(Duration::from_millis)
+    }
+
+    pub(crate) fn purpose(&self) -> Option<Purpose> {
+        self.state.root.purpose.clone()
     }
 
     /// Every region that has a state, by name, also those that were removed since.

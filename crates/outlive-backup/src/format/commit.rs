@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::frame::{self, Kind};
 use super::pack::Loose;
+use super::purpose::Purpose;
 use super::{Head, Id, optional};
 use crate::Result;
 
@@ -47,6 +48,8 @@ pub(crate) struct Root {
     /// The ids of units of the site to which the backup belongs.
     pub(crate) units: Vec<Vec<u8>>,
     pub(crate) keep_for_ms: Option<u64>,
+    /// In the backup of one region: its purpose when it was last seen.
+    pub(crate) purpose: Option<Purpose>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

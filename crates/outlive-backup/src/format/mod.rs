@@ -8,6 +8,7 @@ mod history;
 pub(crate) mod layer;
 pub(crate) mod pack;
 mod presence;
+pub(crate) mod purpose;
 
 use std::fmt;
 use std::ops::RangeInclusive;

@@ -84,19 +84,6 @@ impl<'a> Describer<'a> {
         Ok(description.encode())
     }
 
-    /// Describes only these regions, which needs no administrator.
-    pub fn regions(regions: &[RegionView]) -> Vec<u8> {
-        let regions = regions
-            .iter()
-            .map(|it| (it.name.clone(), Settings::of(it)))
-            .collect();
-        Description {
-            regions,
-            ..Description::default()
-        }
-        .encode()
-    }
-
     fn become_reader(&self, name: &str, region: &mut Settings) -> outlive::Result<()> {
         if !(region.is_raw
             || region.owners.contains(&self.identity)

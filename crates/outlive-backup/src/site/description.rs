@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::purpose::Purpose;
 use crate::{Contents, Error, Result};
 
 /// Nothing in it changes by itself, because each change is stored.
@@ -45,18 +46,6 @@ pub(super) struct Layout {
     pub(super) keep_for_s: u64,
 }
 
-/// As in the catalog, with its codes.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Purpose {
-    pub(super) content: u64,
-    pub(super) parent: String,
-    pub(super) duty: u64,
-    pub(super) members: u64,
-    pub(super) is_paused: bool,
-    pub(super) max_backup_age_s: u64,
-}
-
 #[derive(Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) name: String,
@@ -80,7 +69,21 @@ impl Description {
     /// The description at a time, or else the newest one. For a time that has none, the nearest.
     pub(super) fn at(contents: &Contents, at_ms: Option<u64>) -> Result<Self> {
         let Some(known) = contents.described() else {
-            return Ok(Self::default());
+            // The backup of one region has only its purpose.
+            let only = contents.catalogs().zip(contents.purpose());
+            let only = only.map(|(catalog, purpose)| {
+                (
+                    catalog.name().to_owned(),
+                    Settings {
+                        purpose,
+                        ..Settings::default()
+                    },
+                )
+            });
+            return Ok(Self {
+                regions: only.collect(),
+                ..Self::default()
+            });
         };
         let bytes = contents.description(at_ms.map(|at_ms| at_ms.max(known.from_ms).min(known.until_ms)))?;
         // The parser's message may quote the key.

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use outlive::{AccessRight, Content, Duty, RegionKind, RegionSpec, RegionView, Session};
+use outlive::{AccessRight, RegionKind, RegionSpec, RegionView, Session};
 use outlive_proto::v1::RegionPurpose;
 
-use super::description::{Layout, Purpose, Settings};
+use super::description::{Layout, Settings};
 use crate::Result;
 use crate::format::layer;
 
 impl Settings {
     pub(super) fn of(region: &RegionView) -> Self {
         let is_chosen = region.copies > 1 || region.single_copy.as_ref().is_some_and(|it| it.is_intended);
-        let purpose = &region.purpose;
+
         Self {
             id: region.id.0,
             is_raw: region.kind == RegionKind::Raw,
@@ -26,14 +26,7 @@ impl Settings {
             min_copies: region.min_copies,
             owners: region.may_own.clone(),
             readers: region.may_read.clone(),
-            purpose: Purpose {
-                content: purpose.content.map_or(0, Content::code),
-                parent: purpose.parent.clone(),
-                duty: purpose.duty.map_or(0, Duty::code),
-                members: purpose.members,
-                is_paused: purpose.is_paused,
-                max_backup_age_s: purpose.max_backup_age.map_or(0, |age| age.as_secs()),
-            },
+            purpose: (&region.purpose).into(),
         }
     }
 

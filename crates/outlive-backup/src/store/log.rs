@@ -18,6 +18,7 @@ use crate::format::Id;
 use crate::format::commit::{self, Format, Heads, Level, State};
 use crate::format::frame::{self, Kind};
 use crate::format::pack::Loose;
+use crate::format::purpose::Purpose;
 use crate::{Error, Result};
 
 /// Commits that stay, in case the newest is damaged. Older ones go when there are as many.
@@ -100,9 +101,16 @@ impl Log {
     }
 
     /// Makes this the newest state. After an error the log is of no more use.
-    pub(crate) fn commit(&mut self, heads: Heads, loose: Loose, occasion: Occasion) -> Result<()> {
+    pub(crate) fn commit(
+        &mut self,
+        heads: Heads,
+        loose: Loose,
+        purpose: Option<Purpose>,
+        occasion: Occasion,
+    ) -> Result<()> {
         let state = &mut self.newest.state;
         (state.heads, state.loose) = (heads, loose);
+        state.root.purpose = purpose.or(state.root.purpose.take());
         state.root.is_closed = matches!(occasion, Occasion::End | Occasion::EndLean);
         self.append(match occasion {
             Occasion::Routine | Occasion::Expiry => Level::Single,

@@ -87,6 +87,7 @@ impl<'a> Ledger<'a> {
     pub(super) fn claim(plan: &'a Plan<'a>, report: &'a Report) -> Result<Self> {
         let origin = Origin::of(plan)?;
         Clock::checked(plan)?;
+        report.learn_purpose(plan);
         // Only once, or two sites would take a backup from each other for ever.
         let may_take_over = plan.takes_over && !report.facts().has_claimed;
         let log = Log::claim(plan.store, |state| plan.admit(state, &origin, may_take_over))?;
@@ -298,7 +299,8 @@ impl<'a> Ledger<'a> {
         let ((unpublished, below), loose) = (self.outbox.unpublished(), self.store.view().loose());
         drop(book);
 
-        if let Err(error) = log.commit(heads, loose, occasion) {
+        let purpose = self.report.facts().purpose.clone();
+        if let Err(error) = log.commit(heads, loose, purpose, occasion) {
             let is_emptied =
                 matches!(error, Error::Damaged(_)) && heads::are_gone(&self.store).unwrap_or(false);
             let interrupted = self.fail(error);

@@ -12,6 +12,7 @@ use outlive_proto::with_causes;
 
 use super::{Event, Plan, now_ms, spawn};
 use crate::format::commit::{Heads, SITE};
+use crate::format::purpose::Purpose;
 use crate::format::{Head, layer};
 use crate::{Error, Result, lock};
 
@@ -70,6 +71,8 @@ pub(super) struct Facts {
     /// Whether this process has claimed the store, and knows no successor.
     is_writer: bool,
     pub(super) has_claimed: bool,
+    /// In the backup of one region: its purpose, for the next commit.
+    pub(super) purpose: Option<Purpose>,
     /// When the user was last told of a failure that has not ended.
     told: Option<Instant>,
     /// Reports in a row that the manager has not taken.
@@ -103,6 +106,17 @@ impl Report {
             .next();
         facts.loss = present.find_map(|head| head.history.before_loss_ms().map(|ms| (head.name.clone(), ms)));
         facts.advanced = Some(Instant::now());
+    }
+
+    /// Asks only a manager that has taken the last report, so as not to wait for an absent one.
+    pub(super) fn learn_purpose(&self, plan: &Plan<'_>) {
+        let is_heard = self.facts().unheard == 0;
+        if is_heard
+            && !self.is_site
+            && let Ok(region) = plan.session.describe(plan.name())
+        {
+            self.facts().purpose = Some((&region.purpose).into());
+        }
     }
 
     pub(super) fn stand_by(&self) {
@@ -150,6 +164,7 @@ impl Report {
                     report.send(plan, follows);
                     if follows {
                         report.tell(plan);
+                        report.learn_purpose(plan);
                     }
                 }
             };

@@ -36,7 +36,7 @@ const SITE: &str = "the site";
 /// If two of these commands have the same target, the one that started later writes. An earlier one
 /// with --follow waits until the later one exits or falls silent.
 ///
-/// Missing objects are noticed at the start, at least hourly and at the end, and all objects are
+/// Missing objects are noticed at the start, regularly and at the end, and all objects are
 /// reread once a week. If the newest stored state is damaged, it is copied again.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
@@ -130,13 +130,13 @@ impl Backup {
         };
         let warn = |text: &str| printer.warn(text);
         let tell = |region: &str, event| printer.event(region, event);
-        let describer = self
-            .all
-            .then(|| Describer::new(session, store, &warn))
-            .transpose()?;
-        let describe = |regions: &[RegionView]| match &describer {
-            Some(describer) => describer.site(regions),
-            None => Ok(Describer::regions(regions)),
+        let describe;
+        let scope = if let Some(name) = name {
+            Scope::Region(name)
+        } else {
+            let describer = Describer::new(session, store, &warn)?;
+            describe = move |regions: &[RegionView]| describer.site(regions);
+            Scope::Site(&describe)
         };
         if let Some(age) = self.max_age {
             session.expect_backups(name.unwrap_or(WHOLE_SITE), age)?;
@@ -145,12 +145,7 @@ impl Backup {
                 .output
                 .note("give a scheduled backup --max-age, so that `outlive status` notices when it stops");
         }
-        let mut plan = Plan::new(
-            session,
-            name.map_or(Scope::Site(&describe), Scope::Region),
-            store,
-            &tell,
-        );
+        let mut plan = Plan::new(session, scope, store, &tell);
         (plan.keep_for, plan.shorten) = (self.keep.keep_for, self.keep.shorten);
         (plan.takes_over, plan.accepts_loss) = (self.take_over, self.accept_loss);
         plan.interval = self.every.unwrap_or(plan.interval);

@@ -12,7 +12,7 @@ pub(crate) mod owner;
 pub(crate) mod parts;
 pub(crate) mod pending_names;
 pub(crate) mod placement;
-mod purpose;
+pub(crate) mod purpose;
 pub(crate) mod store;
 pub(crate) mod trust_faults;
 mod trust_status;

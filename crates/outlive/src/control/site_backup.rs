@@ -49,7 +49,7 @@ impl Session {
     where
         Q: Clone + Send + 'static,
         A: Send + 'static,
-        F: Fn(SiteBackupClient<Channel>, Q) -> Fut + Send + 'static,
+        F: Fn(SiteBackupClient<Channel>, Q) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<Response<A>, Status>> + Send,
     {
         let client = self.control().site_backup.clone();

@@ -1,0 +1,27 @@
+//! What a region was declared to be for, with the codes of the catalog.
+
+use outlive::{Content, Duty, PurposeView};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Purpose {
+    pub(crate) content: u64,
+    pub(crate) parent: String,
+    pub(crate) duty: u64,
+    pub(crate) members: u64,
+    pub(crate) is_paused: bool,
+    pub(crate) max_backup_age_s: u64,
+}
+
+impl From<&PurposeView> for Purpose {
+    fn from(purpose: &PurposeView) -> Self {
+        Self {
+            content: purpose.content.map_or(0, Content::code),
+            parent: purpose.parent.clone(),
+            duty: purpose.duty.map_or(0, Duty::code),
+            members: purpose.members,
+            is_paused: purpose.is_paused,
+            max_backup_age_s: purpose.max_backup_age.map_or(0, |age| age.as_secs()),
+        }
+    }
+}
