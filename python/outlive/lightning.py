@@ -363,7 +363,14 @@ class CheckpointIO(plugins.CheckpointIO):
         _shelf.set_copies(session, found, copies)
         size = len(data)
         with _shelf.open_annex(
-            session, name, found, owner=self._claim.job, copies=copies, slots=_SLOTS, size=size
+            session,
+            name,
+            found,
+            parent=self.name,
+            owner=self._claim.job,
+            copies=copies,
+            slots=_SLOTS,
+            size=size,
         ) as region:
             # Again: a successor that comes after this check takes the region from this job.
             self._claim.own()

@@ -204,7 +204,14 @@ class Steps:
         session, copies = self.claim.session, self.claim.copies_of_annexes()
         _shelf.set_copies(session, found, copies)
         return _shelf.open_annex(
-            session, name, found, owner=self.claim.job, copies=copies, slots=slots, size=size
+            session,
+            name,
+            found,
+            parent=self.claim.name,
+            owner=self.claim.job,
+            copies=copies,
+            slots=slots,
+            size=size,
         )
 
     def _check_job(self, coordinator: str | None) -> None:

@@ -98,22 +98,17 @@ def open_region(  # noqa: PLR0913
     *,
     owner: str,
     copies: int,
+    parent: str = "",
     take_over: bool = True,
     slots: int = 2,
     size: int = 0,
 ) -> outlive.Region:
     """Open the region if it is still as it was `found`, or make one for snapshots of this size."""
+    declared: dict[str, Any] = {"owner": owner, "content": "group", "parent": parent}
     if found is not None:
-        return session.open(name, take_over=take_over, since=found, **_declared(name, owner))
+        return session.open(name, take_over=take_over, since=found, **declared)
     room, total = _sizes(slots, size)
-    return session.open(
-        name, size=total, slots=slots, max_snapshot=room, copies=copies, **_declared(name, owner)
-    )
-
-
-def _declared(name: str, owner: str) -> dict[str, Any]:
-    annex = re.fullmatch(r"(.+)\+(?:shard\d+|file-\w+)", name)
-    return {"owner": owner, "content": "group", "parent": annex[1] if annex else ""}
+    return session.open(name, size=total, slots=slots, max_snapshot=room, copies=copies, **declared)
 
 
 def create_all(session: outlive.Session, sizes: Mapping[str, int], slots: int, copies: int) -> None:
@@ -161,6 +156,7 @@ def open_annex(  # noqa: PLR0913
     name: str,
     found: outlive.RegionInfo | None,
     *,
+    parent: str,
     owner: str,
     copies: int,
     slots: int,
@@ -168,10 +164,13 @@ def open_annex(  # noqa: PLR0913
 ) -> outlive.Region:
     """As `open_region`. A damaged snapshot does not prevent the saves that replace it."""
     try:
-        return open_region(session, name, found, owner=owner, copies=copies, slots=slots, size=size)
+        return open_region(
+            session, name, found, parent=parent, owner=owner, copies=copies, slots=slots, size=size
+        )
     except outlive.Corrupt as error:
         warnings.warn(f"region {name} goes on past a damaged snapshot: {error}", stacklevel=2)
-    return session.stand_by(name, **_declared(name, owner)).take_over(accept_loss=True).region
+    standby = session.stand_by(name, owner=owner, content="group", parent=parent)
+    return standby.take_over(accept_loss=True).region
 
 
 def set_copies(session: outlive.Session, found: outlive.RegionInfo | None, copies: int) -> None:
