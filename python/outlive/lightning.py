@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import gc
+import importlib.util
 import inspect
 import io
 import json
@@ -31,17 +32,21 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import torch
 import torch.distributed as dist
-from lightning.pytorch import plugins
-from lightning.pytorch.utilities import rank_zero_only
 
 import outlive
-from outlive import _room
+from outlive import _room, _versions
 from outlive._checkpoint import _claim, _files, _shelf
 from outlive._run import _signals
 from outlive._state import _filling
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+# Lightning is published under two names, with the same interface.
+if TYPE_CHECKING or importlib.util.find_spec("lightning"):
+    import lightning.pytorch as pl
+else:
+    import pytorch_lightning as pl
 
 # How the list of checkpoints begins, with the version of its format.
 _LIST = b"outlive.lightning 2\n"
@@ -75,7 +80,7 @@ class _List(NamedTuple):
     """The label of each path's snapshot, in the order in which they were saved."""
 
 
-class CheckpointIO(plugins.CheckpointIO):
+class CheckpointIO(pl.plugins.CheckpointIO):
     """Saves, loads and removes checkpoints for a `Trainer` or `Fabric`, by their paths.
 
     The name belongs to the job that opened it last. Its first save stops an earlier job, whose
@@ -95,6 +100,7 @@ class CheckpointIO(plugins.CheckpointIO):
         `take_over` writes them even if another job has done so since this process last did, and
         replaces those whose files this host lacks.
         """
+        _versions.require(pl, _versions.LIGHTNING)
         super().__init__()
         self.name = name
         self.session = session or outlive.connect()
@@ -109,10 +115,10 @@ class CheckpointIO(plugins.CheckpointIO):
         self._resumed_among: set[str] | None = None
         # The path and label that `latest` has given, until the next load or save.
         self._offered: tuple[str | None, str | None] | None = None
-        # The package `pytorch_lightning` has the same interface under another name.
+        # Where both packages are installed, the program may use `pytorch_lightning`.
         if twin := sys.modules.get("lightning_fabric.plugins"):
             twin.CheckpointIO.register(CheckpointIO)
-        if not getattr(rank_zero_only, "rank", 0):
+        if not getattr(pl.utilities.rank_zero_only, "rank", 0):
             self._claim.reserve()
 
     def paths(self) -> list[str]:
@@ -164,7 +170,7 @@ class CheckpointIO(plugins.CheckpointIO):
             raise TypeError(message)
         key = _key(path)
         if _is_scratch(key):
-            plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
+            pl.plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
             return
         # The folder comes first: Lightning may put a link there during the save.
         Path(key).parent.mkdir(parents=True, exist_ok=True)
@@ -209,6 +215,9 @@ class CheckpointIO(plugins.CheckpointIO):
         A file is loaded as it is. If it is missing, the run's missing files are restored first.
         """
         key = _key(path)
+        if weights_only is None and _versions.is_before(pl, "2.6"):
+            # Such a Trainer has no `weights_only`, and expects its hyperparameters to be unpickled.
+            weights_only = False
         with _changing():
             self._check_ranks_agree(key)
             for _ in range(_LOAD_ATTEMPTS - 1):

@@ -2,8 +2,10 @@ import argparse
 import itertools
 import os
 import pickle
+import runpy
 import shutil
 import signal
+import sys
 from pathlib import Path
 
 import pytest
@@ -476,6 +478,20 @@ def test_the_trainer_of_pytorch_lightning_takes_the_plugin(make):
     checkpoints = make()
     trainer = twin.Trainer(plugins=[checkpoints], accelerator="cpu", logger=False)
     assert trainer.strategy.checkpoint_io is checkpoints
+
+
+def test_pytorch_lightning_is_enough(monkeypatch):
+    twin = pytest.importorskip("pytorch_lightning")
+    for module in ("lightning", "lightning.pytorch"):
+        monkeypatch.setitem(sys.modules, module, None)
+    plugin = runpy.run_path(outlive.lightning.__file__)["CheckpointIO"]
+    assert twin.plugins.CheckpointIO in plugin.__mro__
+
+
+def test_an_old_lightning_is_refused(make, monkeypatch):
+    monkeypatch.setattr(lightning.pytorch, "__version__", "1.9.5")
+    with pytest.raises(outlive.Invalid, match=r"lightning 2\.0 or newer, and 1\.9\.5 is"):
+        make()
 
 
 @pytest.mark.parametrize("file", ["", "x" * 300], ids=["folder", "long"])
