@@ -10,25 +10,27 @@ job that resumes writes the saved step to a temporary folder once, and the Train
 from __future__ import annotations
 
 import json
-import sys
 import tempfile
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import torch.distributed as dist
-from transformers import TrainerCallback
-from transformers.trainer_callback import ExportableState
+import transformers
+from transformers import TrainerCallback, trainer_callback
 
 import outlive
 import outlive.torch
+from outlive import _versions
 from outlive._run import _parts
-from outlive._trainer import _folder
-from outlive._trainer._order import Order, refuse_places
+from outlive._trainer import _base, _folder
+from outlive._trainer._adapters import Adapters
+from outlive._trainer._order import Order, refuse_places, warn_of_lost_place
 from outlive._trainer._parts import TrainerParts
 
 if TYPE_CHECKING:
     import os
+    from collections.abc import Callable
 
     import torch
     from transformers import Trainer
@@ -51,7 +53,14 @@ _CHECKPOINTING = (
 )
 
 
-def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> str | None:  # noqa: ANN401
+def resume(
+    trainer: Trainer,
+    name: str,
+    *,
+    every: int = 1,
+    keep_base: bool = False,
+    **options: Any,  # noqa: ANN401
+) -> str | None:
     """Add a callback that saves `every` so many steps. Return the `resume_from_checkpoint`.
 
     That is None for a new run. Call it on every rank, before each `trainer.train`. The `options`
@@ -60,6 +69,10 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
 
     The step at which the training ends is always saved. A run that has reached its last step, or
     that an evaluation has stopped early, trains no further unless you raise the number of steps.
+
+    Of a model with adapters (PEFT), a step keeps only checksums of the frozen base model, and a
+    resume over another one raises `outlive.Invalid`. If the program cannot build the same weights
+    again, pass `keep_base=True`: from then on, every step of the run has all weights.
 
     While the server is away, it warns, trains on, and tries again after 1, 2, 4 and at most 64
     steps, as `every` allows. Only the last save raises `outlive.Unreachable`.
@@ -74,6 +87,7 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     Loaders, iterable datasets and torchdata's samplers would skip twice, and are refused as parts.
     Another `seed` gives other batches, as with the Trainer's checkpoints, and a warning.
     """
+    _versions.require(transformers, _versions.TRANSFORMERS)
     if every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
         raise ValueError(message)
@@ -85,7 +99,7 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
     trainer.pop_callback(_Ahead)
-    callback = _Callback(trainer, name, every, options)
+    callback = _Callback(trainer, name, every, options, keep_base=keep_base)
     trainer.callback_handler.callbacks.insert(0, _Ahead(callback))
     trainer.add_callback(callback)
     return callback.folder.name if callback.folder else None
@@ -100,8 +114,8 @@ def export(
 ) -> None:
     """Write the last step, or a kept one, as a checkpoint for `Trainer` and `from_pretrained`.
 
-    A model with adapters (peft) gets no configuration, so `from_pretrained` refuses the folder:
-    build that model, and give `pytorch_model.bin` to its `load_state_dict`.
+    Adapters are written for `PeftModel.from_pretrained`, unless release 0.1.0 has saved the step.
+    `pytorch_model.bin` has all weights of the step, for the model's `load_state_dict`.
 
     A run keeps neither the tokenizer nor `training_args.bin`. Further parts, as rank 0 has them, go
     into `parts.pt`, which the Trainer does not load. It warns of a tokenizer and of parts.
@@ -116,6 +130,8 @@ class _Trained:
     def __init__(self, trainer: Any) -> None:  # noqa: ANN401
         self._trainer = trainer
         self.order = Order()
+        self.adapters = Adapters(trainer)
+        self.base = _base.Base({})
         # The optimizer is made for these. A callback may freeze some later.
         self._trained_first = _trained_names(trainer.model)
         self.loaded: dict[str, Any] | None = None
@@ -129,9 +145,13 @@ class _Trained:
         return self._trainer.model
 
     def state_dict(self) -> dict[str, Any]:
+        contents, trained = _folder.contents(self._trainer), _trained_names(self._trainer.model)
+        self.base.remove_from(contents["model"], set(trained))
         return {
-            **_folder.contents(self._trainer),
-            "trained": _trained_names(self._trainer.model),
+            **contents,
+            "adapters": self.adapters.state(),
+            "base": self.base.checksums,
+            "trained": trained,
             "trained_first": self._trained_first,
             "stopped_before": self.stopped_before,
             "has_batches": self.has_batches,
@@ -140,9 +160,9 @@ class _Trained:
 
     def load_state_dict(self, state_dict: dict[str, Any], /) -> None:
         """Refuse another model. The Trainer would only warn, and after the name was taken."""
-        model = self._trainer.model
-        present, saved = _shapes(model.state_dict()), _shapes(state_dict["model"])
-        other = {key for key, _ in present ^ saved}
+        weights, checksums = self._trainer.model.state_dict(), state_dict.get("base", {})
+        present, saved = _shapes(weights), _shapes(state_dict["model"])
+        other = {key for key, _ in present ^ saved if key not in checksums}
         first = state_dict.get("trained_first", state_dict["trained"])
         if set(self._trained_first) != set(state_dict["trained"]):
             other |= set(self._trained_first) ^ set(first)
@@ -152,8 +172,26 @@ class _Trained:
                 f"{len(other)} differ, such as {min(other)}"
             )
             raise outlive.Invalid(message)
+        # A run that takes over from a living job loads twice.
+        if self.base.checksums != checksums:
+            self.base = _base.Base(weights, checksums)
+        self.base.require(checksums)
+        self.adapters.load(state_dict.get("adapters", {}))
         self.loaded, self._trained_first = state_dict, first
         self.order.load(state_dict)
+
+    def leave_base_out(self, run: _Run) -> None:
+        """Choose the weights that a new run does not save."""
+        if not (keys := self.adapters.base_keys()):
+            return
+        if run.format_level() >= _base.FORMAT_LEVEL:
+            self.base = _base.Base(self._trainer.model.state_dict(), keys)
+            return
+        message = (
+            f"run {run.name} saves the frozen base model with every step, so that the previous "
+            "release can resume it: runs that begin after `outlive upgrade finish` leave it out"
+        )
+        warnings.warn(message, stacklevel=4)
 
 
 class _Run(outlive.torch.Run):
@@ -164,6 +202,9 @@ class _Run(outlive.torch.Run):
     @property
     def has_lost_rank(self) -> bool:
         return self._saver.ranks.has_lost_one
+
+    def format_level(self) -> int:
+        return self._session.format_level()
 
     def refuse_if_replaced(self) -> None:
         with self._using():
@@ -180,11 +221,14 @@ class _Callback(TrainerCallback):
     A restart repeats the events before that point, so the user's parts are loaded after each.
     """
 
-    def __init__(self, trainer: Trainer, name: str, every: int, options: dict[str, Any]) -> None:
+    def __init__(
+        self, trainer: Trainer, name: str, every: int, options: dict[str, Any], *, keep_base: bool
+    ) -> None:
         self._trainer = trainer
         self._every = every
         self._best: int | None = None
-        self._fetch = trainer.get_batch_samples
+        # The Trainer's methods that `_wrap` has replaced: the original and its wrapper.
+        self._wrapped: dict[str, tuple[object, object]] = {}
         # The steps that are not saved, since an attempt has met an outage.
         self._pause = range(0)
         self.folder: tempfile.TemporaryDirectory[str] | None = None
@@ -205,24 +249,44 @@ class _Callback(TrainerCallback):
         # The folder of a step that ended an epoch, until the next epoch has begun.
         self._between_epochs: str | None = None
         self._had_batches = saved is not None and saved.get("has_batches", False)
-        if saved is not None:
-            try:
+        self._left_out = set(part.base.checksums)
+        try:
+            if keep_base:
+                part.base = _base.Base({})
+            elif saved is None:
+                part.leave_base_out(self._run)
+            if saved is not None:
                 self._run.parts.unload_generators()
                 self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
                 _folder.write(saved, Path(self.folder.name))
                 if float(json.loads(saved["progress"])["epoch"] or 0).is_integer():
                     self._between_epochs = self.folder.name
                 self._finish = _Finish(trainer, name, self._step, saved.get("stopped_before", 0))
-            except BaseException:
-                self.close()
-                raise
+        except BaseException:
+            self.close()
+            raise
+        if self._left_out:
+            self._wrap("_issue_warnings_after_load", self._excuse_base)
+        # This brings the weights of another step, in transformers 4 before the last `on_log`.
+        self._wrap("_load_best_model", self._save_last)
         if not _skips_data(trainer):
-            vars(trainer)["get_batch_samples"] = self._save_and_fetch
+            # Save while a part that keeps the place in the data has not passed the next batches.
+            self._wrap("get_batch_samples", lambda *_, **__: self._save_if_due(has_batches=False))
 
-    def _save_and_fetch(self, *arguments: Any, **options: Any) -> object:  # noqa: ANN401
-        """Save while a part that keeps the place in the data has not passed the next batches."""
-        self._save_if_due(has_batches=False)
-        return self._fetch(*arguments, **options)
+    def _wrap(self, method: str, first: Callable[..., None]) -> None:
+        """Call `first` before a method of the Trainer that has no event, until `close`."""
+        original = getattr(self._trainer, method)
+
+        def wrapper(*arguments: object, **options: object) -> object:
+            first(*arguments, **options)
+            return original(*arguments, **options)
+
+        self._wrapped[method] = original, wrapper
+        setattr(self._trainer, method, wrapper)
+
+    def _excuse_base(self, load: Any) -> None:  # noqa: ANN401
+        """Keep the Trainer from logging the base model's weights as missing."""
+        load.missing_keys[:] = [key for key in load.missing_keys if key not in self._left_out]
 
     def before_training(self) -> None:
         """Get behind the callbacks that were added since, also by the Trainer's own load."""
@@ -250,12 +314,8 @@ class _Callback(TrainerCallback):
         if self._finish and self._finish.skipped_epochs and self.folder:
             state.num_train_epochs = self._finish.skipped_epochs
             self._trainer._load_rng_state(self.folder.name)  # noqa: SLF001
-        elif state.num_train_epochs == sys.maxsize and (state.epoch or 0) > 1:
-            message = (
-                f"run {self._run.name} goes on with other batches than an undisturbed one: the "
-                "Trainer finds its place in a later epoch only if the dataset has a `__len__`"
-            )
-            warnings.warn(message, stacklevel=2)
+        elif step:
+            warn_of_lost_place(self._trainer, self._run.name)
 
     def before_epoch(self) -> None:
         self._epoch_has_steps = False
@@ -328,21 +388,21 @@ class _Callback(TrainerCallback):
             self._save()
 
     def on_log(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        # The last event before `load_best_model_at_end` brings the weights of another step.
+        # The last event before other callbacks end the training, which a restart repeats.
         # Not the event's `logs`, from which earlier callbacks remove keys.
         if any(map(_folder.SUMMARY.issubset, self._trainer.state.log_history[-1:])):
             self._save_last()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        if not self._trainer.args.load_best_model_at_end:
-            # A subclass of the Trainer may keep its logs from the callbacks.
-            self._save_last()
+        # A subclass of the Trainer may keep its logs from the callbacks.
+        self._save_last()
         self.close()
 
     def close(self) -> None:
         self._is_closed = True
-        if self._trainer.get_batch_samples == self._save_and_fetch:
-            vars(self._trainer)["get_batch_samples"] = self._fetch
+        for method, (original, wrapper) in self._wrapped.items():
+            if getattr(self._trainer, method) is wrapper:
+                setattr(self._trainer, method, original)
         finish, self._finish = self._finish, None
         if finish is not None:
             finish.remove()
@@ -469,7 +529,8 @@ def _check_parts_stay(trainer: Any, options: dict[str, Any]) -> None:  # noqa: A
     if not trainer.args.restore_callback_states_from_checkpoint:
         return
     for key, part in options.items():
-        if isinstance(part, ExportableState) and part in trainer.callback_handler.callbacks:
+        is_exportable = isinstance(part, trainer_callback.ExportableState)
+        if is_exportable and part in trainer.callback_handler.callbacks:
             message = (
                 f"the Trainer replaces the callback {key} when it resumes, and the new one would "
                 "be neither loaded nor saved: turn `restore_callback_states_from_checkpoint` off, "

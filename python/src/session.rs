@@ -343,6 +343,11 @@ impl Session {
         Ok(regions.into_iter().map(RegionInfo).collect())
     }
 
+    /// The site's format level, which says which formats may be written. It only rises.
+    fn format_level(&self, py: Python<'_>) -> PyResult<u32> {
+        self.with(py, outlive::Session::format_level)
+    }
+
     /// What is known of one region.
     fn describe(&self, py: Python<'_>, name: &str) -> PyResult<RegionInfo> {
         self.with(py, |session| session.describe(name)).map(RegionInfo)

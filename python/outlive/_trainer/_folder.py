@@ -12,14 +12,14 @@ from typing import Any
 
 import numpy as np
 import torch
-from transformers import GenerationConfig, PreTrainedModel, TrainerState
-from transformers.trainer_callback import ExportableState
+import transformers
+from transformers import GenerationConfig, PreTrainedModel, TrainerState, trainer_callback
 
 import outlive
 import outlive.torch
-from outlive import _contents, _room, _steps
+from outlive import _contents, _room, _steps, _versions
 from outlive._state import _filling
-from outlive._trainer import _pretrained
+from outlive._trainer import _adapters, _pretrained
 
 # The files of a Trainer's checkpoint that `torch.save` writes, by the part of the state.
 _FILES = {
@@ -78,6 +78,7 @@ def export(session: outlive.Session, name: str, step: int | None, folder: Path) 
         message = f"{folder} is not empty"
         raise FileExistsError(message)
     write(saved, folder)
+    _adapters.write(saved.get("adapters", {}), folder)
     for file, state in randoms.items():
         torch.save(state, folder / file)
     lacks = []
@@ -172,8 +173,9 @@ def _config(model: Any) -> str | None:  # noqa: ANN401
         return None
     config = json.loads(model.config.to_json_string())
     if isinstance(model, PreTrainedModel):
-        # `from_pretrained` converts the weights to this type.
-        config["dtype"] = str(model.dtype).removeprefix("torch.")
+        # `from_pretrained` converts the weights to this type. Before 4.56, it had another key.
+        key = "torch_dtype" if _versions.is_before(transformers, "4.56") else "dtype"
+        config[key] = str(model.dtype).removeprefix("torch.")
         config["architectures"] = [type(model).__name__]
     return json.dumps(config, indent=2)
 
@@ -191,7 +193,7 @@ def _generation_config(model: Any) -> str | None:  # noqa: ANN401
 def _progress(trainer: Any) -> str:  # noqa: ANN401
     """Return the Trainer's state as its own checkpoints have it."""
     callbacks = [*trainer.callback_handler.callbacks, trainer.control]
-    stateful: Any = [callback for callback in callbacks if isinstance(callback, ExportableState)]
+    stateful: Any = [it for it in callbacks if isinstance(it, trainer_callback.ExportableState)]
     progress = {
         field.name: getattr(trainer.state, field.name) for field in dataclasses.fields(TrainerState)
     }

@@ -6,13 +6,16 @@ the sampler draws from must be as it was when the epoch began, and not as it was
 
 from __future__ import annotations
 
+import sys
 import warnings
 from typing import TYPE_CHECKING, Any
 
 import torch
+import transformers
 from torch.utils.data import DataLoader, IterableDataset
 
 import outlive
+from outlive import _versions
 from outlive._run import _parts
 
 if TYPE_CHECKING:
@@ -29,6 +32,27 @@ def refuse_places(parts: dict[str, object]) -> None:
                 "second time: leave it out, and pass only its generator if it has one"
             )
             raise outlive.Invalid(message)
+
+
+def warn_of_lost_place(trainer: Any, name: str) -> None:  # noqa: ANN401
+    """Warn if a Trainer that resumes cannot go on with the same batches."""
+    if trainer.state.num_train_epochs == sys.maxsize:
+        is_lost = (trainer.state.epoch or 0) > 1
+        why = "the Trainer finds its place in a later epoch only if the dataset has a `__len__`"
+    else:
+        is_lost = _versions.is_before(transformers, "4.57") and _has_short_step(trainer)
+        why = (
+            "before transformers 4.57, the Trainer resumes exactly only if "
+            "`gradient_accumulation_steps` divides the number of batches in an epoch"
+        )
+    if is_lost:
+        message = f"run {name} goes on with other batches than an undisturbed one: {why}"
+        warnings.warn(message, stacklevel=3)
+
+
+def _has_short_step(trainer: Any) -> bool:  # noqa: ANN401
+    batches = len(trainer.callback_handler.train_dataloader)
+    return bool(batches % trainer.args.gradient_accumulation_steps)
 
 
 class Order:

@@ -354,3 +354,16 @@ def test_a_replaced_job_leaves_its_successors_files_alone(make, train, session, 
     with pytest.raises(outlive.Fenced):
         train(trainer)
     assert not list(Path(trainer.args.output_dir).glob("checkpoint-*"))
+
+
+def test_old_versions_of_transformers_are_refused_or_named(make, train, monkeypatch):
+    with pytest.raises(InterruptedError):
+        train(make(Crash(2)))
+    # Transformers replaces its own module while it loads, so importers may have different ones.
+    monkeypatch.setattr("outlive.transformers.transformers.__version__", "4.49.0")
+    with pytest.raises(outlive.Invalid, match=r"transformers 4\.50 or newer, and 4\.49\.0 is"):
+        train(make())
+    for module in ("outlive.transformers", "outlive._trainer._order"):
+        monkeypatch.setattr(f"{module}.transformers.__version__", "4.50.0.dev0")
+    with pytest.warns(UserWarning, match=r"before transformers 4\.57"):
+        train(make())
