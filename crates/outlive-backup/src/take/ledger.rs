@@ -51,10 +51,13 @@ struct Book {
     accounts: BTreeMap<String, Account>,
     /// The names that have a region.
     present: usize,
-    /// When the last commit began, and the last one that had all heads.
+    /// When the last commit was called for, and when the last one with all heads began.
     committed: Instant,
     refreshed: Instant,
-    /// When the first news since that commit were published.
+    /// When regions are called on to publish for the next commit. Counting the interval from then
+    /// keeps the time of their uploads from lengthening it.
+    called: Option<Instant>,
+    /// When the first news since the last commit were published.
     news_since: Option<Instant>,
     /// Whether a region has been read since.
     is_alive: bool,
@@ -115,6 +118,7 @@ impl<'a> Ledger<'a> {
             present: 1,
             committed: store.now(),
             refreshed: store.now(),
+            called: None,
             news_since: None,
             is_alive: false,
         };
@@ -219,6 +223,7 @@ impl<'a> Ledger<'a> {
         let mut book = lock(&self.book);
         let due = Some(book.committed + self.plan.interval).filter(|due| Some(*due) != answered);
         book.account(name).is_awaited = due.is_some();
+        book.called = book.called.or(due.map(|due| due.max(self.store.now())));
         due
     }
 
@@ -295,7 +300,8 @@ impl<'a> Ledger<'a> {
             (account.has_news, account.is_awaited) = (false, false);
         }
         book.refreshed = if takes_all { now } else { book.refreshed };
-        (book.committed, book.news_since, book.is_alive) = (now, None, false);
+        book.committed = book.called.take().map_or(now, |called| called.min(now));
+        (book.news_since, book.is_alive) = (None, false);
         let ((unpublished, below), loose) = (self.outbox.unpublished(), self.store.view().loose());
         drop(book);
 

@@ -1,4 +1,4 @@
-//! A backup that follows the heap into a store in memory.
+//! A backup that follows the whole site into a store in memory.
 
 use std::error::Error;
 use std::ops::RangeInclusive;
@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use object_store::memory::InMemory;
-use outlive::Session;
-use outlive_backup::{Catalog, Job, Restore, Store};
+use outlive::{RegionView, Session};
+use outlive_backup::{Contents, Describer, Plan, Restore, Scope, Store};
 
 use super::heap::{self, HEAP, HeapProcesses, Ledger};
 use crate::machine::{self, Process};
@@ -52,14 +52,7 @@ impl StoredBackup {
         let (objects, stop) = (Arc::new(InMemory::new()), Arc::default());
         let store = open(&objects, Arc::clone(&stop));
         let process = machine::start("backup", move || {
-            let job = Job {
-                session: &connect(&networks, Actor::Clients),
-                name: HEAP,
-                store: &store,
-                keep_for: None,
-                tell: &|event| machine::trace(|| format!("{event:?}")),
-            };
-            if let Err(error) = job.follow() {
+            if let Err(error) = follow(&connect(&networks, Actor::Clients), &store) {
                 violation("backup-fails", error.to_string());
             }
         });
@@ -77,11 +70,15 @@ impl StoredBackup {
 
     /// Verifies the stopped backup, and restores each of these moments.
     pub(super) fn check(&self, session: &Session, moments: &[Moment]) -> Result<(), Box<dyn Error>> {
-        let catalog = Catalog::read(&open(&self.objects, Arc::default()))?;
-        let damaged = outlive_backup::verify(&catalog, &|_| ())?.damaged;
-        if !damaged.is_empty() {
-            violation("backup-damaged", format!("{damaged:?}"));
+        let contents = Contents::read(&open(&self.objects, Arc::default()))?;
+        contents.verify_descriptions()?;
+        for catalog in contents.catalogs() {
+            let damaged = outlive_backup::verify(&catalog, &|_| ())?.damaged;
+            if !damaged.is_empty() {
+                violation("backup-damaged", format!("{damaged:?}"));
+            }
         }
+        let catalog = contents.region(HEAP)?;
         for Moment { unix_ms, commits } in moments {
             Restore::at(&catalog, Some(*unix_ms))?.to_regions(session, RESTORED, |spec| spec, &|_| ())?;
             let (heap, number) = heap::own(session, RESTORED)?;
@@ -96,6 +93,15 @@ impl StoredBackup {
         }
         Ok(())
     }
+}
+
+fn follow(session: &Session, store: &Store) -> outlive_backup::Result<()> {
+    let describer = Describer::new(session, store, &|_| ())?;
+    let describe = |regions: &[RegionView]| describer.site(regions);
+    let tell = |name: &str, event| machine::trace(|| format!("{name}: {event:?}"));
+    Plan::new(session, Scope::Site(&describe), store, &tell)
+        .follow(|| None)
+        .map(drop)
 }
 
 fn open(objects: &Arc<InMemory>, stop: Arc<AtomicBool>) -> Store {
