@@ -145,8 +145,14 @@ def main() -> None:
     parser.add_argument("outlive", type=Path, help="the command")
     parser.add_argument("--megabytes", type=int, default=10_000, help="size of the directory")
     parser.add_argument("--rounds", type=int, default=5, help="turns of each comparison")
+    parser.add_argument("--encrypt", action="store_true", help="give the backup a key")
     options = parser.parse_args()
     with Host(options.outlive.resolve()) as host:
+        if options.encrypt:
+            key = host.folder / "key"
+            key.touch(mode=0o600)
+            key.write_text(os.urandom(32).hex())
+            host.environment["OUTLIVE_BACKUP_KEY_FILE"] = str(key)
         data = start(host, options.megabytes)
         print(f"{'':44}{'median':>10}{'least':>10}{'most':>10}")
         first = host.run("backup shop --to backup")
