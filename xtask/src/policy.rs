@@ -43,6 +43,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     // Test-only. The reason is at the top of the file.
     "testing/costs/tests/costs/ptrace.rs",
     "crates/outlive-c/src/arguments.rs",
+    "crates/outlive-c/src/groups.rs",
     "crates/outlive-c/src/heaps.rs",
     "crates/outlive-c/src/regions.rs",
     "crates/outlive-c/src/session.rs",

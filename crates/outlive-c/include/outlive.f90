@@ -1,5 +1,5 @@
-! Outlive's heaps for Fortran 2018. Compile this file with the program. outlive.h explains the calls
-! and their rules. Sizes are in bytes. A type in a heap must have no allocatable component.
+! Outlive for Fortran 2018. Compile this file with the program. outlive.h explains the calls and
+! their rules. Sizes are in bytes. A type in a heap must have no allocatable component.
 !
 ! As with ALLOCATE, a failure stops the program unless `stat` is present.
 module outlive
@@ -8,6 +8,7 @@ module outlive
   implicit none
   private
   public :: outlive_heap, outlive_heap_info, outlive_message, outlive_root, outlive_array
+  public :: outlive_group, outlive_peers, outlive_part
 
   type, bind(c) :: outlive_heap_info
     integer(c_size_t) :: size = 0, used = 0
@@ -65,6 +66,38 @@ module outlive
     integer(c_size_t) :: migrates_from_count = 0
     type(c_ptr) :: roots = c_null_ptr
     integer(c_size_t) :: root_count = 0
+  end type
+
+  ! One rank of a job. Join, save and commit are collective. A step is an integer(c_int64_t).
+  type :: outlive_group
+    type(c_ptr) :: handle = c_null_ptr
+  contains
+    procedure :: join => group_join, step => group_step, saved_ranks => group_saved_ranks
+    procedure :: save => group_save, load => group_load, size => group_size, read => group_read
+    procedure :: heap => group_heap, commit => group_commit, close => group_close
+  end type
+
+  ! outlive_mpi.f90 makes this from a communicator.
+  type, bind(c) :: outlive_peers
+    integer(c_int) :: rank = 0, ranks = 0
+    type(c_funptr) :: all_gather = c_null_funptr
+    type(c_ptr) :: user = c_null_ptr
+  end type
+
+  ! Contiguous memory, as in outlive_part(c_loc(u), c_sizeof(u)).
+  type, bind(c) :: outlive_part
+    type(c_ptr) :: bytes
+    integer(c_size_t) :: size
+  end type
+
+  type, bind(c) :: group_options
+    integer(c_size_t) :: struct_size = 0
+    integer(c_int32_t) :: copies = 0, min_copies = 0, retry_for_ms = 0, flags = 0
+  end type
+
+  type, bind(c) :: group_info
+    integer(c_int64_t) :: step = 0
+    integer(c_int) :: saved_ranks = 0
   end type
 
   integer(c_int), parameter :: forever = -1
@@ -154,6 +187,61 @@ module outlive
       import
       type(c_ptr), value :: heap
     end function
+    integer(c_int) function outlive_group_join(session, name, peers, options, group) bind(c)
+      import
+      type(c_ptr), value :: session
+      character(kind=c_char), intent(in) :: name(*)
+      type(outlive_peers), value :: peers
+      type(group_options), intent(in) :: options
+      type(c_ptr), intent(out) :: group
+    end function
+    integer(c_int) function outlive_group_status(group, info) bind(c)
+      import
+      type(c_ptr), value :: group
+      type(group_info), intent(out) :: info
+    end function
+    ! With intent(in), a compiler may assume that the memory behind the parts does not change.
+    integer(c_int) function outlive_group_save(group, step, parts, count) bind(c)
+      import
+      type(c_ptr), value :: group
+      integer(c_int64_t), value :: step
+      type(outlive_part) :: parts(*)
+      integer(c_size_t), value :: count
+    end function
+    integer(c_int) function outlive_group_load(group, parts, count) bind(c)
+      import
+      type(c_ptr), value :: group
+      type(outlive_part) :: parts(*)
+      integer(c_size_t), value :: count
+    end function
+    integer(c_int) function outlive_group_size(group, rank, size) bind(c)
+      import
+      type(c_ptr), value :: group
+      integer(c_int), value :: rank
+      integer(c_int64_t), intent(inout) :: size
+    end function
+    integer(c_int) function outlive_group_read(group, rank, offset, bytes, size) bind(c)
+      import
+      type(c_ptr), value :: group, bytes
+      integer(c_int), value :: rank
+      integer(c_int64_t), value :: offset
+      integer(c_size_t), value :: size
+    end function
+    integer(c_int) function outlive_group_heap(group, options, heap) bind(c)
+      import
+      type(c_ptr), value :: group
+      type(heap_options), intent(in) :: options
+      type(c_ptr), intent(out) :: heap
+    end function
+    integer(c_int) function outlive_group_commit(group, step, heap) bind(c)
+      import
+      type(c_ptr), value :: group, heap
+      integer(c_int64_t), value :: step
+    end function
+    integer(c_int) function outlive_group_close(group) bind(c)
+      import
+      type(c_ptr), value :: group
+    end function
   end interface
 
 contains
@@ -171,6 +259,21 @@ contains
     integer(c_size_t), intent(in), optional :: max_size
     integer, intent(in), optional :: migrates_from(:)
     type(outlive_root), intent(in), optional, target :: roots(:)
+    call open_heap(heap, name, size, layout, copies, stat, owner, max_size, retry_for_ms, &
+                   migrates_from, roots)
+  end subroutine
+
+  ! Opens the heap of this `name`, or that of this process in its `group`.
+  subroutine open_heap(heap, name, size, layout, copies, stat, owner, max_size, retry_for_ms, &
+                       migrates_from, roots, group)
+    class(outlive_heap), intent(inout) :: heap
+    character(*), intent(in), optional :: name, owner
+    integer(c_size_t), intent(in) :: size
+    integer, intent(in), optional :: layout, copies, retry_for_ms, migrates_from(:)
+    integer, intent(out), optional :: stat
+    integer(c_size_t), intent(in), optional :: max_size
+    type(outlive_root), intent(in), optional, target :: roots(:)
+    type(c_ptr), intent(in), optional :: group
     integer(c_int64_t), allocatable, target :: layouts(:)
     type(c_root), allocatable, target :: declared(:)
     character(:, c_char), allocatable, target :: label
@@ -204,10 +307,14 @@ contains
       declared = [(for_c(roots(i)), i = 1, ubound(roots, 1))]
       options%roots = c_loc(declared)
     end if
-    code = outlive_connect(c_null_ptr, session)
-    if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
-    if (code == 0) code = outlive_heap_own(heap%handle, forever)
-    ignored = outlive_session_close(session)
+    if (present(group)) then
+      code = outlive_group_heap(group, options, heap%handle)
+    else
+      code = outlive_connect(c_null_ptr, session)
+      if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
+      if (code == 0) code = outlive_heap_own(heap%handle, forever)
+      ignored = outlive_session_close(session)
+    end if
     if (code /= 0) call heap%close(ignored)
     heap%commit_code = code
     call conclude(code, stat)
@@ -341,6 +448,100 @@ contains
     integer, intent(out), optional :: stat
     call conclude(outlive_heap_close(heap%handle), stat)
     heap%handle = c_null_ptr
+  end subroutine
+
+  ! Connects as the command does. With `reshards`, another number of ranks may have saved the group.
+  subroutine group_join(group, name, peers, reshards, copies, min_copies, retry_for_ms, stat)
+    class(outlive_group), intent(inout) :: group
+    character(*), intent(in) :: name
+    type(outlive_peers), intent(in) :: peers
+    logical, intent(in), optional :: reshards
+    integer, intent(in), optional :: copies, min_copies, retry_for_ms
+    integer, intent(out), optional :: stat
+    type(group_options) :: options
+    call group%close()
+    options%struct_size = c_sizeof(options)
+    if (present(reshards)) options%flags = merge(1, 0, reshards)
+    if (present(copies)) options%copies = copies
+    if (present(min_copies)) options%min_copies = min_copies
+    if (present(retry_for_ms)) options%retry_for_ms = retry_for_ms
+    call conclude(outlive_group_join(c_null_ptr, trim(name)//c_null_char, peers, options, group%handle), stat)
+  end subroutine
+
+  ! The step of the last commit; 0 if there was none.
+  integer(c_int64_t) function group_step(group) result(step)
+    class(outlive_group), intent(in) :: group
+    type(group_info) :: info
+    call conclude(outlive_group_status(group%handle, info))
+    step = info%step
+  end function
+
+  ! How many ranks have saved the last commit; 0 if there was none.
+  integer function group_saved_ranks(group) result(ranks)
+    class(outlive_group), intent(in) :: group
+    type(group_info) :: info
+    call conclude(outlive_group_status(group%handle, info))
+    ranks = info%saved_ranks
+  end function
+
+  subroutine group_save(group, step, parts, stat)
+    class(outlive_group), intent(inout) :: group
+    integer(c_int64_t), intent(in) :: step
+    type(outlive_part) :: parts(:)
+    integer, intent(out), optional :: stat
+    call conclude(outlive_group_save(group%handle, step, parts, size(parts, kind=c_size_t)), stat)
+  end subroutine
+
+  subroutine group_load(group, parts, stat)
+    class(outlive_group), intent(in) :: group
+    type(outlive_part) :: parts(:)
+    integer, intent(out), optional :: stat
+    call conclude(outlive_group_load(group%handle, parts, size(parts, kind=c_size_t)), stat)
+  end subroutine
+
+  integer(c_int64_t) function group_size(group, rank, stat) result(bytes)
+    class(outlive_group), intent(in) :: group
+    integer, intent(in) :: rank
+    integer, intent(out), optional :: stat
+    bytes = 0
+    call conclude(outlive_group_size(group%handle, int(rank, c_int), bytes), stat)
+  end function
+
+  subroutine group_read(group, rank, offset, part, stat)
+    class(outlive_group), intent(in) :: group
+    integer, intent(in) :: rank
+    integer(c_int64_t), intent(in) :: offset
+    type(outlive_part) :: part
+    integer, intent(out), optional :: stat
+    call conclude(outlive_group_read(group%handle, int(rank, c_int), offset, part%bytes, part%size), stat)
+  end subroutine
+
+  ! Takes the place of the heap's `own`.
+  subroutine group_heap(group, heap, size, layout, max_size, migrates_from, roots, stat)
+    class(outlive_group), intent(in) :: group
+    class(outlive_heap), intent(inout) :: heap
+    integer(c_size_t), intent(in) :: size
+    integer, intent(in), optional :: layout, migrates_from(:)
+    integer(c_size_t), intent(in), optional :: max_size
+    type(outlive_root), intent(in), optional, target :: roots(:)
+    integer, intent(out), optional :: stat
+    call open_heap(heap, size=size, layout=layout, max_size=max_size, migrates_from=migrates_from, &
+                   roots=roots, group=group%handle, stat=stat)
+  end subroutine
+
+  ! Takes the place of the heap's `commit` and `wait`.
+  subroutine group_commit(group, step, heap, stat)
+    class(outlive_group), intent(inout) :: group
+    integer(c_int64_t), intent(in) :: step
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_group_commit(group%handle, step, heap%handle), stat)
+  end subroutine
+
+  subroutine group_close(group)
+    class(outlive_group), intent(inout) :: group
+    call conclude(outlive_group_close(group%handle))
+    group%handle = c_null_ptr
   end subroutine
 
   ! The message of this thread's last failure.

@@ -53,6 +53,7 @@ typedef struct outlive_session outlive_session;
 typedef struct outlive_primary outlive_primary;
 typedef struct outlive_backup outlive_backup;
 typedef struct outlive_heap outlive_heap;
+typedef struct outlive_group outlive_group;
 
 /* Proves that the set with this sequence, and each one before it, is committed. */
 typedef struct outlive_receipt {
@@ -270,6 +271,67 @@ int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);
 int outlive_heap_close(outlive_heap *heap);
 /* As close, for a program that has failed: `outlive status` reports a service without an owner. */
 int outlive_heap_abandon(outlive_heap *heap);
+
+/* A group commits the states of a job's ranks as one step, so that all resume at the same one.
+ * Each rank saves either a shard in its own format, or one heap.
+ *
+ * - Join, save and commit are collective: all ranks call them. If one rank fails, all do.
+ * - After any failure or kill, the group holds the new step or the one before it, whole.
+ * - Its regions are NAME, and NAME.RANK for each rank with five times the size of its shard.
+ */
+
+/* As MPI_Allgather: sends `size` bytes to all ranks, and puts theirs into `all`, in the order of
+ * the ranks. It runs on the thread of a collective call. 0 means success. */
+typedef int outlive_all_gather(void *user, const void *own, void *all, size_t size);
+
+/* The processes of a job. outlive_mpi.h makes this from a communicator. */
+typedef struct outlive_peers {
+    int rank, ranks;
+    outlive_all_gather *all_gather;
+    void *user;
+} outlive_peers;
+
+/* The program can resume what another number of ranks has saved, with outlive_group_read. */
+enum { OUTLIVE_GROUP_RESHARDS = 1 };
+
+typedef struct outlive_group_options {
+    size_t struct_size;
+    uint32_t copies, min_copies; /* of new regions, as for `outlive region create` */
+    uint32_t retry_for_ms;       /* an outage of this length fails a commit; default: no limit */
+    uint32_t flags;
+} outlive_group_options;
+
+/* The last commit. Both are 0 if there was none. */
+typedef struct outlive_group_info {
+    uint64_t step;
+    int saved_ranks;
+} outlive_group_info;
+
+/* Makes this job the group's, and fences all ranks of the former one. Another number of ranks is
+ * refused before that. If `session` is NULL, it connects as outlive_connect(NULL) does. */
+int outlive_group_join(outlive_session *session, const char *name, outlive_peers peers,
+                       const outlive_group_options *options, outlive_group **group);
+/* Asks no server. */
+int outlive_group_status(outlive_group *group, outlive_group_info *info);
+/* Saves the concatenated parts as this rank's shard, and waits until those of all ranks are
+ * committed. The ranks must name the same step. */
+int outlive_group_save(outlive_group *group, uint64_t step, const struct iovec *parts,
+                       size_t count);
+/* Fills the parts with this rank's shard. They must not overlap, and must have its size in all. */
+int outlive_group_load(outlive_group *group, const struct iovec *parts, size_t count);
+/* The size of any rank's shard in the last commit, and a range of it. */
+int outlive_group_size(outlive_group *group, int rank, uint64_t *size);
+int outlive_group_read(outlive_group *group, int rank, uint64_t offset, void *bytes, size_t size);
+/* Maps this rank's heap as of the last commit, or an empty one. It needs no outlive_heap_own, and
+ * has no standbys, owner, level, copies or retry_for_ms. Its default finder is comparing, which
+ * also sees what MPI writes. A migration becomes part of the next commit. */
+int outlive_group_heap(outlive_group *group, const outlive_heap_options *options,
+                       outlive_heap **heap);
+/* As outlive_group_save, for that heap. It replaces outlive_heap_commit and outlive_heap_wait.
+ * An error ends the heap. */
+int outlive_group_commit(outlive_group *group, uint64_t step, outlive_heap *heap);
+/* Gives up this rank's regions. A heap stays mapped until it is closed. */
+int outlive_group_close(outlive_group *group);
 
 #ifdef __cplusplus
 }

@@ -1,4 +1,4 @@
-// Outlive's heaps for C++17 and later. outlive.h explains the calls and their rules.
+// Outlive's heaps and groups for C++17 and later. outlive.h explains the calls and their rules.
 //
 // A container in a heap must be a std::pmr one that uses Heap::resource(). Roots and their members
 // get it, and pmr containers pass it on to pmr elements. An element of your own type that has a pmr
@@ -53,6 +53,7 @@ inline bool report(int code) noexcept {
 
 struct Close {
     void operator()(outlive_session *session) const noexcept { outlive_session_close(session); }
+    void operator()(outlive_group *group) const noexcept { outlive_group_close(group); }
     void operator()(outlive_heap *heap) const noexcept {
         report(std::uncaught_exceptions() ? outlive_heap_abandon(heap) : outlive_heap_close(heap));
     }
@@ -173,17 +174,9 @@ public:
 
     // Opens the heap as a standby. This or own_within() refuses it if a root's type has changed.
     Heap(const Session &session, const std::string &name, const HeapOptions &with = {}) {
-        is_guarded_ = !(with.flags & OUTLIVE_HEAP_NO_GUARD);
-        std::vector<outlive_root> roots;
-        for (auto root_of : detail::root_types()) roots.push_back(root_of(nullptr));
-        outlive_heap_options options = {
-            sizeof options, with.size, with.layout, with.address, with.owner, with.level,
-            with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags,
-            with.max_size, with.migrates_from.numbers.data(), with.migrates_from.count,
-            roots.data(), roots.size()};
-        outlive_heap *heap;
-        throw_if(outlive_heap_open(session.get(), name.c_str(), &options, &heap));
-        heap_.reset(heap);
+        open(with, [&](auto *options, auto *heap) {
+            return outlive_heap_open(session.get(), name.c_str(), options, heap);
+        });
     }
 
     // Follows the owner. Returns whether this process owns the heap now. After that, it throws.
@@ -191,8 +184,7 @@ public:
         int code = outlive_heap_own(get(), timeout_ms);
         if (code == OUTLIVE_OWNED || code == OUTLIVE_UNREACHABLE) return false;
         throw_if(code);
-        char *place = static_cast<char *>(outlive_heap_local(get())) + OUTLIVE_HEAP_LOCAL_SIZE - 64;
-        resource_ = new (place) detail::Resource(get());
+        construct_resource();
         return true;
     }
 
@@ -275,10 +267,96 @@ public:
     outlive_heap *get() const noexcept { return heap_.get(); }
 
 private:
+    friend class Group;
+
+    Heap(outlive_group *group, const HeapOptions &with) {
+        open(with, [&](auto *options, auto *heap) { return outlive_group_heap(group, options, heap); });
+        construct_resource();
+    }
+
+    template <class Call> void open(const HeapOptions &with, Call call) {
+        is_guarded_ = !(with.flags & OUTLIVE_HEAP_NO_GUARD);
+        std::vector<outlive_root> roots;
+        for (auto root_of : detail::root_types()) roots.push_back(root_of(nullptr));
+        outlive_heap_options options = {
+            sizeof options, with.size, with.layout, with.address, with.owner, with.level,
+            with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags,
+            with.max_size, with.migrates_from.numbers.data(), with.migrates_from.count,
+            roots.data(), roots.size()};
+        outlive_heap *heap;
+        throw_if(call(&options, &heap));
+        heap_.reset(heap);
+    }
+
+    void construct_resource() {
+        char *place = static_cast<char *>(outlive_heap_local(get())) + OUTLIVE_HEAP_LOCAL_SIZE - 64;
+        resource_ = new (place) detail::Resource(get());
+    }
+
     std::unique_ptr<outlive_heap, detail::Close> heap_;
     std::pmr::memory_resource *resource_ = nullptr;
     bool is_guarded_ = true;
     std::vector<std::pair<void *, void (*)(void *)>> taken_;
+};
+
+// See outlive_group_options.
+struct GroupOptions {
+    uint32_t copies = 0, min_copies = 0, retry_for_ms = 0, flags = 0;
+};
+
+// One rank of a job. The constructors, save and commit are collective.
+class Group {
+public:
+    // Connects as Session() does.
+    Group(const std::string &name, outlive_peers peers, const GroupOptions &with = {}) {
+        join(nullptr, name, peers, with);
+    }
+    Group(const Session &session, const std::string &name, outlive_peers peers,
+          const GroupOptions &with = {}) {
+        join(session.get(), name, peers, with);
+    }
+
+    // Of the last commit. Both are 0 if there was none.
+    uint64_t step() const { return status().step; }
+    int saved_ranks() const { return status().saved_ranks; }
+
+    Heap heap(const HeapOptions &with = {}) { return Heap(get(), with); }
+    void commit(uint64_t step, Heap &heap) { throw_if(outlive_group_commit(get(), step, heap.get())); }
+
+    void save(uint64_t step, const std::vector<iovec> &parts) {
+        throw_if(outlive_group_save(get(), step, parts.data(), parts.size()));
+    }
+    void load(const std::vector<iovec> &parts) const {
+        throw_if(outlive_group_load(get(), parts.data(), parts.size()));
+    }
+    uint64_t size(int rank) const {
+        uint64_t bytes;
+        throw_if(outlive_group_size(get(), rank, &bytes));
+        return bytes;
+    }
+    void read(int rank, uint64_t offset, void *bytes, size_t size) const {
+        throw_if(outlive_group_read(get(), rank, offset, bytes, size));
+    }
+
+    outlive_group *get() const noexcept { return group_.get(); }
+
+private:
+    void join(outlive_session *session, const std::string &name, outlive_peers peers,
+              const GroupOptions &with) {
+        outlive_group_options options = {sizeof options, with.copies, with.min_copies,
+                                         with.retry_for_ms, with.flags};
+        outlive_group *group;
+        throw_if(outlive_group_join(session, name.c_str(), peers, &options, &group));
+        group_.reset(group);
+    }
+
+    outlive_group_info status() const {
+        outlive_group_info info;
+        throw_if(outlive_group_status(get(), &info));
+        return info;
+    }
+
+    std::unique_ptr<outlive_group, detail::Close> group_;
 };
 
 } // namespace outlive

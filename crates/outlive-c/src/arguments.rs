@@ -119,6 +119,18 @@ pub(crate) unsafe fn array<'a, T>(start: *const T, count: usize) -> Result<&'a [
     }
 }
 
+/// # Safety
+/// `start` is NULL, or points to `size` bytes that nothing else uses during `'a`.
+pub(crate) unsafe fn bytes_mut<'a>(start: *mut u8, size: usize) -> Result<&'a mut [u8]> {
+    // SAFETY: the caller's promise. `array` checks pointer and size.
+    unsafe {
+        match array(start, size)?.len() {
+            0 => Ok(&mut []),
+            _ => Ok(slice::from_raw_parts_mut(start, size)),
+        }
+    }
+}
+
 /// A negative timeout is none.
 pub(crate) fn timeout(ms: c_int) -> Duration {
     u64::try_from(ms).map_or(Duration::MAX, Duration::from_millis)

@@ -29,6 +29,10 @@ impl Failure {
         }
     }
 
+    pub(crate) fn exit_code(&self) -> u8 {
+        u8::try_from(self.code).unwrap_or(1)
+    }
+
     pub(crate) fn null(argument: &str) -> Self {
         Self::new(USAGE, format!("`{argument}` is NULL"))
     }

@@ -24,7 +24,7 @@ const NO_GUARD: u32 = 4;
 /// `outlive_heap_options`
 #[derive(Clone, Copy, Default)]
 #[repr(C)]
-struct Options {
+pub(crate) struct Options {
     struct_size: usize,
     size: usize,
     layout: u64,
@@ -73,7 +73,7 @@ struct Info {
 /// `void *`
 type Pointer = Option<NonNull<u8>>;
 
-struct Heap {
+pub(crate) struct Heap {
     role: Mutex<Role>,
     /// Apart from the role, so that one thread can commit while others wait.
     commits: Commits,
@@ -93,9 +93,7 @@ extern "C" fn outlive_heap_open(
 ) -> c_int {
     code_of(|| {
         let heap = heap.required("heap")?;
-        let options = options
-            .read_grown(std::mem::offset_of!(Options, max_size))?
-            .convert()?;
+        let options = Options::read(&options)?;
         let standby = outlive_heap::Heap::open(handle::value(session)?, name.name()?, &options)?;
         *heap = handle::new(Heap {
             role: Mutex::new(Role::Standby(standby.into())),
@@ -301,7 +299,22 @@ extern "C" fn outlive_heap_abandon(heap: Owned<Heap>) -> c_int {
     })
 }
 
+impl From<outlive_heap::Heap> for Heap {
+    fn from(heap: outlive_heap::Heap) -> Self {
+        Self {
+            role: Mutex::new(Role::Owner(heap.into())),
+            commits: Commits::default(),
+        }
+    }
+}
+
 impl Options {
+    pub(crate) fn read(options: &Growing<Self>) -> Result<outlive_heap::Options> {
+        options
+            .read_grown(std::mem::offset_of!(Self, max_size))?
+            .convert()
+    }
+
     fn convert(&self) -> Result<outlive_heap::Options> {
         if self.flags & !(CHECKS | NO_KEEPER | NO_GUARD) != 0 {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
@@ -348,7 +361,7 @@ impl Root {
     }
 }
 
-fn as_owner<T>(
+pub(crate) fn as_owner<T>(
     heap: Borrowed<'_, Heap>,
     body: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T>,
 ) -> Result<T> {

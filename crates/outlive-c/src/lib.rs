@@ -4,6 +4,7 @@
 mod arguments;
 mod commits;
 mod failure;
+mod groups;
 mod handle;
 mod heaps;
 mod regions;

@@ -17,7 +17,7 @@ use crate::arguments::{Out, Text};
 use crate::failure::{code_of, last_message};
 use crate::handle::{self, Owned};
 
-const DEFAULT_LOG: &str = "error,outlive_heap=warn,outlive_c=warn";
+const DEFAULT_LOG: &str = "error,outlive::group=warn,outlive_heap=warn,outlive_c=warn";
 
 #[unsafe(no_mangle)]
 extern "C" fn outlive_error() -> *const c_char {
@@ -26,13 +26,9 @@ extern "C" fn outlive_error() -> *const c_char {
 
 #[unsafe(no_mangle)]
 extern "C" fn outlive_connect(context: Text, session: Out<'_, Owned<Session>>) -> c_int {
-    static PREPARED: Once = Once::new();
     code_of(|| {
-        PREPARED.call_once(prepare);
         let session = session.required("session")?;
-        let context = Context::discover(context.optional("context")?.map(Path::new))?;
-        let connected = without_sigpipe(|| Session::connect(&context))?;
-        *session = handle::new(connected.declaring(Declaration::of(Content::Checkpoints)));
+        *session = handle::new(connect(context.optional("context")?)?);
         Ok(())
     })
 }
@@ -40,6 +36,14 @@ extern "C" fn outlive_connect(context: Text, session: Out<'_, Owned<Session>>) -
 #[unsafe(no_mangle)]
 extern "C" fn outlive_session_close(session: Owned<Session>) -> c_int {
     handle::close(session, |_| Ok(()))
+}
+
+pub(crate) fn connect(context: Option<&str>) -> outlive::Result<Session> {
+    static PREPARED: Once = Once::new();
+    PREPARED.call_once(prepare);
+    let context = Context::discover(context.map(Path::new))?;
+    let connected = without_sigpipe(|| Session::connect(&context))?;
+    Ok(connected.declaring(Declaration::of(Content::Checkpoints)))
 }
 
 fn prepare() {

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::format::Fault;
 use crate::{Findings, Location};
 
 /// Every error of a heap.
@@ -96,6 +97,18 @@ impl Error {
     /// Whether a commit with this error may have written something.
     pub(crate) fn ends_heap(&self) -> bool {
         !matches!(self, Self::Outside { .. })
+    }
+
+    pub(crate) fn of_set(region: &str, sequence: u64, fault: Fault) -> Self {
+        let (region, problem) = (region.to_owned(), fault.to_string());
+        match fault {
+            Fault::Foreign => Self::NotAHeap { region },
+            _ => Self::Unusable {
+                region,
+                sequence,
+                problem,
+            },
+        }
     }
 
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {

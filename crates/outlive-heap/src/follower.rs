@@ -305,10 +305,7 @@ impl Follower {
 
     /// The memory for a snapshot of `length` bytes that begins with `head`.
     fn prepare_load(&mut self, sequence: u64, head: &[u8], length: u64) -> Result<Memory> {
-        let (kind, header, _) = Header::decode(head).map_err(|fault| self.refusal(sequence, fault))?;
-        if kind != Kind::Snapshot || length != (HEADER_BYTES + header.top) as u64 {
-            return Err(self.refusal(sequence, Fault::Malformed));
-        }
+        let header = Header::of_snapshot(head, length).map_err(|fault| self.refusal(sequence, fault))?;
         // Faulting new pages in takes longer than filling them. Bytes above the top must be zero.
         let fits =
             |old: &Memory| old.image.header.shape == header.shape && old.image.header.top <= header.top;
@@ -327,14 +324,6 @@ impl Follower {
     }
 
     fn refusal(&self, sequence: u64, fault: Fault) -> Error {
-        let (region, problem) = (self.rescue.name.clone(), fault.to_string());
-        match fault {
-            Fault::Foreign => Error::NotAHeap { region },
-            _ => Error::Unusable {
-                region,
-                sequence,
-                problem,
-            },
-        }
+        Error::of_set(&self.rescue.name, sequence, fault)
     }
 }

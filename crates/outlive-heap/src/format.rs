@@ -157,6 +157,14 @@ impl Header {
         Ok((kind, Self { shape, commit, top }, rest))
     }
 
+    /// The header of a snapshot of `length` bytes that begins with `head`.
+    pub(crate) fn of_snapshot(head: &[u8], length: u64) -> Result<Self, Fault> {
+        match Self::decode(head)? {
+            (Kind::Snapshot, header, _) if length == (HEADER_BYTES + header.top) as u64 => Ok(header),
+            _ => Err(Fault::Malformed),
+        }
+    }
+
     /// Whether changes with this header apply to the commit `previous`.
     pub(crate) fn follows(&self, previous: &Self) -> bool {
         self.commit == previous.commit.wrapping_add(1)
@@ -210,9 +218,14 @@ impl Changes {
         true
     }
 
+    /// Adds whole words at `offset`, which lies behind everything before.
+    pub(crate) fn add(&mut self, offset: usize, bytes: &[u8]) {
+        self.push(offset / WORD_BYTES, bytes.as_chunks().0);
+    }
+
     /// Adds the runs of `later`, which lie behind everything that was compared here.
     pub(crate) fn extend(&mut self, later: &Self) {
-        let push = |offset, bytes: &[u8]| self.push(offset / WORD_BYTES, bytes.as_chunks().0);
+        let push = |offset, bytes: &[u8]| self.add(offset, bytes);
         each_run(&later.payload[HEADER_BYTES..], MAX_HEAP_BYTES, push).expect("`push` made these runs");
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use outlive::{Extender, Obstacle};
 
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAX_HEAP_BYTES};
+use crate::image::Image;
 use crate::member::Board;
 use crate::memory::View;
 use crate::recorder::Recorder;
@@ -58,15 +59,7 @@ impl Grower {
         outlasts_outages: bool,
         shortage: &Shortage,
     ) -> Result<(), String> {
-        if shortage.least_size > self.limit {
-            return Err("open it with a larger max_size".to_owned());
-        }
-        if self.options.max_size.is_none() && shortage.wanted > LARGEST_BLOCK_HEAPS * view.shape.size {
-            return Err(
-                "one block that is far larger than the heap needs a larger size, or a max_size".to_owned(),
-            );
-        }
-        let least = shortage.least_size.next_multiple_of(GRAIN_BYTES);
+        let least = self.least_size(view, shortage)?;
         if let Some((at, failed, why)) = &self.failure
             && at.elapsed() < REST
             && least >= *failed
@@ -90,6 +83,35 @@ impl Grower {
         view.shape.size = size;
         tracing::info!(heap = recorder.rescue.name, size, "the heap has grown");
         Ok(())
+    }
+
+    /// Grows a rank's heap. Its group finds room at the next commit.
+    pub(crate) fn double(
+        &self,
+        view: &mut View,
+        image: &mut Image,
+        shortage: &Shortage,
+    ) -> Result<(), String> {
+        let size = self
+            .least_size(view, shortage)?
+            .max(self.limit.min(2 * view.shape.size));
+        view.extend(image, size, &self.options)
+            .map_err(|error| error.to_string())?;
+        view.shape.size = size;
+        Ok(())
+    }
+
+    /// The size that the heap needs, if the options allow it.
+    fn least_size(&self, view: &View, shortage: &Shortage) -> Result<usize, String> {
+        if shortage.least_size > self.limit {
+            return Err("open it with a larger max_size".to_owned());
+        }
+        if self.options.max_size.is_none() && shortage.wanted > LARGEST_BLOCK_HEAPS * view.shape.size {
+            return Err(
+                "one block that is far larger than the heap needs a larger size, or a max_size".to_owned(),
+            );
+        }
+        Ok(shortage.least_size.next_multiple_of(GRAIN_BYTES))
     }
 
     /// Posts the heap's size, and whether it may grow further.

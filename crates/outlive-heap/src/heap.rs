@@ -1,13 +1,16 @@
 //! A heap that this process owns.
 
+mod home;
 mod migration;
+mod rank;
 
 use std::ptr::NonNull;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use outlive::{Commit, Confirm, SessionOptions};
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::home::Home;
 use self::migration::Migration;
 use crate::arena::{Arena, EDITION};
 use crate::growth::{Grower, Shortage};
@@ -28,7 +31,7 @@ use crate::{Error, Finder, Findings, Location, Options, Result, check};
 /// [`close`](Self::close). A forked child lacks the memory, and must not use or drop the heap.
 pub struct Heap {
     view: View,
-    owner: Arc<Mutex<Owner>>,
+    home: Home,
     /// It is dropped after the owner, so that the last report follows the region's close.
     seat: Arc<Seat>,
     grower: Grower,
@@ -61,7 +64,8 @@ pub struct Status {
     pub is_full: bool,
     /// An operator has turned takeovers off.
     pub is_paused: bool,
-    /// The owner has a connection to its region. Commits wait while it has none.
+    /// The owner has a connection to its region. Commits wait while it has none. A rank's heap has
+    /// no region, so this is false for it.
     pub is_connected: bool,
 }
 
@@ -82,15 +86,24 @@ pub struct KeepMapped {
 }
 
 impl Heap {
-    pub(crate) fn new(
-        mut view: View,
-        recorder: Recorder,
-        seat: Arc<Seat>,
-        options: &Options,
-    ) -> Result<Self> {
-        let has_new_defaults = Arena(&mut view).read(EDITION)? > 0;
+    pub(crate) fn new(view: View, recorder: Recorder, seat: Arc<Seat>, options: &Options) -> Result<Self> {
         let has_retry_time = options.retry_for.is_some()
             || recorder.rescue.session.options().retry_for != SessionOptions::default().retry_for;
+        let board = Arc::clone(&seat.board);
+        Self::at_home(view, seat, options, |has_new_defaults| {
+            let outlasts_outages = has_new_defaults && !has_retry_time;
+            Owner::start(recorder, &board, outlasts_outages, !options.owner.is_empty()).map(Home::Region)
+        })
+    }
+
+    /// `home` runs once the board is filled in. It learns whether the heap has the new defaults.
+    fn at_home(
+        mut view: View,
+        seat: Arc<Seat>,
+        options: &Options,
+        home: impl FnOnce(bool) -> Result<Home>,
+    ) -> Result<Self> {
+        let has_new_defaults = Arena(&mut view).read(EDITION)? > 0;
         let grower = Grower::new(options, has_new_defaults);
         grower.post(&seat.board, view.shape.size);
         seat.board.post_used(Arena(&mut view).used());
@@ -102,12 +115,7 @@ impl Heap {
             migration,
             is_guarded: false,
             view,
-            owner: Owner::start(
-                recorder,
-                &seat.board,
-                has_new_defaults && !has_retry_time,
-                !options.owner.is_empty(),
-            )?,
+            home: home(has_new_defaults)?,
             seat,
             grower,
             obstacle: None,
@@ -126,7 +134,10 @@ impl Heap {
     /// [`Error::Stopped`]; [`outlive::Error::Fenced`] after a switchover or a takeover; any other
     /// error that has ended the heap.
     pub fn status(&mut self) -> Result<Status> {
-        let is_connected = lock(&self.owner).check()?.primary.copies() > 0;
+        let is_connected = match &self.home {
+            Home::Region(owner) => lock(owner).check()?.primary.copies() > 0,
+            Home::Group(_) => self.ensure_alive().map(|()| false)?,
+        };
         let board = &self.seat.board;
         Ok(Status {
             size: self.view.shape.size,
@@ -200,13 +211,8 @@ impl Heap {
     /// [`outlive::Error::Invalid`] until a [migration](Self::migrate) is done. Any other error ends
     /// the heap, such as [`outlive::Error::Fenced`], and a standby takes over.
     pub fn commit(&mut self) -> Result<Commit> {
-        self.ensure_alive()?;
-        self.ensure_migrated()?;
-        if self.checks {
-            self.check_commit()?;
-        }
-        let has_types = self.types.store(&mut self.view);
-        let committed = lock(&self.owner).commit(&mut self.view);
+        let has_types = self.prepare_commit()?;
+        let committed = self.home.owner()?.commit(&mut self.view);
         self.seat.board.notes().mistake = match &committed {
             Ok(_) => {
                 (self.new_root, self.types.is_committed) = (None, has_types);
@@ -226,7 +232,11 @@ impl Heap {
     /// # Errors
     /// As there.
     pub fn try_commit(&mut self) -> Result<Option<Commit>> {
-        let is_cut_off = lock(&self.owner).check().is_ok_and(|it| it.primary.copies() == 0);
+        let is_cut_off = self
+            .home
+            .owner()?
+            .check()
+            .is_ok_and(|it| it.primary.copies() == 0);
         (!is_cut_off).then(|| self.commit()).transpose()
     }
 
@@ -244,21 +254,13 @@ impl Heap {
                 "a rollback would remove the new root {name:?}: commit after creating roots"
             )));
         }
-        let owner = lock(&self.owner);
-        let (view, image) = (&mut self.view, owner.recorder.image());
-        if view.open.finder() == Finder::Touch {
-            view.open.touch(0..view.top);
+        if matches!(&self.home, Home::Group(shards) if shards.owes_migration) {
+            return Err(Error::invalid(
+                "a rollback would undo the migration: commit first",
+            ));
         }
-        for page in view.open.find(&view.mapping, view.top)? {
-            // An equal page would get a private copy for nothing.
-            let old = &image.bytes()[page.clone()];
-            if view.mapping.bytes()[page.clone()] != *old {
-                view.mapping.bytes_mut()[page].copy_from_slice(old);
-            }
-        }
-        // A heap that has grown keeps its size.
-        (view.shape.layout, view.top) = (image.header.shape.layout, image.header.top);
-        self.seat.board.post_used(Arena(view).used());
+        self.home.with_image(|image| self.view.revert_to(image))?;
+        self.seat.board.post_used(Arena(&mut self.view).used());
         Ok(())
     }
 
@@ -276,7 +278,10 @@ impl Heap {
             ));
         }
         let view = &mut self.view;
-        if view.mapping.bytes()[..view.top] != lock(&self.owner).recorder.image().bytes()[..view.top] {
+        if self
+            .home
+            .with_image(|image| view.mapping.bytes()[..view.top] != image.bytes()[..view.top])
+        {
             return Err(Error::invalid(
                 "a trim would undo uncommitted changes: commit first",
             ));
@@ -304,7 +309,9 @@ impl Heap {
     /// [`Error::Overwritten`] if the program has damaged the allocator; [`Error::System`].
     pub fn check(&mut self) -> Result<Findings> {
         Arena(&mut self.view).verify()?;
-        let missed = check::missed(&mut self.view, lock(&self.owner).recorder.image().bytes())?;
+        let missed = self
+            .home
+            .with_image(|image| check::missed(&mut self.view, image.bytes()))?;
         let pointers = check::pointers(&mut self.view)?;
         Ok(Findings { missed, pointers })
     }
@@ -322,7 +329,7 @@ impl Heap {
     /// As for [`outlive::Primary::confirm`].
     pub fn confirm(&self) -> Result<Confirm> {
         self.ensure_alive()?;
-        Ok(lock(&self.owner).obey()?.primary.confirm()?)
+        Ok(self.home.owner()?.obey()?.primary.confirm()?)
     }
 
     /// How commits find changes.
@@ -336,10 +343,11 @@ impl Heap {
     /// The error that has ended the heap; [`Error::System`].
     pub fn has_changes(&mut self) -> Result<bool> {
         self.ensure_alive()?;
-        let owner = lock(&self.owner);
-        let (view, image) = (&mut self.view, owner.recorder.image());
+        let view = &mut self.view;
         let mut pages = view.open.find(&view.mapping, view.top)?;
-        Ok(pages.any(|page| view.mapping.bytes()[page.clone()] != image.bytes()[page]))
+        Ok(self
+            .home
+            .with_image(|image| pages.any(|page| view.mapping.bytes()[page.clone()] != image.bytes()[page])))
     }
 
     /// Waits for all commits, and lets a standby take over. Uncommitted changes are discarded with
@@ -372,11 +380,11 @@ impl Heap {
             .map_err(Error::system("close the heap"))?;
         if self.has_changes()? {
             tracing::warn!(
-                heap = lock(&self.owner).recorder.primary.name(),
+                heap = self.home.name(),
                 "closing discards the changes since the last commit"
             );
         }
-        lock(&self.owner).close()
+        self.home.owner().map_or(Ok(()), |mut owner| owner.close())
     }
 }
 
@@ -428,7 +436,7 @@ impl Heap {
     /// `resource` is the address of `std::pmr::new_delete_resource()`.
     pub fn guard_containers(&mut self, resource: usize) {
         if !std::mem::replace(&mut self.is_guarded, true) {
-            lock(&self.owner).recorder.guard = Some(Guard::new(resource));
+            self.home.set_guard(Guard::new(resource));
         }
     }
 
@@ -487,20 +495,37 @@ impl Heap {
             };
             let least_size = arena.end()?.saturating_add(wanted).max(size + 1);
             let shortage = Shortage { wanted, least_size };
-            let mut owner = lock(&self.owner);
-            owner.check()?;
-            let outlasts_outages = owner.outlasts_outages;
-            if let Err(obstacle) =
-                self.grower
-                    .grow(&mut self.view, &mut owner.recorder, outlasts_outages, &shortage)
-            {
-                owner.check()?;
+            let grown = match &mut self.home {
+                Home::Group(shards) => self.grower.double(&mut self.view, &mut shards.image, &shortage),
+                Home::Region(owner) => {
+                    let mut owner = lock(owner);
+                    let outlasts_outages = owner.outlasts_outages;
+                    let grown = self
+                        .grower
+                        .grow(&mut self.view, owner.check()?, outlasts_outages, &shortage);
+                    if grown.is_err() {
+                        owner.check()?;
+                    }
+                    grown
+                }
+            };
+            if let Err(obstacle) = grown {
                 board.post_refusal(wanted, &obstacle);
                 self.obstacle = Some(obstacle);
                 return allocated;
             }
             self.grower.post(board, self.view.shape.size);
         }
+    }
+
+    /// Returns whether the commit will have the types of the roots.
+    fn prepare_commit(&mut self) -> Result<bool> {
+        self.ensure_alive()?;
+        self.ensure_migrated()?;
+        if self.checks {
+            self.check_commit()?;
+        }
+        Ok(self.types.store(&mut self.view))
     }
 
     fn check_commit(&mut self) -> Result<()> {
@@ -513,7 +538,7 @@ impl Heap {
             .iter()
             .any(|found| !self.logged_pointers.contains(found))
         {
-            tracing::warn!(heap = lock(&self.owner).recorder.primary.name(), "{findings}");
+            tracing::warn!(heap = self.home.name(), "{findings}");
         }
         self.logged_pointers = findings.pointers;
         Ok(())
@@ -539,7 +564,10 @@ fn a_standby_takes_over_from_an_ended_heap_that_is_still_open() {
     *heap.value::<u64>("count").unwrap() = 7;
     heap.commit().unwrap().wait().unwrap();
     let mut standby = open();
-    lock(&heap.owner).fail(&Error::invalid("the finder has failed"));
+    heap.home
+        .owner()
+        .unwrap()
+        .fail(&Error::invalid("the finder has failed"));
     let mut successor = standby.own_within(std::time::Duration::from_secs(60)).unwrap();
     assert_eq!(*successor.value::<u64>("count").unwrap(), 7);
     assert!(heap.close().unwrap_err().to_string().contains("the finder"));

@@ -63,6 +63,19 @@ impl Image {
         })
     }
 
+    /// Takes these pages of the view. Returns the offsets of those that differed.
+    pub(crate) fn copy_from(&mut self, view: &[u8], pages: impl Iterator<Item = Range<usize>>) -> Vec<usize> {
+        let mut changed = Vec::new();
+        for page in pages {
+            // A page that differs has a private copy, so the write does not show in the view.
+            if self.bytes()[page.clone()] != view[page.clone()] {
+                changed.push(page.start);
+                self.bytes_mut(page.clone()).copy_from_slice(&view[page]);
+            }
+        }
+        changed
+    }
+
     /// Begins a snapshot of the present commit, and returns its header.
     pub(crate) fn freeze(&mut self) -> Header {
         self.thaw();

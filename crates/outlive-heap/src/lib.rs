@@ -67,6 +67,7 @@ mod region;
 mod rescue;
 mod root_type;
 mod roots;
+mod shards;
 mod standby;
 mod sys;
 mod types;

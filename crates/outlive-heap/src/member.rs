@@ -88,6 +88,14 @@ impl Seat {
         Ok(Self { board, reporter })
     }
 
+    /// For a rank's heap, which is no service and takes no orders.
+    pub(crate) fn unreported() -> Self {
+        Self {
+            board: Board::new(Duration::ZERO).into(),
+            reporter: None,
+        }
+    }
+
     pub(crate) fn may_take_over(&self, suspected_for: Duration) -> bool {
         self.reporter.is_none() || self.board.membership.may_take_over(suspected_for)
     }

@@ -7,7 +7,7 @@ use crate::finder::{Method, OpenPages};
 use crate::format::{GRAIN_BYTES, Header, Shape};
 use crate::image::Image;
 use crate::sys::Mapping;
-use crate::{Address, Error, Options, Result};
+use crate::{Address, Error, Finder, Options, Result};
 
 /// Bytes of [`Heap::local`](crate::Heap::local).
 pub const LOCAL_BYTES: usize = GRAIN_BYTES;
@@ -36,6 +36,23 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// Undoes all changes since the image's commit.
+    pub(crate) fn revert_to(&mut self, image: &Image) -> Result<()> {
+        if self.open.finder() == Finder::Touch {
+            self.open.touch(0..self.top);
+        }
+        for page in self.open.find(&self.mapping, self.top)? {
+            // An equal page would get a private copy for nothing.
+            let old = &image.bytes()[page.clone()];
+            if self.mapping.bytes()[page.clone()] != *old {
+                self.mapping.bytes_mut()[page].copy_from_slice(old);
+            }
+        }
+        // A heap that has grown keeps its size.
+        (self.shape.layout, self.top) = (image.header.shape.layout, image.header.top);
+        Ok(())
+    }
+
     /// Maps view and image for a heap of this size. The program's pointers stay valid.
     pub(crate) fn extend(&mut self, image: &mut Image, size: usize, options: &Options) -> Result<()> {
         let action = "map more of the heap; check `ulimit -a`, and for another heap above its address";

@@ -189,16 +189,9 @@ impl Recorder {
     }
 
     fn copy_to_image(&self, header: Header, view: &[u8], pages: impl Iterator<Item = Range<usize>>) -> usize {
-        let (mut image, mut changed) = (self.image(), 0);
+        let mut image = self.image();
         image.header = header;
-        for page in pages {
-            // A page that differs has a private copy, so the write does not show in the view.
-            if image.bytes()[page.clone()] != view[page.clone()] {
-                image.bytes_mut(page.clone()).copy_from_slice(&view[page]);
-                changed += 1;
-            }
-        }
-        changed
+        image.copy_from(view, pages).len()
     }
 
     /// If the journal is full, waits for the fold, and then for a snapshot that empties it.

@@ -5,9 +5,8 @@ use std::ptr::NonNull;
 
 use zerocopy::FromBytes;
 
-use super::Heap;
+use super::{Heap, Home};
 use crate::arena::Arena;
-use crate::recorder::lock;
 use crate::{Error, Result, RootType};
 
 /// A conversion that is not committed yet.
@@ -41,7 +40,8 @@ impl fmt::Display for Migration {
 impl Heap {
     /// If the heap has one of the layouts in [`migrates_from`](crate::Options::migrates_from),
     /// calls `convert` with that number, commits its changes with the program's own number, and
-    /// waits. After a crash the heap has all of the migration or none of it.
+    /// waits. After a crash the heap has all of the migration or none of it. The migration of a
+    /// [rank's heap](Self::of_rank) is part of its group's next commit instead.
     ///
     /// ```
     /// # fn main() -> Result<(), outlive_heap::Error> {
@@ -134,7 +134,9 @@ impl Heap {
         let Some(migration) = &mut self.migration else {
             return Ok(None);
         };
-        lock(&self.owner).obey()?.announce_ahead()?;
+        if let Ok(mut owner) = self.home.owner() {
+            owner.obey()?.announce_ahead()?;
+        }
         migration.taken = Some(Vec::new());
         Ok(Some(migration.from))
     }
@@ -149,14 +151,18 @@ impl Heap {
         self.commit_migration(migration)
             .inspect_err(|error| self.fail_migration(error))?;
         self.seat.board.notes().migration = None;
-        lock(&self.owner).post();
+        if let Ok(owner) = self.home.owner() {
+            owner.post();
+        }
         Ok(())
     }
 
     /// Ends the heap without a commit, so that another process continues with the stored layout.
     pub fn fail_migration(&mut self, cause: &dyn fmt::Display) {
         let error = Error::invalid(format!("the migration has failed: {cause}"));
-        lock(&self.owner).fail(&error);
+        if let Ok(mut owner) = self.home.owner() {
+            owner.fail(&error);
+        }
         self.failure.get_or_insert(error);
     }
 
@@ -170,7 +176,11 @@ impl Heap {
         self.set_layout(migration.to);
         // A conversion need not touch what it writes.
         self.view.open.touch(0..self.view.top);
-        self.commit()?.wait()?;
+        if let Home::Group(shards) = &mut self.home {
+            shards.owes_migration = true;
+        } else {
+            self.commit()?.wait()?;
+        }
         Ok(())
     }
 }

@@ -64,7 +64,7 @@ impl Peers {
     /// The reports of all ranks, if each has succeeded in the same `call`. That text continues the
     /// words "rank N".
     pub(super) fn agree(&mut self, call: &str, outcome: Result<Report>) -> Result<Vec<Report>> {
-        let report = outcome.inspect_err(|error| self.object(error.exit_code(), &error.to_string()))?;
+        let report = outcome.inspect_err(|error| self.refuse(error.exit_code(), &error.to_string()))?;
         let votes = self.gather(0, report, call)?;
         if let Some(failed) = votes.iter().find(|vote| vote.code != 0) {
             return Err(Error::Rank {
@@ -83,8 +83,9 @@ impl Peers {
         Ok(votes.into_iter().map(|vote| vote.report).collect())
     }
 
-    /// Fails the call in which the other ranks are.
-    pub(super) fn object(&mut self, code: u8, reason: &str) {
+    /// Takes the place of a join that this rank cannot make, so that the others fail with
+    /// [`Error::Rank`] and this exit code instead of waiting.
+    pub fn refuse(&mut self, code: u8, reason: &str) {
         // The caller's own error says more than a failure to send it.
         drop(self.gather(code.max(1), Report::default(), reason));
     }

@@ -182,7 +182,7 @@ impl Rank {
     /// [`Error::Rank`] instead of waiting.
     pub fn refuse(&mut self, exit_code: u8, reason: &str) {
         if self.doubt.is_none() {
-            self.peers.object(exit_code, reason);
+            self.peers.refuse(exit_code, reason);
         }
     }
 
