@@ -46,6 +46,9 @@ pub enum Error {
     /// An object is missing, or does not verify.
     #[error("the backup is damaged: {0}")]
     Damaged(String),
+    /// The key does not suit the backup.
+    #[error(transparent)]
+    Key(#[from] KeyError),
     /// A later release wrote the backup.
     #[error("the backup was written by a newer release (format version {0}): upgrade this program")]
     Version(u16),
@@ -88,6 +91,35 @@ pub enum Error {
     /// A region cannot be read or written.
     #[error(transparent)]
     Region(#[from] outlive::Error),
+}
+
+/// Why a key does not suit a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
+#[non_exhaustive]
+pub enum KeyError {
+    /// No key was given.
+    #[error("the backup is encrypted: name its key with --key-file")]
+    Needed,
+    /// The key opens no envelope.
+    #[error(
+        "the key is wrong for this backup: name the one with which it was begun, or the new one after `outlive backup change-key`"
+    )]
+    Wrong,
+    /// A key was given for a plain backup.
+    #[error(
+        "the backup in this place is not encrypted: begin an encrypted one in a new place, or use this one without --key-file and OUTLIVE_BACKUP_KEY_FILE"
+    )]
+    NotEncrypted,
+    /// The store has no intact envelope.
+    #[error(
+        "the backup is encrypted, but its objects keys/1 and keys/2 are missing or damaged: put one back from a copy, or from the bucket's earlier versions"
+    )]
+    Lost,
+    /// An envelope holds the data key of another backup.
+    #[error(
+        "keys/1 or keys/2 belongs to another backup now: unless this place was begun anew, put the right ones back"
+    )]
+    Replaced,
 }
 
 impl Error {

@@ -9,6 +9,7 @@
 //! - Objects never change. A commit carries all that its heads refer to, or follows it.
 //! - Only one writer can create a commit of a given number. That fences the others.
 //! - An object is deleted only if no head of a confirmed commit needs it, and no later head can.
+//! - A store with a [`Key`] neither writes nor accepts a plain object.
 //! - A time is listed only if no set before it is missing.
 //! - File contents, snapshots and journal pass through buffers of fixed size.
 //!
@@ -38,13 +39,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use catalog::{Catalog, Stretch};
 pub use contents::Contents;
-pub use error::{Error, Result};
+pub use error::{Error, KeyError, Result};
 pub use format::Doubt;
 #[doc(hidden)]
 pub use format::fuzzing;
+pub use format::key::Key;
 pub use restore::{Copied, Restore, Restored, copy_directory};
 pub use site::{Access, Describer, Outcome, Target};
 pub use store::Store;
+pub use store::keys::change_key;
 pub use take::{Describe, Event, Job, Plan, Scope, Summary, forget};
 pub use verify::{Verified, verify};
 

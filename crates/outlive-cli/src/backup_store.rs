@@ -1,12 +1,16 @@
 //! What `backup` and `restore` share: how they open a backup's place, and how they fail.
 
-use outlive_backup::{Error, Store};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use outlive_backup::{Error, Key, KeyError, Store};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::output::time;
+use crate::secret_file;
 
 /// Ends the long help of these commands.
 pub(crate) const PLACES: &str = "\
@@ -18,13 +22,27 @@ Places, and the usual variables for them:
   az://CONTAINER/PATH   AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY
 Without keys, the role of the cloud instance is used; ~/.aws is not read. See docs/guides/backup.md.";
 
+#[derive(Debug, Args)]
+pub(crate) struct KeyFile {
+    /// The file with the key that encrypts the backup, such as `openssl rand -hex 32` prints. Keep
+    /// a copy away from the site, since nothing can be restored without it
+    #[arg(long, global = true, value_name = "FILE", env = "OUTLIVE_BACKUP_KEY_FILE")]
+    key_file: Option<PathBuf>,
+}
+
 /// From now on, a signal ends the work on this store.
-pub(crate) fn open(place: &str, invocation: &Invocation) -> Result<Store, Failure> {
-    Ok(Store::open(
-        place,
-        invocation.retry_for,
-        Interrupt::catch()?.flag(),
-    )?)
+pub(crate) fn open(place: &str, key: &KeyFile, invocation: &Invocation) -> Result<Store, Failure> {
+    let key = key.key_file.as_deref().map(read_key).transpose()?;
+    let store = Store::open(place, invocation.retry_for, Interrupt::catch()?.flag())?;
+    Ok(match key {
+        Some(key) => store.with_key(key),
+        None => store,
+    })
+}
+
+pub(crate) fn read_key(path: &Path) -> Result<Key, Failure> {
+    Key::parse(&secret_file::read("the backup's key", path)?)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
 impl From<Error> for Failure {
@@ -45,7 +63,9 @@ impl From<Error> for Failure {
             Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
             Error::Exists(_) => Exit::Exists,
             Error::Unreachable(_) | Error::Unavailable(_) => Exit::Unreachable,
-            Error::Denied(_) => Exit::NoAccess,
+            Error::Key(KeyError::NotEncrypted) => Exit::Usage,
+            Error::Key(KeyError::Lost | KeyError::Replaced) => Exit::Corrupt,
+            Error::Denied(_) | Error::Key(_) => Exit::NoAccess,
             Error::Damaged(_) | Error::SourceDamaged(_) => Exit::Corrupt,
             Error::Superseded => Exit::Fenced,
             Error::Interrupted => Exit::Interrupted,

@@ -37,6 +37,7 @@ mod reaper;
 #[cfg(test)]
 mod reference;
 mod running;
+mod secret_file;
 mod server_failure;
 #[cfg(test)]
 mod service_files;

@@ -31,6 +31,9 @@ pub(crate) enum Kind {
     Pack = 9,
     Description = 10,
     Number = 11,
+    /// Any other object, [encrypted](super::cipher).
+    Encrypted = 64,
+    Envelope = 65,
 }
 
 pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
@@ -44,6 +47,17 @@ pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
     if packed.is_none() {
         frame.extend_from_slice(plain);
     }
+    with_header(id, kind, frame, plain.len())
+}
+
+/// Makes an uncompressed frame of bytes that begin with room for the header.
+pub(super) fn around(id: Id, kind: Kind, frame: Vec<u8>) -> Bytes {
+    let plain_bytes = frame.len() - HEADER_BYTES;
+    with_header(id, kind, frame, plain_bytes)
+}
+
+fn with_header(id: Id, kind: Kind, mut frame: Vec<u8>, plain_bytes: usize) -> Bytes {
+    let is_packed = frame.len() < HEADER_BYTES + plain_bytes;
     frame[..8].copy_from_slice(MAGIC);
     let version = if kind as u8 <= Kind::Blocks as u8 {
         1
@@ -51,8 +65,8 @@ pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
         VERSION
     };
     frame[12..14].copy_from_slice(&version.to_le_bytes());
-    (frame[14], frame[15]) = (kind as u8, packed.is_some().into());
-    frame[16..HEADER_BYTES].copy_from_slice(&(plain.len() as u64).to_le_bytes());
+    (frame[14], frame[15]) = (kind as u8, is_packed.into());
+    frame[16..HEADER_BYTES].copy_from_slice(&(plain_bytes as u64).to_le_bytes());
     set_checksum(id, &mut frame);
     frame.into()
 }
@@ -72,6 +86,11 @@ pub(crate) fn check(id: Id, object: &[u8]) -> Result<()> {
 /// Whether a frame says that it is of this kind.
 pub(super) fn holds(frame: &[u8], kind: Kind) -> bool {
     frame.get(14) == Some(&(kind as u8))
+}
+
+/// Whether a whole object is intact, and encrypted.
+pub(crate) fn is_encrypted(id: Id, object: &[u8]) -> bool {
+    holds(object, Kind::Encrypted) && verified(id, object).is_ok()
 }
 
 fn plain_bytes(header: &[u8; HEADER_BYTES]) -> usize {

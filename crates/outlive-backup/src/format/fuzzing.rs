@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use outlive_directory::{BadRecord, SnapshotParser};
 
+use super::cipher::Cipher;
 use super::commit::{Commit, Level, State};
 use super::frame::{self, Kind};
+use super::key::Envelope;
 use super::layer::{self, BLOCK_BYTES};
 use super::{Content, Entry, Head, Id, Image, Layer, Part, Span, Track, pack};
 use crate::family;
@@ -65,6 +67,13 @@ pub fn decode(bytes: &[u8]) -> usize {
         }
         .open(&object, BLOCK_BYTES)
         .is_ok(),
+        matches!(
+            Envelope::decode(&frame::seal(Id::NONE, Kind::Envelope, bytes)),
+            Ok(Some(_))
+        ),
+        Cipher([0; 32].into())
+            .decrypt(ID, frame::seal(ID, Kind::Encrypted, bytes))
+            .is_ok(),
         is_commit(Kind::Head),
         is_commit(Kind::Commit),
         pack::locate(packed, bytes).is_ok_and(|range| frame::check(packed, &bytes[range]).is_ok()),

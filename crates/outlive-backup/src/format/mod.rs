@@ -1,10 +1,12 @@
 //! The records of a backup. `postcard` encodes them, so the order of fields and variants is part of
 //! the format. Times are in milliseconds since 1970.
 
+pub(crate) mod cipher;
 pub(crate) mod commit;
 pub(crate) mod frame;
 pub mod fuzzing;
 mod history;
+pub(crate) mod key;
 pub(crate) mod layer;
 pub(crate) mod pack;
 mod presence;

@@ -11,7 +11,7 @@ use crate::format::Id;
 const RESERVE: &str = "reserve";
 const RESERVE_BYTES: usize = 256 << 10;
 
-/// Creates the folders of a backup durably, for their owner alone: objects are not encrypted.
+/// Creates the folders of a backup durably, for their owner alone: objects may be unencrypted.
 pub(crate) fn create(folder: &Path) -> io::Result<()> {
     for inner in ["heads", "data"].map(|name| folder.join(name)) {
         let missing = inner.ancestors().take_while(|path| !path.exists()).count();

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use object_store::PutMode;
 
 use super::heads::{self, ATTEMPTS, Newest};
-use super::{Listed, Store, Task, folder};
+use super::{Listed, Store, Task, folder, keys};
 use crate::format::Id;
 use crate::format::commit::{self, Format, Heads, Level, State};
 use crate::format::frame::{self, Kind};
@@ -280,5 +280,6 @@ fn prepare(store: &Store) -> Result<()> {
     }
     store
         .folder()
-        .map_or(Ok(()), |path| folder::create(path).map_err(Error::file(path)))
+        .map_or(Ok(()), |path| folder::create(path).map_err(Error::file(path)))?;
+    keys::create(store)
 }

@@ -4,9 +4,11 @@ mod failure;
 pub(crate) mod folder;
 pub(crate) mod heads;
 pub(crate) mod index;
+pub(crate) mod keys;
 pub(crate) mod log;
 mod objects;
 pub(crate) mod outbox;
+mod requests;
 pub(crate) mod stripes;
 mod target;
 pub(crate) mod uploads;
@@ -31,7 +33,7 @@ use self::view::View;
 use crate::format::frame::{self, Kind};
 use crate::format::pack::Loose;
 use crate::format::{Entry, Id, Set};
-use crate::{Error, Result, lock};
+use crate::{Error, Key, Result, lock};
 
 /// Transfers at one time. Each holds up to three stripes in memory.
 pub(crate) const IN_FLIGHT: usize = 6;
@@ -104,11 +106,14 @@ impl Store {
         } = target;
         let runtime = outlive::threads::runtime(WORKERS, "outlive-store").map_err(no_threads)?;
         let objects = Arc::new(Objects {
-            client,
-            is_folder: folder.is_some(),
-            retry_for: retry_for.into(),
-            trouble: None.into(),
-            sent_bytes: 0.into(),
+            requests: requests::Requests {
+                client,
+                is_folder: folder.is_some(),
+                retry_for: retry_for.into(),
+                trouble: None.into(),
+                sent_bytes: 0.into(),
+            },
+            keys: OnceLock::new(),
         });
         let view = View::new(&objects, Loose::new(), Arc::default());
         let inner = Inner {
@@ -125,6 +130,24 @@ impl Store {
         Ok(Self(Arc::new(inner), view))
     }
 
+    /// Encrypts every object that is written, and accepts no other. Sends no request.
+    ///
+    /// # Panics
+    /// If the store has a key already.
+    #[must_use]
+    pub fn with_key(self, key: Key) -> Self {
+        assert!(
+            self.0.objects.keys.set(keys::Keys::new(key)).is_ok(),
+            "a store has one key"
+        );
+        self
+    }
+
+    /// Whether it has a key.
+    pub fn is_encrypted(&self) -> bool {
+        self.0.objects.keys.get().is_some()
+    }
+
     /// The absolute path, or the URL.
     pub fn name(&self) -> &str {
         &self.0.name
@@ -132,7 +155,7 @@ impl Store {
 
     /// Bytes that were written through this handle and its clones.
     pub fn sent_bytes(&self) -> u64 {
-        self.0.objects.sent_bytes.load(Ordering::Relaxed)
+        self.0.objects.requests.sent_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn host(&self) -> &str {
@@ -185,7 +208,7 @@ impl Store {
 
     /// Why a request is being repeated, if one is.
     pub(crate) fn trouble(&self) -> Option<String> {
-        lock(&self.0.objects.trouble).clone()
+        lock(&self.0.objects.requests.trouble).clone()
     }
 
     pub(crate) fn must_stop(&self) -> bool {
@@ -203,7 +226,7 @@ impl Store {
 
     /// Repeats failed requests for this long from now on.
     pub(crate) fn retry_for(&self, time: Duration) {
-        *lock(&self.0.objects.retry_for) = time;
+        *lock(&self.0.objects.requests.retry_for) = time;
     }
 
     /// Sleeps for `time`, or until the order to stop.

@@ -1,38 +1,25 @@
-//! Requests to a store, with their time limits and retries.
+//! A store's objects by their ids. With a key, they are encrypted here.
 
-use std::io::Read;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::OnceLock;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, PutMode, PutPayload};
+use object_store::{ObjectStore, PutMode, PutPayload};
 
-use super::failure;
+use super::keys::{self, Keys};
+use super::requests::Requests;
+use crate::format::cipher::Cipher;
 use crate::format::{Id, frame};
-use crate::{Error, Result, index_of, lock};
+use crate::{KeyError, Result};
 
-/// Time for an answer, beside the time for its bytes.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// A transfer below this rate counts as broken. Several run at once.
-const SLOWEST_BYTES_PER_S: u64 = 32 << 10;
-/// The pause between two attempts doubles from the first to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// Objects for one request. A busy store cannot delete the 1,000 that S3 allows in time.
 const DELETE_BATCH: usize = 100;
 
-type Answer<T> = object_store::Result<T>;
-
 pub(crate) struct Objects {
-    pub(super) client: Arc<dyn ObjectStore>,
-    /// A folder gets no retries and no time limits, since system calls cannot be cancelled.
-    pub(super) is_folder: bool,
-    pub(super) retry_for: Mutex<Duration>,
-    /// The failure that is being retried.
-    pub(super) trouble: Mutex<Option<String>>,
-    pub(super) sent_bytes: AtomicU64,
+    pub(super) requests: Requests,
+    pub(super) keys: OnceLock<Keys>,
 }
 
 /// An object in a listing. Its numbers are short and saturate, since there may be millions.
@@ -45,46 +32,25 @@ pub(crate) struct Listed {
 }
 
 impl Objects {
-    /// Reads an object, or only its first bytes.
+    /// Reads an object, or at least its first bytes.
     pub(crate) async fn read(&self, id: Id, first_bytes: Option<usize>) -> Result<Bytes> {
-        let attempt = || async {
-            let range = first_bytes.map(|bytes| (0..bytes as u64).into());
-            let options = GetOptions {
-                range,
-                ..GetOptions::default()
-            };
-            let path = path(id);
-            let get = |options| self.timed(0, self.client.get_opts(&path, options));
-            let found = match get(options).await {
-                // Stores refuse any range of an emptied object. That is damage, and no outage.
-                Err(_) if first_bytes.is_some() => get(GetOptions::default()).await?,
-                found => found?,
-            };
-            self.timed(found.range.end, contents(found)).await
-        };
-        self.retrying(attempt).await.map_err(|error| match error {
-            object_store::Error::NotFound { .. } => frame::damaged(id, "is missing"),
-            error => self.failed(&error),
-        })
+        let keys = self.keys.get();
+        let length = first_bytes.map(|plain| keys.map_or(plain, |_| Cipher::stored_bytes(plain)));
+        match (self.requests.get(path(id), length).await?, keys) {
+            (None, _) => Err(frame::damaged(id, "is missing")),
+            (Some(stored), Some(keys)) => keys.decrypt(&self.requests, id, stored, length.is_none()).await,
+            (Some(stored), None) if frame::is_encrypted(id, &stored) => Err(KeyError::Needed.into()),
+            (Some(stored), None) => Ok(stored),
+        }
     }
 
     /// Writes an object durably. Returns false if the mode is `Create`, and the object exists.
     pub(crate) async fn write(&self, id: Id, frames: PutPayload, mode: PutMode) -> Result<bool> {
-        let (path, bytes) = (path(id), frames.content_length() as u64);
-        let attempt = || {
-            self.timed(
-                bytes,
-                self.client.put_opts(&path, frames.clone(), mode.clone().into()),
-            )
+        let stored = match self.keys.get() {
+            Some(keys) => keys.encrypt(&self.requests, id, frames).await?,
+            None => frames,
         };
-        match self.retrying(attempt).await {
-            Ok(_) => {
-                self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
-                Ok(true)
-            }
-            Err(object_store::Error::AlreadyExists { .. }) if mode == PutMode::Create => Ok(false),
-            Err(error) => Err(self.failed(&error)),
-        }
+        self.requests.put(path(id), stored, mode).await
     }
 
     /// The objects below `heads` or `data`, in order: all, or those after one.
@@ -92,11 +58,11 @@ impl Objects {
         let attempt = || async {
             let (folder, mut all) = (Path::from(folder), Vec::new());
             let mut listing = match after {
-                Some(after) => self.client.list_with_offset(Some(&folder), &path(after)),
-                None => self.client.list(Some(&folder)),
+                Some(after) => self.requests.client.list_with_offset(Some(&folder), &path(after)),
+                None => self.requests.client.list(Some(&folder)),
             };
             let now = SystemTime::now();
-            while let Some(object) = self.timed(0, listing.try_next()).await? {
+            while let Some(object) = self.requests.timed(0, listing.try_next()).await? {
                 let age = now
                     .duration_since(object.last_modified.into())
                     .unwrap_or_default();
@@ -109,22 +75,30 @@ impl Objects {
             all.sort_unstable_by_key(|object| object.id);
             Ok(all)
         };
-        self.retrying(attempt).await.map_err(|error| self.failed(&error))
+        self.requests
+            .retrying(attempt)
+            .await
+            .map_err(|error| self.requests.failed(&error))
     }
 
-    /// The name of any file, unless the store is empty.
+    /// The name of any file, unless the store has nothing but a new backup's key.
     pub(crate) async fn any_file(&self) -> Result<Option<String>> {
         let attempt = || async {
-            let mut listing = self.client.list(None);
-            while let Some(object) = self.timed(0, listing.try_next()).await? {
+            let mut listing = self.requests.client.list(None);
+            while let Some(object) = self.requests.timed(0, listing.try_next()).await? {
                 // Some tools mark a bucket's folders with empty objects.
-                if object.size > 0 {
+                if object.size > 0
+                    && !(self.keys.get().is_some() && keys::COPIES.contains(&object.location.as_ref()))
+                {
                     return Ok(Some(object.location.to_string()));
                 }
             }
             Ok(None)
         };
-        self.retrying(attempt).await.map_err(|error| self.failed(&error))
+        self.requests
+            .retrying(attempt)
+            .await
+            .map_err(|error| self.requests.failed(&error))
     }
 
     pub(crate) async fn delete(&self, ids: &[Id]) -> Result<()> {
@@ -137,83 +111,19 @@ impl Objects {
     async fn delete_batch(&self, ids: &[Id]) -> Result<()> {
         let attempt = || async {
             let paths = stream::iter(Vec::from(ids)).map(|id| Ok(path(id)));
-            let mut deleted = self.client.delete_stream(paths.boxed());
+            let mut deleted = self.requests.client.delete_stream(paths.boxed());
             loop {
-                match self.timed(0, deleted.try_next()).await {
+                match self.requests.timed(0, deleted.try_next()).await {
                     Ok(Some(_)) | Err(object_store::Error::NotFound { .. }) => {}
                     end => return end.map(drop),
                 }
             }
         };
-        self.retrying(attempt).await.map_err(|error| self.failed(&error))
+        self.requests
+            .retrying(attempt)
+            .await
+            .map_err(|error| self.requests.failed(&error))
     }
-
-    async fn timed<T>(&self, bytes: u64, request: impl Future<Output = Answer<T>>) -> Answer<T> {
-        if self.is_folder {
-            return request.await;
-        }
-        let limit = ANSWER_WITHIN + Duration::from_secs(bytes / SLOWEST_BYTES_PER_S);
-        tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
-            let source = format!("no answer within {} s", limit.as_secs()).into();
-            Err(object_store::Error::Generic {
-                store: "store",
-                source,
-            })
-        })
-    }
-
-    async fn retrying<T, F: Future<Output = Answer<T>>>(&self, attempt: impl Fn() -> F) -> Answer<T> {
-        let note = |trouble| *lock(&self.trouble) = trouble;
-        let (began, mut pause) = (Instant::now(), PAUSES.0);
-        loop {
-            let answer = attempt().await;
-            match answer.as_ref().map_err(|error| self.failed(error)).err() {
-                Some(error @ (Error::Unreachable(_) | Error::Unavailable(_)))
-                    if began.elapsed() < *lock(&self.retry_for) =>
-                {
-                    tracing::debug!(%error, "a request is repeated");
-                    // Single failures are normal for object stores.
-                    if pause == PAUSES.1 {
-                        note(Some(error.to_string()));
-                    }
-                }
-                _ => {
-                    note(None);
-                    return answer;
-                }
-            }
-            drop(answer);
-            tokio::time::sleep(pause).await;
-            pause = PAUSES.1.min(2 * pause);
-        }
-    }
-
-    fn failed(&self, error: &object_store::Error) -> Error {
-        match self.is_folder {
-            true => Error::Store(failure::text(error)),
-            false => failure::of_request(error),
-        }
-    }
-}
-
-/// The bytes of a read from an object's beginning. The client would first zero a file's buffer,
-/// which takes most of a restore's time in a debug build.
-async fn contents(found: GetResult) -> Answer<Bytes> {
-    let length = found.range.end;
-    let GetResultPayload::File(file, _) = found.payload else {
-        return found.bytes().await;
-    };
-    let read = move || {
-        let mut bytes = Vec::new();
-        bytes.try_reserve_exact(index_of(length))?;
-        file.take(length).read_to_end(&mut bytes).map(|_| bytes.into())
-    };
-    tokio::task::spawn_blocking(read)
-        .await?
-        .map_err(|error| object_store::Error::Generic {
-            store: "folder",
-            source: format!("{}: {error}", found.meta.location).into(),
-        })
 }
 
 fn path(id: Id) -> Path {

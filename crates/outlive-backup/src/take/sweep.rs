@@ -12,7 +12,7 @@ use crate::format::commit::{SITE, State};
 use crate::format::frame::{self, Kind};
 use crate::format::pack::Loose;
 use crate::format::{Checked, Entry, Head, Id, Image, Span};
-use crate::store::{Listed, folder, heads, index, stripes};
+use crate::store::{Listed, folder, heads, index, keys, stripes};
 use crate::{Error, Result, Store};
 
 /// The least that a writer's first sweep rereads in a folder, and in an object store.
@@ -101,6 +101,7 @@ impl Sweep {
             root, heads, loose, ..
         } = &self.state;
         let (store, at_ms) = (&store.with_loose(loose.clone()), now_ms());
+        keys::keep(store)?;
         let mut listed = store.wait(store.objects().list("data", None))?;
         let pages = listed.len() as u64 / PAGE_OBJECTS;
         listed.retain(|it| !loose.contains_key(&it.id));

@@ -5,6 +5,7 @@ mod checkpoints;
 mod damage;
 mod directories;
 mod doubts;
+mod encryption;
 mod faults;
 mod hooked;
 mod ranks;

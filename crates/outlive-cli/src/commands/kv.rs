@@ -25,7 +25,7 @@ use crate::output::Output;
 use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
 use crate::views::micros;
-use crate::{password, service};
+use crate::{password, secret_file, service};
 
 /// A member that is still starting after this time says why, and then repeats that.
 const SLOW_START: Duration = Duration::from_secs(3);
@@ -318,7 +318,7 @@ impl Kv {
     /// Reads the password and the certificate.
     fn protect(&self, options: &mut KvOptions, output: Output) -> Result<(), Failure> {
         if let Some(path) = &self.password_file {
-            let text = read_secret("the password", path)?;
+            let text = secret_file::read("the password", path)?;
             let about = |what| format!("{} {what}", path.display());
             let password = password::in_file(&text).map_err(|why| Failure::usage(about(why)))?;
             if let Some(surprise) = password::surprise(password) {
@@ -330,24 +330,11 @@ impl Kv {
             let chain = std::fs::read(certificate);
             let chain =
                 chain.map_err(|error| Failure::file("read the certificate in", certificate, &error))?;
-            let tls = Tls::from_pem(&chain, &read_secret("the private key", key)?);
+            let tls = Tls::from_pem(&chain, &secret_file::read("the private key", key)?);
             options.tls = Some(tls.map_err(|error| Failure::from_error(Exit::Usage, &error))?);
         }
         Ok(())
     }
-}
-
-/// Reads a file that other users of this machine must not be able to read.
-fn read_secret(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
-    let cannot_read = |error| Failure::file(&format!("read {what} in"), path, &error);
-    let mode = outlive_identity::exposed_mode(path, &std::fs::metadata(path).map_err(cannot_read)?);
-    if mode & 0o007 != 0 {
-        let path = path.display();
-        return Err(Failure::usage(format!(
-            "every user of this machine can read {what} in {path}: run `chmod 600 {path}`, and replace it if another user may have read it"
-        )));
-    }
-    std::fs::read(path).map_err(cannot_read)
 }
 
 /// Encodes a pair's name as a file name.
@@ -406,9 +393,9 @@ mod tests {
         let path = folder.path().join("password");
         fs::write(&path, "secret\n").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
-        let refused = read_secret("the password", &path).unwrap_err();
+        let refused = secret_file::read("the password", &path).unwrap_err();
         assert!(refused.message.contains("chmod 600"), "{}", refused.message);
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
-        assert_eq!(read_secret("the password", &path).unwrap(), b"secret\n");
+        assert_eq!(secret_file::read("the password", &path).unwrap(), b"secret\n");
     }
 }

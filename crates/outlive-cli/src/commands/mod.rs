@@ -5,6 +5,7 @@ mod access_recovery;
 pub(crate) mod append;
 pub(crate) mod backup;
 pub(crate) mod bench;
+mod change_key;
 pub(crate) mod clean_up;
 pub(crate) mod clear;
 pub(crate) mod completions;
