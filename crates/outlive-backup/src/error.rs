@@ -15,6 +15,14 @@ pub enum Error {
     /// The request cannot work. The text says what to do instead.
     #[error("{0}")]
     Refused(String),
+    /// A new retention would remove most of the backup.
+    #[error(
+        "--keep-for would give up {percent} % of the time that the backup covers, so nothing was stored or deleted: name a longer time, or run this once with --shorten"
+    )]
+    Shortens {
+        /// The share that would go.
+        percent: u8,
+    },
     /// The store holds nothing to restore.
     #[error("there is no complete backup in {0}: check the name, or run `outlive backup NAME --to {0}`")]
     NoBackup(String),

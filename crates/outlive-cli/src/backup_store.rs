@@ -1,6 +1,7 @@
 //! What `backup` and `restore` share: how they open a backup's place, and how they fail.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use outlive_backup::{Error, Key, KeyError, Store};
@@ -10,6 +11,7 @@ use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::output::time;
+use crate::quantity::Retention;
 use crate::secret_file;
 
 /// Ends the long help of these commands.
@@ -28,6 +30,17 @@ pub(crate) struct KeyFile {
     /// a copy away from the site, since nothing can be restored without it
     #[arg(long, global = true, value_name = "FILE", env = "OUTLIVE_BACKUP_KEY_FILE")]
     key_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Keep {
+    /// How far back a restore must reach, such as 30d; older data is deleted, but never the newest
+    /// state; default: keep everything
+    #[arg(long, value_name = "TIME", value_parser = Retention::parse_unmistakable)]
+    pub(crate) keep_for: Option<Duration>,
+    /// Let a new or shorter --keep-for delete most of the time that the backup covers
+    #[arg(long, requires = "keep_for")]
+    pub(crate) shorten: bool,
 }
 
 /// From now on, a signal ends the work on this store.
@@ -61,6 +74,7 @@ impl From<Error> for Failure {
             }
             Error::Refused(_) => Exit::Usage,
             Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
+            Error::Shortens { .. } => Exit::NotConfirmed,
             Error::Exists(_) => Exit::Exists,
             Error::Unreachable(_) | Error::Unavailable(_) => Exit::Unreachable,
             Error::Key(KeyError::NotEncrypted) => Exit::Usage,

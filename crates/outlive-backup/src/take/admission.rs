@@ -6,9 +6,10 @@ use std::sync::Arc;
 use outlive::RegionKind;
 use outlive_proto::formats;
 
-use super::{Plan, Scope, millis, roster};
+use super::{Plan, Scope, millis, retention, roster};
 use crate::format::Head;
 use crate::format::commit::{Format, Root, State};
+use crate::store::folder;
 use crate::store::heads::MOST_SKEW_MS;
 use crate::{Error, Result, now_ms};
 
@@ -62,6 +63,12 @@ impl Plan<'_> {
                 self.store.name()
             )));
         }
+        if self.store.folder().is_some_and(folder::is_private_tmp) {
+            return Err(Error::Refused(format!(
+                "{} lies in this service's own temporary folder (PrivateTmp=), which systemd deletes when the service stops: name a place outside /tmp and /var/tmp",
+                self.store.name()
+            )));
+        }
         if self.store.is_encrypted() {
             self.require_format_2("an encrypted backup")?;
         }
@@ -80,7 +87,9 @@ impl Plan<'_> {
     }
 
     /// Makes the `state` of a place that of this plan, or refuses to.
-    pub(super) fn admit(&self, state: &mut State, origin: &Origin, may_take_over: bool) -> Result<()> {
+    pub(super) fn admit(&self, state: &mut State, origin: &Origin, is_first: bool) -> Result<()> {
+        // Only once, or two sites would take a backup from each other for ever.
+        let may_take_over = self.takes_over && is_first;
         let (name, place) = (self.name(), self.store.name());
         let is_used = state.heads.values().any(|head| head.has_times());
         if !is_used && state.heads.keys().next().is_none_or(|held| held != name) {
@@ -119,6 +128,9 @@ impl Plan<'_> {
             return Err(Error::Refused(format!(
                 "the backup in {place} ends in the future, so new states would get wrong times: correct this host's clock, or back up to a new place"
             )));
+        }
+        if is_first {
+            retention::check_consent(self, state)?;
         }
         let Root {
             units, keep_for_ms, ..

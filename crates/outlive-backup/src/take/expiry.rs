@@ -1,4 +1,4 @@
-//! Decides what has expired, and when the next sweep is due.
+//! Removes what has expired, and decides when the next sweep is due.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,12 +7,12 @@ use outlive_proto::with_causes;
 
 use super::ledger::Ledger;
 use super::millis;
+use super::retention::{kept_from_ms, limit_ms};
 use super::sweep::Swept;
 use crate::format::Head;
 use crate::format::commit::{Format, SITE};
-use crate::store::index;
 use crate::store::log::Occasion;
-use crate::{Error, Result, Store, now_ms};
+use crate::{Error, Result, Store};
 
 /// The shortest time between two sweeps of a folder, and of an object store, unless less is kept.
 const SWEEP_EVERY: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
@@ -74,38 +74,9 @@ pub(super) fn sweep(ledger: &Ledger<'_>, store: &Store, occasion: Occasion, is_f
 fn expire(ledger: &Ledger<'_>, store: &Store, keep_for_ms: u64) -> Result<bool> {
     let (heads, mut limits) = (ledger.heads(), BTreeMap::new());
     let store = &store.with_loose(ledger.store.view().loose());
-    let limit_of = |head: &Head| {
-        // The owner's or the manager's clock must agree, so that one clock cannot remove the past.
-        let commits = head
-            .current
-            .iter()
-            .flat_map(|span| &span.parts)
-            .map(|part| part.reach.time_ms());
-        let agreed_ms = commits.max().unwrap_or(head.presence.seen_ms);
-        now_ms().min(agreed_ms).saturating_sub(keep_for_ms)
-    };
+    let limit_of = |head: &Head| limit_ms(head, keep_for_ms);
     for (name, head) in &heads {
         limits.insert(name.clone(), kept_from_ms(store, head, limit_of(head))?);
     }
     Ok(ledger.expire(&limits, heads.get(SITE).map_or(0, |site| limit_of(site))))
-}
-
-/// The last state before the limit stays, also if a gap follows it.
-fn kept_from_ms(store: &Store, head: &Head, limit_ms: u64) -> Result<u64> {
-    if limit_ms <= head.kept_from_ms {
-        return Ok(head.kept_from_ms);
-    }
-    if let Some(current) = head.current.as_ref().filter(|span| span.from_ms <= limit_ms) {
-        return Ok(current.from_ms);
-    }
-    let last = match index::last_from(store, &head.earlier, limit_ms) {
-        // The sweep reports the damage. It must not stop new commits, and can expire, too.
-        Err(Error::Damaged(_)) => head
-            .earlier
-            .iter()
-            .copied()
-            .rfind(|entry| entry.first <= limit_ms),
-        last => last?,
-    };
-    Ok(last.map_or(0, |entry| entry.first))
 }

@@ -91,9 +91,8 @@ impl<'a> Ledger<'a> {
         let origin = Origin::of(plan)?;
         Clock::checked(plan)?;
         report.learn_purpose(plan);
-        // Only once, or two sites would take a backup from each other for ever.
-        let may_take_over = plan.takes_over && !report.facts().has_claimed;
-        let log = Log::claim(plan.store, |state| plan.admit(state, &origin, may_take_over))?;
+        let is_first = !report.facts().has_claimed;
+        let log = Log::claim(plan.store, |state| plan.admit(state, &origin, is_first))?;
         let state = log.state();
         report.committed(&state.heads);
         let store = plan.store.branch().with_loose(state.loose.clone());

@@ -22,6 +22,7 @@ mod ledger;
 mod reach;
 mod report;
 mod reread;
+mod retention;
 mod roster;
 mod run;
 mod survey;

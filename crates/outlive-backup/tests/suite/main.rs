@@ -9,5 +9,6 @@ mod encryption;
 mod faults;
 mod hooked;
 mod ranks;
+mod retention;
 mod sites;
 mod support;

@@ -234,7 +234,11 @@ fn a_backup_on_a_full_disk_goes_on_once_its_past_may_expire() {
         disk.run(&world, &context, &back_up, &[1])
             .contains("No space left")
     );
-    disk.ok(&world, &context, &[&back_up[..], &["--keep-for", "0s"]].concat());
+    disk.ok(
+        &world,
+        &context,
+        &[&back_up[..], &["--keep-for", "0s", "--shorten"]].concat(),
+    );
     disk.ok(&world, &context, &["restore", back_up[3], "--as", "again"]);
     assert!(world.ok(&["load", "again"]) == noise(4, 1 << 20));
 }

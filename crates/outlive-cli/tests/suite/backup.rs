@@ -316,6 +316,17 @@ fn mistakes_are_refused_with_advice() {
             2,
             "needs a unit",
         ),
+        (
+            &["backup", "shop", "--to", place, "--keep-for", "1m"],
+            2,
+            "1min or 31d",
+        ),
+        (
+            &["backup", "shop", "--to", place, "--keep-for", "0s"],
+            14,
+            "--shorten",
+        ),
+        (&["backup", "shop", "--to", "user@nas:backups"], 2, "HOST:PATH"),
         (&["restore", place], 4, "region shop exists"),
         (&["restore", place, "--into", new], 2, "--as"),
         (&["restore", place, "--as", "a b"], 2, "no name"),
