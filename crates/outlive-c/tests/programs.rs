@@ -1,6 +1,9 @@
 //! Compiles programs against the library, and runs them. The command's tests run those in C++.
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+#[path = "programs/groups.rs"]
+mod groups;
+
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

@@ -34,6 +34,8 @@
 //! All functions panic on failure, because a failed step is a failed test.
 
 mod deterministic;
+#[doc(hidden)]
+pub mod job;
 mod process;
 mod rehearsal;
 mod server;

@@ -57,6 +57,7 @@ guides! {
     a_rust_service_survives_its_process: "rust-service.md" with shell_with_order_book();
     a_server_for_python_starts: "python.md" with Shell::with(&[]);
     a_heap_survives_its_process: "heap.md" with shell_with_c_library();
+    a_job_resumes_with_all_ranks: "mpi.md" with shell_with_mpi();
     a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);
     a_site_that_has_burnt_down_is_restored: "lost-site.md" with Shell::with(&["redis-cli"]);
     a_mistake_is_undone_from_a_backup: "backup.md" with
@@ -78,6 +79,17 @@ fn shell_with_order_book() -> Option<Shell> {
     let example = format!("{ORDER_BOOK}=$1 exec {this:?} --exact {test} --nocapture");
     shell.add_script("target/debug/examples/order_book", &example);
     shell.add_script("bin/cargo", "");
+    Some(shell)
+}
+
+/// Open MPI must be told that it may run as root, and on fewer cores than ranks.
+fn shell_with_mpi() -> Option<Shell> {
+    let shell = Shell::with(&["mpicc", "mpicxx", "mpirun"]).and_then(|_| shell_with_c_library())?;
+    let settings = include_str!("../../../outlive-c/tests/programs/mpi.sh");
+    shell.add_script(
+        "bin/mpirun",
+        &format!("{settings}PATH=${{PATH#*:}}\nexec mpirun \"$@\""),
+    );
     Some(shell)
 }
 

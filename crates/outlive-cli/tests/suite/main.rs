@@ -30,6 +30,7 @@ mod expiry;
 mod failures;
 mod first_process;
 mod fsck;
+mod groups;
 mod growing_pairs;
 mod growing_units;
 mod guides;

@@ -8,6 +8,7 @@ mod older_media;
 mod orders;
 mod power_cuts;
 mod random_writes;
+mod ranks;
 mod refusals;
 mod takeovers;
 
