@@ -109,7 +109,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "placed-is-never-flushed",
         what: "the unit leaves placed commits to the page cache",
-        seed: 72,
+        seed: 54,
     },
 ];
 

@@ -50,6 +50,8 @@ const QUIET_CUT_EVERY: u64 = 4;
 const MANY_CUTS_EVERY: u64 = 11;
 /// A unit flushes placed commits within two seconds.
 pub(super) const FLUSHED_WITHIN_US: u64 = 2_100_000;
+/// The number for which [`survival`] keeps no word that was only placed.
+const NOTHING_SURVIVES: u64 = 0;
 /// Shortest working time to which a run is shrunk.
 const LEAST_WORK_US: u64 = 50_000;
 
@@ -384,21 +386,34 @@ impl Plan {
     fn quiet_cut(chance: &mut Chance) -> Self {
         let at_us = SHORT_WORK_US + chance.below(SHORT_WORK_SPREAD_US);
         let down_us = FLUSHED_WITHIN_US + BETWEEN_US;
-        let kills = Actor::users().map(|place| Planned {
-            at_us,
-            fault: Fault::Kill { place, down_us },
-        });
+        let kill = |place| {
+            // The writers end last, because each commit of the pair flushes the whole medium.
+            let earlier_us = if matches!(place, Actor::Writer(_)) {
+                0
+            } else {
+                BETWEEN_US
+            };
+            Planned {
+                at_us: at_us - earlier_us,
+                fault: Fault::Kill {
+                    place,
+                    down_us: down_us + earlier_us,
+                },
+            }
+        };
         let cut = Planned {
             at_us: at_us + FLUSHED_WITHIN_US,
             fault: Fault::CutPower {
-                survival: chance.0.next_u64(),
+                survival: NOTHING_SURVIVES,
                 down_us: 1,
             },
         };
+        let mut events: Vec<_> = Actor::users().map(kill).chain([cut]).collect();
+        events.sort_by_key(|planned| planned.at_us);
         Self {
             units: 1,
             work_us: at_us + down_us,
-            events: kills.chain([cut]).collect(),
+            events,
         }
     }
 
