@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::Context;
 use crate::Error;
 use crate::locks::lock;
-use crate::transport::MANAGERS;
+use crate::referrals::MANAGERS;
 
 const NO_FILE: &str = "it has no context file";
 
