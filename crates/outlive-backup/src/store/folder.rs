@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use crate::format::Id;
@@ -24,6 +24,18 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Gives a file to the owner of its folder, so that a service can read what root has written there.
+pub(super) fn inherit_owner(file: &Path) {
+    if let Some(Ok(folder)) = file.parent().map(fs::metadata) {
+        // Only root may, and some file systems have no owners.
+        drop(std::os::unix::fs::lchown(
+            file,
+            Some(folder.uid()),
+            Some(folder.gid()),
+        ));
+    }
 }
 
 /// Creates the reserve, unless it is whole.

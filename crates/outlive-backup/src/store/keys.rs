@@ -9,14 +9,17 @@ use bytes::Bytes;
 use object_store::{PutMode, PutPayload};
 use tokio::sync::Mutex;
 
-use super::Store;
 use super::requests::Requests;
+use super::{Store, folder};
 use crate::format::cipher::Cipher;
 use crate::format::key::{Envelope, Key};
 use crate::format::{Id, frame};
 use crate::{Error, KeyError, Result};
 
 pub(super) const COPIES: [&str; 2] = ["keys/1", "keys/2"];
+
+const NOT_READ_BACK: &str =
+    "it does not return the new key, so another process may be changing it too: keep all keys, and try again";
 
 pub(super) struct Keys {
     key: Key,
@@ -41,7 +44,12 @@ pub fn change_key(store: &Store, new: &Key) -> Result<()> {
         let stored = envelopes(requests).await?;
         if stored == [None, None] {
             return Err(match store.objects().list("heads", None).await?.pop() {
-                Some(head) => store.objects().read(head.id, None).await.err().unwrap_or(KeyError::Lost.into()),
+                Some(head) => store
+                    .objects()
+                    .read(head.id, None)
+                    .await
+                    .err()
+                    .unwrap_or(KeyError::Lost.into()),
                 None => Error::NoBackup(store.name().to_owned()),
             });
         }
@@ -52,10 +60,18 @@ pub fn change_key(store: &Store, new: &Key) -> Result<()> {
         }
         let envelope = new.wrap(before.backup, &cipher)?;
         for (at, path) in COPIES.into_iter().enumerate() {
-            requests.put(path.into(), envelope.encode().into(), PutMode::Overwrite).await?;
+            requests
+                .put(path.into(), envelope.encode().into(), PutMode::Overwrite)
+                .await?;
+            if let Some(place) = store.folder() {
+                folder::inherit_owner(&place.join(path));
+            }
             // The second copy stays until the first one has been read back.
-            if envelopes(requests).await?[..=at].iter().any(|it| it.as_ref() != Some(&envelope)) {
-                return Err(Error::Store("it does not return the new key, so another process may be changing it too: keep all keys, and try again".to_owned()));
+            if envelopes(requests).await?[..=at]
+                .iter()
+                .any(|it| it.as_ref() != Some(&envelope))
+            {
+                return Err(Error::Store(NOT_READ_BACK.to_owned()));
             }
         }
         Ok(())
@@ -88,7 +104,7 @@ pub(crate) fn keep(store: &Store) -> Result<()> {
     let requests = &store.objects().requests;
     if let Some(keys) = store.objects().keys.get() {
         for path in store.wait(keys.mend(requests))? {
-            tracing::warn!(
+            tracing::error!(
                 "{path} in {} was missing or damaged, and is stored again",
                 store.name()
             );
