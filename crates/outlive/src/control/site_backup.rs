@@ -13,18 +13,20 @@ impl Session {
         let request = v1::DescribeSiteRequest {
             deputy_request: deputy_request.to_vec(),
         };
-        self.call_site_backup("", request, |mut client, it| async move {
-            client.describe_site(it).await
-        })
+        self.call_site_backup(
+            "",
+            |mut client| async move { client.describe_site(request).await },
+        )
     }
 
     pub fn restore_identity(&self, identity: v1::Identity) -> Result<v1::Identity> {
         let request = v1::RestoreIdentityRequest {
             identity: Some(identity),
         };
-        self.call_site_backup("", request, |mut client, it| async move {
-            client.restore_identity(it).await
-        })
+        self.call_site_backup(
+            "",
+            |mut client| async move { client.restore_identity(request).await },
+        )
     }
 
     pub fn restore_purpose(&self, name: &str, purpose: v1::RegionPurpose) -> Result<()> {
@@ -32,28 +34,28 @@ impl Session {
             name: name.to_owned(),
             purpose: Some(purpose),
         };
-        self.call_site_backup(name, request, |mut client, it| async move {
-            client.restore_purpose(it).await
-        })?;
+        self.call_site_backup(
+            name,
+            |mut client| async move { client.restore_purpose(request).await },
+        )?;
         Ok(())
     }
 
     pub fn restore_trust(&self, predecessors: String) -> Result<v1::RestoreTrustResponse> {
         let request = v1::RestoreTrustRequest { predecessors };
-        self.call_site_backup("", request, |mut client, it| async move {
-            client.restore_trust(it).await
-        })
+        self.call_site_backup(
+            "",
+            |mut client| async move { client.restore_trust(request).await },
+        )
     }
 
-    fn call_site_backup<Q, A, F, Fut>(&self, region: &str, request: Q, call: F) -> Result<A>
+    fn call_site_backup<A, F, Fut>(&self, region: &str, call: F) -> Result<A>
     where
-        Q: Clone + Send + 'static,
         A: Send + 'static,
-        F: Fn(SiteBackupClient<Channel>, Q) -> Fut + Clone + Send + 'static,
+        F: FnOnce(SiteBackupClient<Channel>) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = std::result::Result<Response<A>, Status>> + Send,
     {
         let client = self.control().site_backup.clone();
-        self.call(region, move |_| call(client.clone(), request.clone()))
-            .result
+        self.call(region, move |_| call(client)).result
     }
 }
