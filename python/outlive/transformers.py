@@ -146,10 +146,11 @@ class _Trained:
 
     def state_dict(self) -> dict[str, Any]:
         contents, trained = _folder.contents(self._trainer), _trained_names(self._trainer.model)
+        adapters = self.adapters.state(contents["model"])
         self.base.remove_from(contents["model"], set(trained))
         return {
             **contents,
-            "adapters": self.adapters.state(),
+            "adapters": adapters,
             "base": self.base.checksums,
             "trained": trained,
             "trained_first": self._trained_first,

@@ -28,9 +28,11 @@ class Adapters:
         self._trainer = trainer
         # Whether each adapter includes the embeddings. PEFT may ask the hub to decide that.
         self._has_embeddings: dict[str, bool] = {}
+        # For each adapter: the model's layout, and the model's key for each of the adapter's keys.
+        self._known: dict[str, tuple[object, dict[str, str]]] = {}
 
-    def state(self) -> dict[str, Any]:
-        """Return what `write` needs, by the adapters' names."""
+    def state(self, weights: dict[str, Any]) -> dict[str, Any]:
+        """Return what `write` needs, by the adapters' names. `weights` are all of the model's."""
         model = self._model
         if not (_is_wrapper(model) or getattr(model, "_hf_peft_config_loaded", False)):
             return {}
@@ -38,7 +40,7 @@ class Adapters:
         return {
             name: {
                 "folder": "" if name == main else name,
-                "weights": self._weights(name),
+                "weights": self._own_weights(name, weights),
                 "config": _config(model, name),
                 "has_embeddings": self._has_embeddings[name],
             }
@@ -48,10 +50,12 @@ class Adapters:
     def load(self, saved: dict[str, Any]) -> None:
         """Keep the embeddings in an adapter that had them, even if the hub is away now."""
         self._has_embeddings |= {name: True for name, it in saved.items() if it["has_embeddings"]}
+        self._known.clear()
 
     def base_keys(self) -> list[str]:
         """Return the keys of the frozen weights that a restart loads with the base model."""
-        adapters = self.state().values()
+        weights = self._trainer.model.state_dict()
+        adapters = self.state(weights).values()
         if not adapters:
             return []
         own = [weight for adapter in adapters for weight in adapter["weights"].values()]
@@ -59,7 +63,7 @@ class Adapters:
         frozen = _frozen_names(self._trainer.model)
         return [
             key
-            for key, weight in self._trainer.model.state_dict().items()
+            for key, weight in weights.items()
             # bitsandbytes puts the scales of a quantized weight below its name.
             if key in frozen or key.partition(".weight.")[0] + ".weight" in frozen
             if torch.is_tensor(weight) and not weight.is_meta
@@ -71,7 +75,21 @@ class Adapters:
         """The model without the wrapper of `torch.compile`."""
         return getattr(self._trainer.model, "_orig_mod", self._trainer.model)
 
-    def _weights(self, name: str) -> dict[str, Any]:
+    def _own_weights(self, name: str, weights: dict[str, Any]) -> dict[str, Any]:
+        """Repeat PEFT's last selection if possible: making one can take as long as a step."""
+        layout = (_config(self._model, name), list(weights))
+        known_layout, keys = self._known.get(name, (None, {}))
+        if layout == known_layout:
+            return {own: weights[key].detach() for own, key in keys.items()}
+        selected = self._ask_peft(name)
+        places = {_memory.identity(weight): key for key, weight in weights.items()}
+        # Some kinds of adapters, such as prompts, are computed from the model's weights.
+        if all(_memory.identity(weight) in places for weight in selected.values()):
+            keys = {own: places[_memory.identity(weight)] for own, weight in selected.items()}
+            self._known[name] = layout, keys
+        return selected
+
+    def _ask_peft(self, name: str) -> dict[str, Any]:
         def select(*, embeddings: bool | str) -> Any:  # noqa: ANN401
             # This runs the encoder of a prompt, which may have dropout.
             with torch.no_grad(), _parts.same_random():

@@ -36,23 +36,32 @@ def refuse_places(parts: dict[str, object]) -> None:
 
 def warn_of_lost_place(trainer: Any, name: str) -> None:  # noqa: ANN401
     """Warn if a Trainer that resumes cannot go on with the same batches."""
-    if trainer.state.num_train_epochs == sys.maxsize:
-        is_lost = (trainer.state.epoch or 0) > 1
-        why = "the Trainer finds its place in a later epoch only if the dataset has a `__len__`"
-    else:
-        is_lost = _versions.is_before(transformers, "4.57") and _has_short_step(trainer)
-        why = (
-            "before transformers 4.57, the Trainer resumes exactly only if "
-            "`gradient_accumulation_steps` divides the number of batches in an epoch"
-        )
-    if is_lost:
+    if why := _why_place_is_lost(trainer):
         message = f"run {name} goes on with other batches than an undisturbed one: {why}"
         warnings.warn(message, stacklevel=3)
 
 
-def _has_short_step(trainer: Any) -> bool:  # noqa: ANN401
+def _why_place_is_lost(trainer: Any) -> str | None:  # noqa: ANN401
+    epoch, args = trainer.state.epoch or 0, trainer.args
+    if trainer.state.num_train_epochs == sys.maxsize:
+        why = "the Trainer finds its place in a later epoch only if the dataset has a `__len__`"
+        return why if epoch > 1 else None
+    if not _versions.is_before(transformers, "5.0"):
+        return None
     batches = len(trainer.callback_handler.train_dataloader)
-    return bool(batches % trainer.args.gradient_accumulation_steps)
+    if batches % args.gradient_accumulation_steps and _versions.is_before(transformers, "4.57"):
+        return (
+            "before transformers 4.57, the Trainer resumes exactly only if "
+            "`gradient_accumulation_steps` divides the number of batches in an epoch"
+        )
+    accelerate = sys.modules["accelerate"]
+    forgets = _versions.is_before(accelerate, "1.15") and not _versions.is_before(accelerate, "1.7")
+    if forgets and epoch > 1 and epoch % 1 and args.world_size == 1:
+        return (
+            "under transformers 4, accelerate 1.7 to 1.14 shuffle the rest of this epoch like the "
+            "first one, so upgrade accelerate"
+        )
+    return None
 
 
 class Order:

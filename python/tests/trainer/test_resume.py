@@ -367,3 +367,7 @@ def test_old_versions_of_transformers_are_refused_or_named(make, train, monkeypa
         monkeypatch.setattr(f"{module}.transformers.__version__", "4.50.0.dev0")
     with pytest.warns(UserWarning, match=r"before transformers 4\.57"):
         train(make())
+    monkeypatch.setattr("outlive._trainer._order.transformers.__version__", "4.57.1")
+    monkeypatch.setattr("accelerate.__version__", "1.10.1")
+    with pytest.warns(UserWarning, match="upgrade accelerate"):
+        train(make(), step=STEPS - 1)
