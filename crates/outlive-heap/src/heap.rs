@@ -369,7 +369,7 @@ impl Heap {
         let closed = self.give_up();
         let mistake = self.seat.board.notes().mistake.take();
         let why = mistake.unwrap_or_else(|| "its program has failed".to_owned());
-        self.seat.board.leave(Some(&Error::invalid(why)));
+        self.seat.board.leave(Some(&why));
         closed
     }
 

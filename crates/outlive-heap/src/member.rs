@@ -196,9 +196,9 @@ impl Board {
     }
 
     /// Ends the membership before the program closes the heap: on an order, or after a `failure`.
-    pub(crate) fn leave(&self, failure: Option<&Error>) {
+    pub(crate) fn leave(&self, failure: Option<&str>) {
         self.notes().may_finish = false;
-        self.membership.resign(failure.map(Error::to_string).as_deref());
+        self.membership.resign(failure);
     }
 }
 

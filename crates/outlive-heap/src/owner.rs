@@ -113,7 +113,7 @@ impl Owner {
         if self.ending.is_none() {
             self.ending = Some((error.clone(), false));
             self.recorder.primary.fail();
-            self.board.leave(Some(error));
+            self.board.leave(Some(&error.to_string()));
         }
     }
 

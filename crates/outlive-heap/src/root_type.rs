@@ -57,11 +57,11 @@ impl RootType {
     }
 
     pub(crate) fn refusal(&self, root: &str, [_, name, form]: &Entry) -> Error {
-        let named = |name, form| format!("{name} `{form}`").trim_start().to_owned();
+        let named = |name: &str, form: &str| format!("{name} `{form}`").trim_start().to_owned();
         Error::invalid(format!(
             "root {root:?} holds {}, and this program expects {}: run the earlier build, or raise the layout number and migrate",
             named(name, form),
-            named(&self.name, &self.form)
+            named(if self.name == *name { "" } else { &self.name }, &self.form)
         ))
     }
 }
