@@ -4,15 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use outlive_backup::{Error, Key, KeyError, Store};
+use outlive_backup::{Contents, Error, Key, KeyError, Store};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::time;
+use crate::output::{Output, time};
 use crate::quantity::Retention;
 use crate::secret_file;
+
+/// Up to this number, the unit `m` may be meant as months, as in restic and borg.
+const MOST_MONTHS: f64 = 24.0;
 
 /// Ends the long help of these commands.
 pub(crate) const PLACES: &str = "\
@@ -36,17 +39,67 @@ pub(crate) struct KeyFile {
 pub(crate) struct Keep {
     /// How far back a restore must reach, such as 30d; older data is deleted, but never the newest
     /// state; default: keep everything
-    #[arg(long, value_name = "TIME", value_parser = Retention::parse_unmistakable)]
-    pub(crate) keep_for: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = KeepFor::parse)]
+    keep_for: Option<KeepFor>,
     /// Let a new or shorter --keep-for delete most of the time that the backup covers
     #[arg(long, requires = "keep_for")]
     pub(crate) shorten: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct KeepFor {
+    time: Duration,
+    /// The number, if its unit is `m`.
+    ambiguous: Option<f64>,
+}
+
+impl KeepFor {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self {
+            time: Retention::parse_with_unit(text)?,
+            ambiguous: text
+                .trim()
+                .strip_suffix('m')
+                .and_then(|number| number.trim().parse().ok()),
+        })
+    }
+}
+
+impl Keep {
+    /// Refuses what may mean months, unless a job may have used it for this backup all along.
+    pub(crate) fn time(&self, store: &Store, output: Output) -> Result<Option<Duration>, Failure> {
+        if let Some(KeepFor {
+            time,
+            ambiguous: Some(number),
+        }) = self.keep_for
+        {
+            let days = number * 31.0;
+            let remark =
+                format!("--keep-for {number}m means minutes, and not months: write {number}min or {days}d");
+            let is_usual = || match Contents::read(store) {
+                Err(Error::NoBackup(_)) => Ok(false),
+                // Release 0.1.0 writes format 1, and records no retention.
+                found => found.map(|it| it.keep_for().map_or(it.format() == 1, |before| before == time)),
+            };
+            if number <= MOST_MONTHS && !is_usual()? {
+                return Err(Failure::usage(remark));
+            }
+            output.warn(&remark);
+        }
+        Ok(self.keep_for.map(|it| it.time))
+    }
 }
 
 /// From now on, a signal ends the work on this store.
 pub(crate) fn open(place: &str, key: &KeyFile, invocation: &Invocation) -> Result<Store, Failure> {
     let key = key.key_file.as_deref().map(read_key).transpose()?;
     let store = Store::open(place, invocation.retry_for, Interrupt::catch()?.flag())?;
+    if !place.contains("://") && place.split('/').next().is_some_and(|first| first.contains(':')) {
+        invocation.output.warn(&format!(
+            "{place} is a folder on this host, {}; put ./ before it if you mean that",
+            store.name()
+        ));
+    }
     Ok(match key {
         Some(key) => store.with_key(key),
         None => store,

@@ -99,21 +99,6 @@ impl Retention {
         }
     }
 
-    /// Also refuses the unit `m`, which is months to restic and borg.
-    pub(crate) fn parse_unmistakable(text: &str) -> Result<Duration, String> {
-        match text
-            .trim()
-            .strip_suffix(['m', 'M'])
-            .map(|number| number.trim().parse::<f64>())
-        {
-            Some(Ok(number)) => Err(format!(
-                "m can mean minutes or months; write {number}min or {}d",
-                number * 31.0
-            )),
-            _ => Self::parse_with_unit(text),
-        }
-    }
-
     /// Warns about a bare number: it is seconds as everywhere, but people mean days here.
     pub(crate) fn warn_if_bare(self, output: Output) {
         if self.lacks_unit {

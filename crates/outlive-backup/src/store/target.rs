@@ -125,6 +125,8 @@ fn check_local(text: &str) -> Result<()> {
     let is_digit = |letter: char| letter.is_ascii_digit();
     let reason = match first.split_once(':') {
         _ if text.is_empty() => return Err(unknown()),
+        // Release 0.1.0 has made backups in such folders.
+        _ if std::path::Path::new(text).join("heads").is_dir() => return Ok(()),
         Some(("s3" | "gs" | "az", _)) => return Err(unknown()),
         _ if first == "~" => "only a shell expands ~: write the whole path",
         None if !first.starts_with(r"\\") => return Ok(()),

@@ -293,6 +293,24 @@ fn what_was_given_up_before_it_was_copied_is_a_gap() {
 }
 
 #[test]
+fn a_job_with_a_doubtful_unit_and_folder_continues_its_backup_with_warnings() {
+    let world = World::new();
+    let _server = world.serve();
+    shop(&world);
+    let run = |place: &str, time: &str| {
+        let mut command = world.command(["backup", "shop", "--to", place, "--keep-for", time]);
+        crate::support::ends_well(command.current_dir(world.path("")), &[0]).stderr
+    };
+    run("./nas:shop", "10min");
+    let said = run("nas:shop", "10m");
+    assert!(
+        said.contains("not months") && said.contains("on this host"),
+        "{said}"
+    );
+    assert!(run("new", "90m").contains("not months"));
+}
+
+#[test]
 fn mistakes_are_refused_with_advice() {
     let world = World::new();
     let _server = world.serve();
