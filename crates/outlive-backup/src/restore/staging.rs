@@ -1,6 +1,6 @@
 //! Regions that get their names only when all of them are whole.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{Content, Declaration, OpenOptions, Place, Primary, RegionSpec, RegionView, Session};
 use outlive_layout::catalog::{RESTORING, valid_name};
@@ -13,6 +13,9 @@ const NAMING: &str = "+restored";
 const BLOCK_BYTES: u64 = 4 << 10;
 /// Blocks of a region's head beside the seals.
 const HEAD_BLOCKS: u64 = 3;
+/// An owner that was killed before it connected counts as alive until its ticket has expired.
+const TICKET_EXPIRES: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Dropping it deletes the regions that are unfinished.
 pub(crate) struct Staging<'a> {
@@ -48,10 +51,10 @@ impl<'a> Staging<'a> {
                 (None, _) => left.extend(find(&format!("{name}{RESTORING}"))),
             }
         }
-        // The manager refuses to delete a region that another restore is writing.
+
         left.into_iter()
             .chain(naming)
-            .try_for_each(|region| session.delete(&region.name))?;
+            .try_for_each(|region| remove_leftover(session, region))?;
         Ok(Self {
             session,
             names,
@@ -109,6 +112,19 @@ impl<'a> Staging<'a> {
         named?;
         self.made.clear();
         Ok(())
+    }
+}
+
+/// The manager refuses to delete a region that another restore is writing.
+fn remove_leftover(session: &Session, region: &RegionView) -> outlive::Result<()> {
+    let began = Instant::now();
+    loop {
+        match session.delete(&region.name) {
+            Err(outlive::Error::Owned { .. }) if region.owner_awaited && began.elapsed() < TICKET_EXPIRES => {
+                std::thread::sleep(LOOK_EVERY)
+            }
+            deleted => return deleted,
+        }
     }
 }
 

@@ -115,6 +115,16 @@ impl RestoreCommand {
         let outcomes = target.all_regions(self.at_ms(), &|bytes| bar.inc(bytes));
         bar.finish_and_clear();
         let (outcomes, access) = (outcomes?, target.access()?);
+        let left_out = contents.catalogs().filter(|it| !outcomes.contains_key(it.name()));
+        let left_out: Vec<_> = left_out.collect();
+        if let Some(last) = left_out.iter().max_by_key(|it| it.until_ms()) {
+            warn(&format!(
+                "the backup also has {} that the site lacked at that time, such as {} until {}: see `outlive backup ls`",
+                count(left_out.len() as u64, "region"),
+                last.name(),
+                time(last.until_ms())
+            ));
+        }
         let (mut rows, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (name, outcome) in outcomes {
             let warn = |text: &str| warn(&format!("{name}: {text}"));

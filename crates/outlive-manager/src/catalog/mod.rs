@@ -132,7 +132,7 @@ impl Catalog {
         let (inner, region) = (self.read(), layout_id(region));
         let is_due = match inner.state.purposes().get(&region) {
             Some(known) => known < purpose,
-            None => inner.state.region(region).is_some() && inner.takes_new(purpose),
+            None => inner.state.can_have_purpose(region) && inner.takes_new(purpose),
         };
         is_due.then(|| Record::PurposeSet {
             region,

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::UNIX_EPOCH;
 
-use outlive::{Context, Session};
+use outlive::{Context, PurposeView, Session};
 use outlive_server::health::Kind;
 use serde_json::{Value, json};
 
@@ -59,7 +59,10 @@ const BACK_UP: &str = "backup --all --to ~/site --key-file ~/key";
 const RESTORE: &str = "restore ~/site --all --key-file ~/key";
 
 fn settings(site: &World, name: &str) -> [Value; 10] {
-    let region = site.json(&["region", "show", name]).remove(0);
+    let mut region = site.json(&["region", "show", name]).remove(0);
+    if region["purpose"].is_null() {
+        region["purpose"] = json!(PurposeView::default());
+    }
     [
         "kind",
         "size",
@@ -162,9 +165,20 @@ fn a_restore_goes_on_where_it_ended_and_a_plain_backup_admits_nobody() {
         lost.create_small(name);
         lost.ok_with_input(&["save", name], name.as_bytes());
     }
-    out.ok(lost, "backup --all --to ~/site");
+    for line in [
+        "copy a gone",
+        "backup --all --to ~/site",
+        "region rm gone --yes",
+        "backup --all --to ~/site",
+    ] {
+        out.ok(lost, line);
+    }
     let restore = "--json restore ~/site --all";
-    assert!(out.ok(new, restore).stderr.contains("not encrypted"));
+    let said = out.ok(new, restore).stderr;
+    assert!(
+        said.contains("not encrypted") && said.contains("such as gone"),
+        "{said}"
+    );
     assert!(!out.is_admitted("shop", new));
     // As after a kill while `b` was written, and a service that has created `c` too early.
     for line in [
