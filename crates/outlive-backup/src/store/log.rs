@@ -86,7 +86,7 @@ impl Log {
                     store.name()
                 )));
             }
-            store.0.has_written.store(true, Ordering::Relaxed);
+            store.inner.has_written.store(true, Ordering::Relaxed);
             return Ok(log);
         }
         Err(Error::Superseded)
@@ -265,7 +265,7 @@ impl Log {
 
 fn prepare(store: &Store) -> Result<()> {
     // A new backup might lie below a mount point, and would pass for the old one.
-    if store.0.has_written.load(Ordering::Relaxed) {
+    if store.inner.has_written.load(Ordering::Relaxed) {
         return Err(heads::vanished(store));
     }
     // Data without a head may be half of a copy, and the first sweep would delete it. Another

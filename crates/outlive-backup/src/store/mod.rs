@@ -52,7 +52,10 @@ thread_local! {
 
 /// The place of one backup. Cheap to clone.
 #[derive(Clone)]
-pub struct Store(Arc<Inner>, Arc<View>);
+pub struct Store {
+    inner: Arc<Inner>,
+    view: Arc<View>,
+}
 
 struct Inner {
     objects: Arc<Objects>,
@@ -127,7 +130,10 @@ impl Store {
             stopped_at: OnceLock::new(),
             has_written: false.into(),
         };
-        Ok(Self(Arc::new(inner), view))
+        Ok(Self {
+            inner: Arc::new(inner),
+            view,
+        })
     }
 
     /// Encrypts every object that is written, and accepts no other. Sends no request.
@@ -137,7 +143,7 @@ impl Store {
     #[must_use]
     pub fn with_key(self, key: Key) -> Self {
         assert!(
-            self.0.objects.keys.set(keys::Keys::new(key)).is_ok(),
+            self.inner.objects.keys.set(keys::Keys::new(key)).is_ok(),
             "a store has one key"
         );
         self
@@ -145,56 +151,54 @@ impl Store {
 
     /// Whether it has a key.
     pub fn is_encrypted(&self) -> bool {
-        self.0.objects.keys.get().is_some()
+        self.inner.objects.keys.get().is_some()
     }
 
     /// The absolute path, or the URL.
     pub fn name(&self) -> &str {
-        &self.0.name
+        &self.inner.name
     }
 
     /// Bytes that were written through this handle and its clones.
     pub fn sent_bytes(&self) -> u64 {
-        self.0.objects.requests.sent_bytes.load(Ordering::Relaxed)
+        self.inner.objects.requests.sent_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn host(&self) -> &str {
-        &self.0.host
+        &self.inner.host
     }
 
     pub(crate) fn folder(&self) -> Option<&Path> {
-        self.0.folder.as_deref()
+        self.inner.folder.as_deref()
     }
 
     pub(crate) fn objects(&self) -> &Objects {
-        &self.0.objects
+        &self.inner.objects
     }
 
     pub(crate) fn view(&self) -> &View {
-        &self.1
+        &self.view
     }
 
     /// The same store, in which these packs are not stored yet.
     pub(crate) fn with_loose(&self, loose: Loose) -> Self {
-        let view = View::new(&self.0.objects, loose, Arc::clone(&self.1.is_abandoned));
-        Self(Arc::clone(&self.0), view)
+        let view = View::new(&self.inner.objects, loose, Arc::clone(&self.view.is_abandoned));
+        Self { view, ..self.clone() }
     }
 
     /// The same store, for work that can be [abandoned](Self::abandon) by itself.
     pub(crate) fn branch(&self) -> Self {
-        Self(
-            Arc::clone(&self.0),
-            View::new(&self.0.objects, Loose::new(), Arc::default()),
-        )
+        let view = View::new(&self.inner.objects, Loose::new(), Arc::default());
+        Self { view, ..self.clone() }
     }
 
     /// Interrupts all waits and pauses of this branch, now and later.
     pub(crate) fn abandon(&self) {
-        self.1.is_abandoned.store(true, Ordering::Relaxed);
+        self.view.is_abandoned.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.1.is_abandoned.load(Ordering::Relaxed)
+        self.view.is_abandoned.load(Ordering::Relaxed)
     }
 
     /// The clock that paces requests.
@@ -208,11 +212,11 @@ impl Store {
 
     /// Why a request is being repeated, if one is.
     pub(crate) fn trouble(&self) -> Option<String> {
-        lock(&self.0.objects.requests.trouble).clone()
+        lock(&self.inner.objects.requests.trouble).clone()
     }
 
     pub(crate) fn must_stop(&self) -> bool {
-        self.0.stop.load(Ordering::Relaxed)
+        self.inner.stop.load(Ordering::Relaxed)
     }
 
     /// Whether a writer that must stop has just the time for its last commit left.
@@ -221,12 +225,12 @@ impl Store {
     }
 
     fn has_stopped_for(&self, time: Duration) -> bool {
-        self.must_stop() && self.0.stopped_at.get_or_init(Instant::now).elapsed() >= time
+        self.must_stop() && self.inner.stopped_at.get_or_init(Instant::now).elapsed() >= time
     }
 
     /// Repeats failed requests for this long from now on.
     pub(crate) fn retry_for(&self, time: Duration) {
-        *lock(&self.0.objects.requests.retry_for) = time;
+        *lock(&self.inner.objects.requests.retry_for) = time;
     }
 
     /// Sleeps for `time`, or until the order to stop.
@@ -241,7 +245,7 @@ impl Store {
     }
 
     pub(crate) fn wait<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
-        self.0.handle.block_on(async {
+        self.inner.handle.block_on(async {
             let mut request = pin!(request);
             while !self.has_stopped_for(GRACE) && !self.is_abandoned() {
                 if let Ok(answer) = tokio::time::timeout(CHECK_EVERY, &mut request).await {
@@ -256,7 +260,7 @@ impl Store {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        Task(self.0.handle.spawn(request(Arc::clone(&self.1))))
+        Task(self.inner.handle.spawn(request(Arc::clone(&self.view))))
     }
 
     pub(crate) fn join<T>(&self, mut task: Task<T>) -> Result<T> {

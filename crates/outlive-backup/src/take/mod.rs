@@ -13,7 +13,7 @@ mod admission;
 mod capture;
 mod clock;
 #[cfg(test)]
-mod costs;
+mod cost_tests;
 mod expiry;
 mod following;
 mod imaging;

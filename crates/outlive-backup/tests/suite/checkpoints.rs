@@ -8,7 +8,7 @@ use outlive::{RegionSpec, SaveOptions};
 use outlive_backup::{Catalog, Error, Event};
 use outlive_testing::Server;
 
-use crate::support::{NAME, Site, append, in_both_formats, moment, noise, save, site, small};
+use crate::support::{NAME, Site, append, moment, noise, save, site, small};
 
 #[test]
 fn every_listed_time_has_the_state_of_that_time() {
@@ -110,36 +110,39 @@ fn only_changed_blocks_travel_and_they_are_compressed() {
 
 #[test]
 fn expiry_frees_space_and_spares_the_last_state() {
-    in_both_formats(|mut site| {
-        let primary = site.create(&small());
-        // More spans, and then more segments, than an index keeps unfolded.
-        let first = save(&primary, "first");
-        for step in 0..80 {
-            match step {
-                ..40 => save(&primary, noise(step, 20_000)),
-                _ => append(&primary, "more"),
-            };
-            site.back_up().unwrap();
-        }
-        site.keep_for = Some(Duration::from_secs(3600));
-        site.back_up().unwrap();
-        assert_eq!(site.state(Some(first)).unwrap(), b"first");
+    let (_server, site) = site();
+    let_spans_expire(site);
+}
 
-        let last = site.read(NAME);
-        site.keep_for = Some(Duration::ZERO);
+pub(crate) fn let_spans_expire(mut site: Site) {
+    let primary = site.create(&small());
+    // More spans, and then more segments, than an index keeps unfolded.
+    let first = save(&primary, "first");
+    for step in 0..80 {
+        match step {
+            ..40 => save(&primary, noise(step, 20_000)),
+            _ => append(&primary, "more"),
+        };
         site.back_up().unwrap();
-        assert!(matches!(
-            site.state(Some(first)),
-            Err(Error::NoSuchTime { before_ms: None, .. })
-        ));
-        assert!(site.data().iter().map(|object| object.size).sum::<u64>() < 60_000);
+    }
+    site.keep_for = Some(Duration::from_secs(3600));
+    site.back_up().unwrap();
+    assert_eq!(site.state(Some(first)).unwrap(), b"first");
 
-        primary.close().unwrap();
-        site.session.delete(NAME).unwrap();
-        let _empty = site.create(&small());
-        assert!(matches!(site.back_up(), Err(Error::Empty(_))));
-        assert_eq!((site.times().len(), site.state(None).unwrap()), (1, last));
-    });
+    let last = site.read(NAME);
+    site.keep_for = Some(Duration::ZERO);
+    site.back_up().unwrap();
+    assert!(matches!(
+        site.state(Some(first)),
+        Err(Error::NoSuchTime { before_ms: None, .. })
+    ));
+    assert!(site.data().iter().map(|object| object.size).sum::<u64>() < 60_000);
+
+    primary.close().unwrap();
+    site.session.delete(NAME).unwrap();
+    let _empty = site.create(&small());
+    assert!(matches!(site.back_up(), Err(Error::Empty(_))));
+    assert_eq!((site.times().len(), site.state(None).unwrap()), (1, last));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use object_store::memory::InMemory;
 use outlive_backup::{Catalog, Doubt, Error, Event, Store};
 use outlive_testing::Server;
 
-use crate::support::{NAME, Site, append, in_both_formats, save, site, small};
+use crate::support::{NAME, Site, append, save, site, small};
 
 #[test]
 fn only_the_unseen_time_around_a_restart_is_in_doubt() {
@@ -45,26 +45,29 @@ fn a_restore_uses_no_sequence_that_a_reader_has_passed() {
 
 #[test]
 fn a_site_that_returns_does_not_bury_its_successors_state() {
-    in_both_formats(|old| {
-        let (_new_server, Site { session, .. }) = site();
-        let new = Site {
-            session,
-            ..old.clone()
-        };
-        save(&old.create(&small()), "old");
-        old.back_up().unwrap();
-        new.restore(None, NAME).unwrap();
-        save(&new.own(NAME), "new");
-        // So far it may be a drill.
-        assert!(matches!(new.back_up(), Err(Error::Refused(_))));
-        old.back_up().unwrap();
-        let mut plan = new.plan();
-        plan.takes_over = true;
-        plan.once().unwrap();
-        new.back_up().unwrap();
-        assert!(matches!(old.back_up(), Err(Error::Refused(_))));
-        assert_eq!(old.state(None).unwrap(), b"new");
-    });
+    let (_server, site) = site();
+    restore_on_another_site(site);
+}
+
+pub(crate) fn restore_on_another_site(old: Site) {
+    let (_new_server, Site { session, .. }) = site();
+    let new = Site {
+        session,
+        ..old.clone()
+    };
+    save(&old.create(&small()), "old");
+    old.back_up().unwrap();
+    new.restore(None, NAME).unwrap();
+    save(&new.own(NAME), "new");
+    // So far it may be a drill.
+    assert!(matches!(new.back_up(), Err(Error::Refused(_))));
+    old.back_up().unwrap();
+    let mut plan = new.plan();
+    plan.takes_over = true;
+    plan.once().unwrap();
+    new.back_up().unwrap();
+    assert!(matches!(old.back_up(), Err(Error::Refused(_))));
+    assert_eq!(old.state(None).unwrap(), b"new");
 }
 
 #[test]

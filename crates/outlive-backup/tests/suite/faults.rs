@@ -8,7 +8,7 @@ use outlive::{Primary, RegionSpec};
 use outlive_backup::{Error, Event, Store};
 
 use crate::hooked::Hooked;
-use crate::support::{NAME, PATIENCE, Site, append, in_both_formats, moment, noise, save, site, small};
+use crate::support::{NAME, PATIENCE, Site, append, moment, noise, save, site, small};
 
 /// Leaves the next run something to add, something to share, and something to remove. Returns the
 /// owner, and the state that is backed up.
@@ -29,87 +29,96 @@ fn prepare(site: &mut Site) -> (Primary, Vec<u8>) {
 
 #[test]
 fn a_kill_at_any_request_leaves_every_listed_time_and_the_next_run_tidies_up() {
-    in_both_formats(|mut site| {
-        let (_primary, old) = prepare(&mut site);
-        let (new, undisturbed) = (site.read(NAME), site.fork());
-        undisturbed.back_up().unwrap();
-        for last in 0.. {
-            let killed = site.fork();
-            if killed
-                .hooked(Duration::ZERO, move |request| request < last)
-                .back_up()
-                .is_ok()
-            {
-                return assert!(last > 30, "{last}");
-            }
-            // Requests that were under way arrive no more.
-            let site = killed.fork();
-            site.times();
-            assert!(
-                [&old, &new].contains(&&site.state(None).unwrap()),
-                "request {last}"
-            );
-            site.back_up().unwrap();
-            assert_eq!(
-                site.times()[0].from_ms,
-                undisturbed.times()[0].from_ms,
-                "request {last}"
-            );
-            assert_eq!(site.data().len(), undisturbed.data().len(), "request {last}");
+    let (_server, site) = site();
+    kill_at_each_request(site);
+}
+
+pub(crate) fn kill_at_each_request(mut site: Site) {
+    let (_primary, old) = prepare(&mut site);
+    let (new, undisturbed) = (site.read(NAME), site.fork());
+    undisturbed.back_up().unwrap();
+    for last in 0.. {
+        let killed = site.fork();
+        if killed
+            .hooked(Duration::ZERO, move |request| request < last)
+            .back_up()
+            .is_ok()
+        {
+            return assert!(last > 30, "{last}");
         }
-    });
+        // Requests that were under way arrive no more.
+        let site = killed.fork();
+        site.times();
+        assert!(
+            [&old, &new].contains(&&site.state(None).unwrap()),
+            "request {last}"
+        );
+        site.back_up().unwrap();
+        assert_eq!(
+            site.times()[0].from_ms,
+            undisturbed.times()[0].from_ms,
+            "request {last}"
+        );
+        assert_eq!(site.data().len(), undisturbed.data().len(), "request {last}");
+    }
 }
 
 #[test]
 fn any_request_or_answer_may_be_lost() {
-    in_both_formats(|mut site| {
-        let _owner = prepare(&mut site);
-        let changed_ms = moment();
-        for lost in 0..50 {
-            let site = site.fork();
-            site.hooked(PATIENCE, move |request| request != lost)
-                .back_up()
-                .unwrap();
-            assert!(site.times()[0].until_ms >= changed_ms, "request {lost}");
-        }
-    });
+    let (_server, site) = site();
+    lose_each_request(site);
+}
+
+pub(crate) fn lose_each_request(mut site: Site) {
+    let _owner = prepare(&mut site);
+    let changed_ms = moment();
+    for lost in 0..50 {
+        let site = site.fork();
+        site.hooked(PATIENCE, move |request| request != lost)
+            .back_up()
+            .unwrap();
+        assert!(site.times()[0].until_ms >= changed_ms, "request {lost}");
+    }
 }
 
 #[test]
 fn a_writer_that_is_paused_at_any_request_does_not_harm_its_successor() {
-    in_both_formats(|mut site| {
-        let primary = Arc::new(prepare(&mut site).0);
-        let mut fenced = 0;
-        for paused in 0.. {
-            let (site, was_paused) = (site.fork(), Arc::new(AtomicBool::new(false)));
-            let (mut other, primary, note) = (site.clone(), primary.clone(), was_paused.clone());
-            let aged = Hooked {
-                is_aged: true,
-                ..site.bucket()
-            };
-            other.store = Store::over(Arc::new(aged), Duration::ZERO, Arc::default()).unwrap();
-            let pause = move |request| {
-                if request == paused {
-                    // So many commits that the paused writer's next head is free again.
-                    for run in 0..3 {
-                        save(&primary, [noise(0, 16 << 10), noise(run, paused)].concat());
-                        other.back_up().unwrap();
-                    }
-                    note.store(true, Ordering::Relaxed);
+    let (_server, site) = site();
+    pause_at_each_request(site);
+}
+
+pub(crate) fn pause_at_each_request(mut site: Site) {
+    let primary = Arc::new(prepare(&mut site).0);
+    let mut fenced = 0;
+    for paused in 0.. {
+        let (site, was_paused) = (site.fork(), Arc::new(AtomicBool::new(false)));
+        let (mut other, primary, note) = (site.clone(), primary.clone(), was_paused.clone());
+        let aged = Hooked {
+            is_aged: true,
+            ..site.bucket()
+        };
+        other.store = Store::over(Arc::new(aged), Duration::ZERO, Arc::default()).unwrap();
+        let pause = move |request| {
+            if request == paused {
+                // So many commits that the paused writer's next head is free again.
+                for run in 0..3 {
+                    save(&primary, [noise(0, 16 << 10), noise(run, paused)].concat());
+                    other.back_up().unwrap();
                 }
-                true
-            };
-            match site.hooked(PATIENCE, pause).back_up() {
-                Err(Error::Superseded) => fenced += 1,
-                done => drop(done.unwrap()),
+                note.store(true, Ordering::Relaxed);
             }
-            site.times();
-            assert_eq!(site.state(None).unwrap(), site.read(NAME), "request {paused}");
-            if !was_paused.load(Ordering::Relaxed) {
-                return assert!(fenced > 10, "{fenced}");
-            }
+            true
+        };
+        match site.hooked(PATIENCE, pause).back_up() {
+            Err(Error::Superseded) => fenced += 1,
+            done => drop(done.unwrap()),
         }
-    });
+        site.times();
+        assert_eq!(site.state(None).unwrap(), site.read(NAME), "request {paused}");
+        if !was_paused.load(Ordering::Relaxed) {
+            return assert!(fenced > 10, "{fenced}");
+        }
+    }
 }
 
 #[test]

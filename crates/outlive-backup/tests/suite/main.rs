@@ -7,6 +7,7 @@ mod directories;
 mod doubts;
 mod encryption;
 mod faults;
+mod format_1;
 mod hooked;
 mod ranks;
 mod retention;

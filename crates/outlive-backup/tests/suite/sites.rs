@@ -55,12 +55,16 @@ impl Site {
         Ok(state)
     }
 
-    fn await_backup(&self, name: &str, at_ms: u64) {
+    /// Appends an update, and waits until the backup has the moment before it, which it returns.
+    fn await_backup(&self, name: &str, primary: &Primary) -> u64 {
+        let at_ms = moment();
+        append(primary, "more");
         let (began, catalog) = (Instant::now(), || Contents::read(&self.store)?.region(name));
         while !catalog().is_ok_and(|it| it.until_ms() >= at_ms) {
             assert!(began.elapsed() < PATIENCE, "{name} is not backed up");
             thread::sleep(Duration::from_millis(20));
         }
+        at_ms
     }
 
     /// Follows the site while `work` runs, which sees the follower's requests.
@@ -173,8 +177,8 @@ fn a_follower_stores_a_new_region_while_the_copy_of_another_hangs() {
     let closed = gate.lock().unwrap();
     let hang = |name: &str, _| drop((name == "slow").then(|| gate.lock()));
     site.following(&hang, |_| {
-        site.await_backup("first", save(&site.add("first"), "a"));
-        site.await_backup("later", save(&site.add("later"), "b"));
+        site.await_backup("first", &site.add("first"));
+        site.await_backup("later", &site.add("later"));
         assert_eq!(site.names(), ["first", "later"]);
         drop(closed);
     });
@@ -187,16 +191,12 @@ fn a_follower_commits_with_one_request_and_its_successor_packs_what_the_commits_
     let regions = ["a", "b", "c"].map(|name| (name, site.add(name)));
     site.following(&|_, _| (), |bucket| {
         let mut moments = Vec::new();
-        for step in 0..20 {
-            for (_, primary) in &regions {
+        for step in 0..10 {
+            let [_, at_ms, _] = regions.each_ref().map(|(name, primary)| {
                 save(primary, noise(step, 100));
-                append(primary, "more");
-            }
-            let at_ms = moment();
-            regions
-                .iter()
-                .for_each(|(name, _)| site.await_backup(name, at_ms));
-            moments.push((at_ms, site.read("b")));
+                site.await_backup(name, primary)
+            });
+            moments.push((at_ms, noise(step, 100)));
         }
         // Those of the claim and of the first sweep.
         let requests = bucket.take_requests();
@@ -204,7 +204,7 @@ fn a_follower_commits_with_one_request_and_its_successor_packs_what_the_commits_
         let killed = site.fork();
         assert_eq!(killed.data().len(), 0);
         for _ in 0..2 {
-            for (at_ms, state) in moments.iter().step_by(6) {
+            for (at_ms, state) in moments.iter().step_by(3) {
                 assert_eq!(killed.state_of("b", Some(*at_ms)).unwrap(), *state);
             }
             killed.back_up_all().unwrap();
@@ -229,7 +229,7 @@ fn a_follower_that_sweeps_all_the_time_removes_nothing_that_a_region_needs() {
             // Objects of their own, and packs that fill up.
             let (name, primary) = &regions[step % 2];
             save(primary, noise(step as u64, [300_000, 200_000, 200_000][step % 3]));
-            site.await_backup(name, append(primary, "more"));
+            site.await_backup(name, primary);
             site.fork().names();
         }
     });

@@ -32,14 +32,6 @@ pub(crate) fn site() -> (Server, Site) {
     (server, site)
 }
 
-/// Runs a test on a backup of format 1, and on a new one.
-pub(crate) fn in_both_formats(test: impl Fn(Site)) {
-    for begin in [Site::in_format_1, |site| site] {
-        let (_server, site) = site();
-        test(begin(site));
-    }
-}
-
 impl Site {
     pub(crate) fn new(session: Session, objects: InMemory) -> Self {
         let objects = Arc::new(objects);
