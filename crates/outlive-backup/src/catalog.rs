@@ -16,6 +16,7 @@ pub struct Catalog {
     doubts: Vec<(u64, u64, Doubt)>,
     damage: Option<String>,
     removed_ms: Option<u64>,
+    heirs: Vec<[u8; 16]>,
 }
 
 /// Times without a gap, in milliseconds since 1970. Both ends belong to it.
@@ -41,6 +42,7 @@ impl Catalog {
             doubts: head.doubts,
             damage: head.checked.damaged.pop().map(|(_, what)| what),
             removed_ms: head.presence.removed_ms,
+            heirs: head.presence.heirs,
         })
     }
 
@@ -91,11 +93,17 @@ impl Catalog {
     /// # Errors
     /// [`Error::NoSuchTime`], [`Error::Damaged`]; errors of the store.
     pub fn before_replacement(&self, at_ms: Option<u64>) -> Result<Option<u64>> {
-        self.before_break(at_ms, |before, now| before.region != now.region)
+        self.before_break(at_ms, |before, now| {
+            before.region != now.region && !self.heirs.contains(&now.region)
+        })
     }
 
     /// The last time before the history of a moment began, if it began in this way.
-    fn before_break(&self, at_ms: Option<u64>, is_meant: fn(Chain, Chain) -> bool) -> Result<Option<u64>> {
+    fn before_break(
+        &self,
+        at_ms: Option<u64>,
+        is_meant: impl Fn(Chain, Chain) -> bool,
+    ) -> Result<Option<u64>> {
         let chain_of = |span: Span| span.parts.first().map(|part| part.chain);
         let now = chain_of(self.span_at(at_ms.unwrap_or(self.until_ms()))?);
         let Some(now) = now.filter(|now| now.since_ms > self.kept_from_ms) else {

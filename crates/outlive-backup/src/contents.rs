@@ -91,7 +91,8 @@ impl Contents {
         let head = self.state.heads.get(SITE)?;
         Some(Stretch {
             from_ms: head.earlier.first()?.first.max(head.kept_from_ms),
-            until_ms: head.presence.seen_ms,
+            // Regions are read more often than the site is described.
+            until_ms: self.state.heads.values().map(|head| head.known_ms()).max()?,
         })
     }
 

@@ -1,9 +1,9 @@
-//! The times at which a name had no state, because its region was empty or removed.
+//! What has become of a name: when its region was empty, replaced or removed.
 
 use serde::{Deserialize, Serialize};
 
-/// Empty stretches that a head remembers. Each region that takes the name can add one.
-const MOST_STRETCHES: usize = 64;
+/// Empty stretches, and heirs, that a head remembers. Each region with the name can add one.
+const MOST_REGIONS: usize = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Presence {
@@ -15,15 +15,21 @@ pub(crate) struct Presence {
     empty: Vec<(u64, u64)>,
     /// When a site's backup found that no region has the name.
     pub(crate) removed_ms: Option<u64>,
+    /// The regions that a restore or a resize has filled with the data of the one before.
+    pub(crate) heirs: Vec<[u8; 16]>,
 }
 
 impl Presence {
     pub(crate) fn note_empty(&mut self, since_ms: u64, until_ms: u64) {
         self.empty.pop_if(|(first, _)| *first == since_ms);
         self.empty.push((since_ms, until_ms));
-        self.empty
-            .drain(..self.empty.len().saturating_sub(MOST_STRETCHES));
+        self.empty.drain(..self.empty.len().saturating_sub(MOST_REGIONS));
         (self.seen_ms, self.is_empty) = (until_ms, true);
+    }
+
+    pub(crate) fn note_heir(&mut self, region: [u8; 16]) {
+        self.heirs.insert(0, region);
+        self.heirs.truncate(MOST_REGIONS);
     }
 
     pub(crate) fn was_empty(&self, at_ms: Option<u64>) -> bool {

@@ -1,6 +1,7 @@
 //! Decides whether a process may write to a place. A backup belongs to one site, and holds either
 //! one region or all of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outlive::RegionKind;
@@ -118,6 +119,7 @@ impl Plan<'_> {
             if is_used && state.format == Format::Two {
                 self.require_format_2("continuing this backup")?;
             }
+            self.require_restored(state)?;
             disown(state);
         }
         if state
@@ -146,9 +148,27 @@ impl Plan<'_> {
 
     pub(super) fn other_site(&self) -> Error {
         Error::Refused(format!(
-            "the backup in {} belongs to another site: give each site a place of its own or, if this site replaces that one for good, run this once with --take-over",
+            "the backup in {} belongs to another site: give each site a place of its own or, if this site replaces that one for good, restore the backup here and then run this once with --take-over",
             self.store.name()
         ))
+    }
+
+    /// An empty or half restored site would become the newest state, and let the real one expire.
+    fn require_restored(&self, state: &State) -> Result<()> {
+        let regions = self.session.regions()?;
+        let names: BTreeSet<_> = regions.iter().map(|region| &region.name).collect();
+        let mut stored = state
+            .heads
+            .values()
+            .filter(|head| head.presence.removed_ms.is_none());
+        match stored.find(|head| head.current.is_some() && !names.contains(&head.name)) {
+            None => Ok(()),
+            Some(head) => Err(Error::Refused(format!(
+                "this site lacks region {} of the backup in {}, so nothing was taken over: finish `outlive restore --all` first; to go on without that region, create an empty one of its name, or back up to a new place",
+                head.name,
+                self.store.name()
+            ))),
+        }
     }
 
     fn require_format_2(&self, feature: &str) -> Result<()> {

@@ -175,7 +175,7 @@ impl Report {
         match &result {
             Err(Error::Superseded) if !follows => return result,
             // A single run that was refused has not touched the place, which may be mistyped.
-            Err(Error::Region(_) | Error::Refused(_))
+            Err(Error::Region(_) | Error::Refused(_) | Error::Key(_))
                 if !has_begun && known(plan).is_none_or(|it| it.follows) =>
             {
                 return result;

@@ -7,7 +7,7 @@ use super::now_ms;
 use super::reach::Seen;
 use crate::Result;
 use crate::format::frame::Kind;
-use crate::format::{Chain, Content, Doubt, Entry, Mark, Part, Shape, Track};
+use crate::format::{Chain, Content, Doubt, Entry, Mark, NS_PER_MS, Part, Shape, Track};
 use crate::source::{Batch, Begin, Follow, Followed, Kept, Look, Loss, Run};
 use crate::store::index;
 use crate::store::uploads::Uploads;
@@ -200,6 +200,17 @@ impl Tail {
         self.track.bytes += batch.bytes;
         self.track.began = self.track.began.or(batch.began);
         (self.track.last, self.is_at_end) = (batch.last, batch.is_at_end);
+    }
+
+    /// Whether the region was restored with its site, or has a copy of this snapshot of the region
+    /// before it. Copies keep the times of their originals.
+    pub(super) fn has_inherited(&mut self, saved: Mark) -> Result<bool> {
+        let has_copy = self
+            .look
+            .kept
+            .iter()
+            .any(|kept| kept.mark().time_ns == saved.time_ms() * NS_PER_MS);
+        Ok(has_copy || self.region()?.region().purpose.restore_mark != 0)
     }
 
     /// Whether the region was read at all.

@@ -170,7 +170,11 @@ impl<'a> Writer<'a> {
                     history.lose(span.until_ms);
                 }
             }
+            let saved = tail.track.newest;
             tail.begin(why)?;
+            if why == Break::OtherRegion && was_known && tail.has_inherited(saved)? {
+                self.head.presence.note_heir(tail.track.chain.region);
+            }
             match why {
                 Break::OtherRegion if was_known => self.teller()(Event::Replaced),
                 Break::Diverged if was_known => self.teller()(Event::WentBack),

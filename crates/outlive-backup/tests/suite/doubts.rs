@@ -65,6 +65,8 @@ pub(crate) fn restore_on_another_site(old: Site) {
     let mut plan = new.plan();
     plan.takes_over = true;
     plan.once().unwrap();
+    let replaced = Catalog::read(&new.store).unwrap().before_replacement(None);
+    assert_eq!(replaced.unwrap(), None, "a restored region is no new one");
     new.back_up().unwrap();
     assert!(matches!(old.back_up(), Err(Error::Refused(_))));
     assert_eq!(old.state(None).unwrap(), b"new");

@@ -264,6 +264,8 @@ fn a_place_holds_one_region_or_one_site() {
     }
     let mut plan = other.plan_for_all(&|_, _| ());
     plan.takes_over = true;
+    assert!(plan.once().unwrap_err().to_string().contains("lacks region shop"));
+    other.add(NAME);
     plan.once().unwrap();
     other.back_up_all().unwrap();
     assert!(matches!(site.back_up_all(), Err(Error::Refused(_))));
