@@ -9,8 +9,8 @@ use outlive::WHOLE_SITE;
 use outlive_identity::{Credentials, Predecessors};
 use outlive_proto::v1;
 
-use super::Target;
 use super::description::{Deputy, Description, Identity};
+use super::restore::{Target, set_restoring};
 use crate::Result;
 
 /// Who may use a restored site.
@@ -55,6 +55,7 @@ impl Target<'_> {
                 "{why}: each client needs a new context file, from `outlive access invite NAME --renew`"
             ));
         }
+        set_restoring(self.session, false)?;
         Ok(Access {
             identities: stored.identities.len(),
             admits_old_clients,

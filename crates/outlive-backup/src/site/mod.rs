@@ -8,4 +8,5 @@ mod settings;
 
 pub use self::access::Access;
 pub use self::describe::Describer;
+pub(crate) use self::restore::set_restoring;
 pub use self::restore::{Outcome, Target};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outlive::{AccessRight, RegionSpec, RegionView, Session};
+use outlive::{AccessRight, RegionSpec, RegionView, Session, WHOLE_SITE};
 use outlive_proto::formats;
 use outlive_proto::v1::RegionPurpose;
 
@@ -120,8 +120,8 @@ impl<'a> Target<'a> {
         restore.to_finished_regions(self.session, name, spec, finish, progress)
     }
 
-    /// Restores all regions as of a time, or else their newest states. One that is damaged, lacks
-    /// that time or does not fit keeps no other from being restored.
+    /// Restores all regions as of a time, or else their newest states. One that is damaged or does
+    /// not fit keeps no other from being restored.
     ///
     /// # Errors
     /// [`Error::Refused`] unless the site is new, or has a part of this restore;
@@ -140,6 +140,9 @@ impl<'a> Target<'a> {
         self.session.describe_site(&[])?;
         let regions = self.regions_at(at_ms)?;
         let done = self.done(&regions, at_ms)?;
+        if done.is_empty() {
+            set_restoring(self.session, true)?;
+        }
         let mut outcomes = BTreeMap::<String, Result<Outcome>>::new();
         // By name, so a checkpoint comes before its ranks.
         for (name, region) in &regions {
@@ -178,13 +181,18 @@ impl<'a> Target<'a> {
             if regions.contains_key(catalog.name()) || catalog.removed_ms().is_some_and(|it| it <= at_ms) {
                 continue;
             }
-            let mut found = match Restore::at(&catalog, Some(at_ms)) {
+            let found = match Restore::at(&catalog, Some(at_ms)) {
                 Err(Error::NoSuchTime { .. }) => continue,
                 restore => self.settings_of(&restore?)?,
             };
             // One that was renamed later is there under its earlier name.
-            found.retain(|_, new| regions.values().all(|it| it.id != new.id));
-            regions.extend(found);
+            let members = catalog.members(Some(at_ms))?;
+            if members
+                .iter()
+                .all(|(_, id)| regions.values().all(|it| it.id != *id))
+            {
+                regions.extend(found);
+            }
         }
         Ok(regions)
     }
@@ -222,7 +230,7 @@ impl<'a> Target<'a> {
         let origin = if other.purpose.restore_mark == 0 {
             ""
         } else {
-            " from another backup or another --at"
+            " from another backup or another --at (to start over, delete its regions with `outlive region rm`)"
         };
         Err(Error::Refused(format!(
             "--all needs a new site, and this one has region {}{origin}; nothing was changed: check --context, or restore single regions by name",
@@ -238,7 +246,19 @@ impl<'a> Target<'a> {
         at_ms: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<(Outcome, Vec<String>)> {
-        let restore = Restore::at(&self.contents.region(name)?, at_ms)?;
+        let catalog = self.contents.region(name)?;
+        let restore = match Restore::at(&catalog, at_ms) {
+            Err(Error::NoSuchTime {
+                before_ms: before_ms @ Some(_),
+                ..
+            }) => {
+                (self.warn)(&format!(
+                    "{name}: the backup lacks that time, so the region gets its last state before"
+                ));
+                Restore::at(&catalog, before_ms)?
+            }
+            restore => restore?,
+        };
         let spec = |original: &str, spec| self.mirrored(original, regions.get(original), spec);
         let finish = |original: &str, staged: &str| match regions.get(original) {
             Some(region) => self.finish(region, staged, at_ms),
@@ -295,6 +315,15 @@ impl<'a> Target<'a> {
         }
         Ok(())
     }
+}
+
+/// Has the site's status report an unfinished restore, or ends that.
+pub(crate) fn set_restoring(session: &Session, is_restoring: bool) -> Result<()> {
+    let purpose = RegionPurpose {
+        restore_mark: is_restoring.into(),
+        ..RegionPurpose::default()
+    };
+    Ok(session.restore_purpose(WHOLE_SITE, purpose)?)
 }
 
 /// The checkpoint that a region holds a part of. May be empty.

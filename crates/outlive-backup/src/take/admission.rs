@@ -70,6 +70,12 @@ impl Plan<'_> {
                 self.store.name()
             )));
         }
+        if self.takes_over && self.session.status()?.site_purpose.restore_mark != 0 {
+            return Err(Error::Refused(
+                "the restore of this site has not ended: repeat `outlive restore --all` before --take-over"
+                    .to_owned(),
+            ));
+        }
         if self.store.is_encrypted() {
             self.require_format_2("an encrypted backup")?;
         }

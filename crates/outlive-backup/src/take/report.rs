@@ -39,6 +39,9 @@ pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
         session.describe(name)?;
     }
     session.expect_backups(name, Duration::ZERO)?;
+    if name == WHOLE_SITE {
+        crate::site::set_restoring(session, false)?;
+    }
     let forget = |ArchiveView { target, host, .. }: ArchiveView| {
         session.report_backup(ArchiveReport::new(name, &target, &host))?;
         Ok(target)

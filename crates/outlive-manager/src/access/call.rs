@@ -420,7 +420,10 @@ impl Call for RestorePurposeRequest {
     const ACT: Act = Act::CreateRegion;
 
     fn want(&self) -> Want<'_> {
-        Want::Manage(&self.name)
+        match self.name.as_str() {
+            WHOLE_SITE => Want::Administer,
+            region => Want::Manage(region),
+        }
     }
 }
 

@@ -283,7 +283,7 @@ impl Manager for Service {
                 .metadata_mut()
                 .insert(outlive_proto::AUTHORITIES_HEADER, marks);
         }
-        let marks = self.shared.units.certificates.predecessors().marks();
+        let marks = self.shared.units.certificates.recent_predecessors();
         if !marks.is_empty()
             && let Ok(marks) = marks.parse()
         {

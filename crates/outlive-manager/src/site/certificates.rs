@@ -19,6 +19,9 @@ use crate::site::trust_faults::{TrustFaults, plain};
 
 /// Most clients in a status; those that end first.
 const CLIENTS_SHOWN: usize = 100;
+/// Clients accept six intermediate certificates, and each restore adds two. So those of an earlier
+/// predecessor must move on before the next restore.
+const RECENT_PREDECESSORS: usize = 2;
 /// Most clients whose reports are kept. Further ones still warn in their own logs.
 const REPORTS: usize = 1_000;
 /// A client that cannot renew reports that every hour. After this time it counts as gone.
@@ -129,6 +132,16 @@ impl Certificates {
             .get()
             .map(ServerTls::predecessors)
             .unwrap_or_default()
+    }
+
+    /// The marks of the predecessors whose clients need not renew their certificates yet.
+    pub(crate) fn recent_predecessors(&self) -> String {
+        let marks = self.predecessors().marks();
+        marks
+            .rsplit(',')
+            .take(RECENT_PREDECESSORS)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     pub(crate) fn sign_with(&self, signer: Option<Signer>) {

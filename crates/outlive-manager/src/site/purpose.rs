@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use outlive_fabric::RegionId;
-use outlive_layout::catalog::{Content, Duty, Purpose, valid_name};
+use outlive_layout::catalog::{Content, Duty, Purpose, WHOLE_SITE, valid_name};
 use outlive_proto::v1::{Declaration, MemberKind, MemberStatus, RegionPurpose};
 use outlive_proto::{ControlError, sentences};
 
@@ -48,7 +48,8 @@ impl Units {
         .await
     }
 
-    /// Gives a restored region the purpose of its original.
+    /// Gives a restored region the purpose of its original. The site takes only the mark, which it
+    /// has while it is being restored.
     ///
     /// # Errors
     /// `INVALID`; those of the region's units.
@@ -57,6 +58,11 @@ impl Units {
         name: &str,
         stored: &RegionPurpose,
     ) -> Result<(), ControlError> {
+        if name == WHOLE_SITE {
+            return self
+                .revise_site_purpose(|it| it.restore_mark = stored.restore_mark)
+                .await;
+        }
         check_parent(&stored.parent)?;
         let restored = |region: &KnownRegion| {
             region.revised(|purpose| {

@@ -72,7 +72,7 @@ fn narrowed(mut status: StatusView, visible: &Visible) -> StatusView {
         let is_complete = status.region_count == status.regions.len() as u64;
         status.units.clear();
         status.certificates.clear();
-        status.site_purpose.max_backup_age = None;
+        status.site_purpose = outlive::PurposeView::default();
         (status.etcd, status.managers) = (None, None);
         status.regions.retain(|region| ids.contains(&region.id));
         status.region_count = if is_complete {

@@ -57,6 +57,11 @@ fn called(name: &str) -> &str {
     if name == WHOLE_SITE { "the site" } else { name }
 }
 
+pub(super) fn unfinished_restore(status: &StatusView) -> Option<Problem> {
+    let text = "`outlive restore --all` has not ended, so regions and identities may be missing";
+    (status.site_purpose.restore_mark != 0).then(|| Problem::new(Kind::Restoring, &[], text.to_owned()))
+}
+
 /// The regions that have lost commits, according to their backups.
 pub(super) fn losses(status: &StatusView) -> impl Iterator<Item = Problem> {
     status.archives.iter().filter_map(|it| {

@@ -97,6 +97,8 @@ pub enum Kind {
     BackupOld,
     /// A stored backup has seen commits that its region has lost.
     WentBack,
+    /// The restore of a whole site has begun, and has not ended.
+    Restoring,
     /// Several managers are configured, and none could replace the active one.
     NoStandby,
     /// The manager does not reach most members of etcd, or etcd refuses writes.
@@ -141,13 +143,13 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 42] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
         Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld,
-        Self::WentBack, Self::NoStandby,
+        Self::WentBack, Self::Restoring, Self::NoStandby,
         Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::Untrusted, Self::PrimaryUnheard,
         Self::Unverified, Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull,
         Self::Repaired, Self::Expiring, Self::UpgradeUnfinished,
@@ -262,6 +264,8 @@ impl Kind {
                 .run("outlive backup forget NAME").at(Time(BACKUP_OLD)),
             Self::WentBack => row("went_back", "WENT BACK", Warning, "OutliveProblem",
                 "Restore that time, or accept the loss with one run of that backup with --accept-loss"),
+            Self::Restoring => row("restoring", "RESTORING", Warning, "OutliveProblem",
+                "Repeat the restore if it was interrupted, and start no service before it has ended"),
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
                 "Start another host, or a manager with every unit in --unit").at(Time(SILENT)),
             Self::EtcdUnreachable => row("etcd_unreachable", "ETCD AWAY", Warning, "OutliveEtcdAway",

@@ -62,6 +62,7 @@ impl Health {
         problems.extend(managers::problems(status));
         problems.extend(archives::problems(status));
         problems.extend(archives::losses(status));
+        problems.extend(archives::unfinished_restore(status));
         problems.extend(expiry::problems(status));
         problems.extend(mirrors::repairs(status));
         problems.extend(builds::problem(status));

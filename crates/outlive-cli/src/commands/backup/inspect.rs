@@ -160,13 +160,21 @@ fn list_site(contents: &Contents, store: &Store, output: Output) -> Result<(), F
     }
     let value = json!({
         "encrypted": store.is_encrypted(),
+        "times": contents.described().iter().map(times).collect::<Vec<_>>(),
         "regions": all.iter().map(|(name, it)| it.value(name)).collect::<Vec<_>>(),
     });
     output.result(&value, || {
         let rows = all.iter().map(|(name, it)| it.row(name));
         let rows = table(["region", "content", "from", "until", "gaps", "remarks"], rows);
         let not = if store.is_encrypted() { "" } else { "not " };
-        format!("backup of a site in {}, {not}encrypted\n{rows}", store.name())
+        let whole = contents
+            .described()
+            .map(|it| line("with --all", &it))
+            .unwrap_or_default();
+        format!(
+            "backup of a site in {}, {not}encrypted\n{whole}\n{rows}",
+            store.name()
+        )
     })
 }
 

@@ -264,3 +264,35 @@ fn a_backup_of_the_site_that_stops_is_one_problem_under_every_manager() {
     await_problem(world, Kind::BackupOld);
     eventually(|| kinds(world) == [Kind::BackupOld.name()]);
 }
+
+#[test]
+fn a_time_between_two_runs_is_restored_and_an_unfinished_restore_is_a_problem() {
+    let (out, lost, new) = (Outside::new(), &World::new(), &World::new());
+    let _servers = [lost.serve(), new.serve()];
+    for name in ["deleted", "renamed"] {
+        lost.create_small(name);
+        lost.ok_with_input(&["save", name], b"state");
+    }
+    out.ok(lost, BACK_UP);
+    let restore = &format!(
+        "--json {RESTORE} --at @{:.3}",
+        UNIX_EPOCH.elapsed().unwrap().as_secs_f64()
+    );
+    for line in ["region rm deleted --yes", "region rename renamed other", BACK_UP] {
+        out.ok(lost, line);
+    }
+    new.create_small("renamed+restoring");
+    let session = Session::connect(&Context::load(&new.path("context.json")).unwrap()).unwrap();
+    let rival = session
+        .primary("renamed+restoring", &outlive::OpenOptions::default())
+        .unwrap();
+    out.fails(new, restore, "its last state before");
+    rival.close().unwrap();
+    await_problem(new, Kind::Restoring);
+    out.fails(new, &format!("{BACK_UP} --take-over"), "has not ended");
+    assert_eq!(
+        results(&out.ok(new, restore)),
+        json!({"deleted": "restored_earlier", "renamed": "restored"})
+    );
+    await_ok(new);
+}
