@@ -33,7 +33,8 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
         if !rig.has_memory(COPIES * bytes as u64, &case) {
             continue;
         }
-        let snapshot_bytes = bytes as u64 + 4096;
+        // With less room, the members would warn that the region is nearly full.
+        let snapshot_bytes = (bytes as u64 / 8 * 13).next_multiple_of(4096);
         let region_bytes = 2 * snapshot_bytes + JOURNAL_BYTES;
         let unit = rig.unit_on_file(region_bytes)?;
         let region = unit.region(&RegionSpec::checkpoint(region_bytes).max_snapshot(snapshot_bytes))?;

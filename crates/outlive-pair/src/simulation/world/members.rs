@@ -297,6 +297,14 @@ impl World {
         } else {
             None
         };
+        let must_not_serve = self.members[life.0]
+            .node
+            .as_ref()
+            .is_some_and(Node::must_not_serve);
+        if must_not_serve && suspected == Some(Cause::Silent) && !self.faulty() {
+            // It would wait for ever, so the operator replaces it.
+            return self.crash(life.0);
+        }
         let generation = self.region.generation;
         let late = self.random.chance(300);
         let member = &mut self.members[life.0];
@@ -306,7 +314,7 @@ impl World {
         let Link::Backup(reader, expected) = &mut member.link else {
             return;
         };
-        if !late || member.node.as_ref().is_some_and(Node::must_not_serve) {
+        if !late || must_not_serve {
             *expected = generation;
             let fed = self.region.read(reader).fed;
             member.events.push_back(Event::Fresh(fed));
