@@ -111,7 +111,7 @@ fn is_server(arguments: &[String]) -> bool {
     let Some((program, rest)) = arguments.split_first() else {
         return false;
     };
-    Path::new(program).file_name().is_some_and(|name| name == "outlive")
+    Path::new(program).file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"outlive"))
         && rest.iter().any(|word| word == "serve" || word == "manager")
         // Servers of `demo` and `bench` are for those commands only.
         && !rest.iter().any(|word| word.starts_with("--die-with-parent"))
@@ -150,6 +150,7 @@ mod tests {
             ("/usr/bin/outlive serve --media file:a", true),
             ("outlive --json manager --unit a:1", true),
             ("outlive --die-with-parent 7 serve", false),
+            ("/opt/outlive-0.1.0 serve", true),
             ("outlive status", false),
             ("vim serve", false),
         ] {
