@@ -108,6 +108,7 @@ impl Membership {
         predecessors: &str,
     ) -> Result<RestoreTrustResponse, ControlError> {
         self.set_predecessors(predecessors)?;
+        self.units.certificates.faults.forget_refusals();
         self.units
             .audit
             .record(&call_audit::done(Act::AdmitIdentity, caller).about("a lost site's authority"));

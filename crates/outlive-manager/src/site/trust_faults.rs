@@ -69,6 +69,11 @@ impl TrustFaults {
         self.refused(name, Some(rejected.source), &rejected.reason);
     }
 
+    /// Call this when the manager trusts further authorities. A refusal that lasts is found again.
+    pub(crate) fn forget_refusals(&self) {
+        self.refused.recent().clear();
+    }
+
     pub(super) fn refused(&self, name: &str, source: Option<SocketAddr>, why: &str) {
         self.refused.set(client(name, source), Some(why));
     }
