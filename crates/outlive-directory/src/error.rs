@@ -48,7 +48,7 @@ pub enum RunError {
         dir: PathBuf,
     },
     /// The directory is to be adopted, but is left from the region that a restored one replaces.
-    #[error("--adopt would overwrite a region that seems to be restored, since {0} is left from another region, and nothing was touched: leave --adopt out, also in the service's options, and start once with --replace. To keep this directory's files instead, remove {0}/{MARKER} first", dir.display())]
+    #[error("--adopt would overwrite a region that seems to be restored, since {0} is left from another region, and nothing was touched. If this host ran or followed the program after the restored time, its files are newer than the backup: to keep them, remove {0}/{MARKER}, and start with --adopt again. To go back to the backup, move the directory aside, and leave --adopt out, also in the service's options", dir.display())]
     Restored {
         /// The directory.
         dir: PathBuf,

@@ -633,7 +633,11 @@ fn a_forgotten_adopt_does_not_overwrite_a_restored_region() {
     ends_with(0, "a", "--adopt", "echo bad > orders");
     world.ok(&["region", "rename", name, "bad"]);
     world.ok(&["restore", place]);
-    assert!(ends_with(1, "a", "--adopt", "true").contains("seems to be restored"));
+    let said = ends_with(1, "a", "--adopt", "true");
+    assert!(
+        said.contains("newer than the backup") && !said.contains("--replace"),
+        "{said}"
+    );
     ends_with(0, "a", "--replace", "grep good orders");
 
     // A new region that another host has filled is no restored one.
