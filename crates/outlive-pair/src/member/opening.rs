@@ -508,7 +508,10 @@ impl<S: Service> Core<S> {
                 "; the member with the newer state goes first: `outlive status` says what it waits for"
             }
             (false, _) => "",
-            (true, _) if matches!(found, Found::Another { is_empty: false, .. }) => {
+            (true, Some(_)) if matches!(found, Found::Another { is_empty: false, .. }) => {
+                "; it has data: if it was restored, this member's state may be newer, which the command `rehome` keeps and a restart with --discard-state gives up; otherwise start the unit with its former medium"
+            }
+            (true, None) if matches!(found, Found::Another { is_empty: false, .. }) => {
                 "; it has data: if it was restored, start this member again with --discard-state, and otherwise the unit with its former medium"
             }
             (true, Some(_)) => {
