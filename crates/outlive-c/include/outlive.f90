@@ -37,7 +37,7 @@ module outlive
     type(c_ptr) :: name = c_null_ptr
     integer(c_size_t) :: size = 0, parts(16) = 0
     type(c_ptr) :: language = c_null_ptr, type_name = c_null_ptr, form = c_null_ptr
-    type(c_ptr) :: caveat = c_null_ptr, guarded_resource = c_null_ptr
+    type(c_ptr) :: caveat = c_null_ptr, guarded_resource = c_null_ptr, flaw = c_null_ptr
   end type
 
   abstract interface

@@ -163,7 +163,7 @@ enum {
      * wait while a killed owner's memory is freed. It shares this process's memory and keeps its
      * present rights, so do without it before setuid() or exec, and under Valgrind. */
     OUTLIVE_HEAP_NO_KEEPER = 2,
-    /* In C++, commits accept containers that allocate outside the heap; see outlive.hpp. */
+    /* In C++, roots and commits may have objects that allocate outside the heap. */
     OUTLIVE_HEAP_NO_GUARD = 4
 };
 
@@ -177,6 +177,7 @@ typedef struct outlive_root {
     /* Only outlive.hpp and outlive.f90 set the rest. */
     const char *language, *type_name, *form, *caveat;
     const void *guarded_resource;
+    const char *flaw;
 } outlive_root;
 
 typedef struct outlive_heap_options {

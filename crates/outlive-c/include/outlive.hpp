@@ -99,7 +99,8 @@ inline constexpr bool is_plain = (std::is_scalar_v<T> || std::is_aggregate_v<T>)
 template <class T> outlive_root root_of(const char *name) {
     const Type &type = type_of<T>();
     return {name, sizeof(T) + !is_plain<T>, {}, "C++", type.name.c_str(), type.form.c_str(),
-            type.caveat.c_str(), type.needs_guard ? std::pmr::new_delete_resource() : nullptr};
+            type.caveat.c_str(), type.needs_guard ? std::pmr::new_delete_resource() : nullptr,
+            type.flaw.c_str()};
 }
 
 // The types for which the program calls root() anywhere. They are known before main() begins.
@@ -196,7 +197,7 @@ public:
         if (false) detail::Asked<T>::note(); // Compiling this call registers the type.
         constexpr bool is_plain = detail::is_plain<T>;
         outlive_root wanted = detail::root_of<T>(name.c_str());
-        if (!is_guarded_) wanted.guarded_resource = nullptr;
+        if (!is_guarded_) wanted.guarded_resource = wanted.flaw = nullptr;
         void *place;
         bool is_new;
         throw_if(outlive_heap_typed_root(get(), &wanted, &place, &is_new));

@@ -11,8 +11,11 @@
 // The probes below initialise aggregates in ways of which compilers warn.
 #pragma GCC system_header
 
+#include <any>
 #include <array>
 #include <cstdlib>
+#include <functional>
+#include <memory>
 #include <memory_resource>
 #include <optional>
 #include <set>
@@ -28,12 +31,18 @@ struct Type {
     std::string name;
     // Such as "vector(16/8(int64,int64))": a class has its size, its alignment and its members.
     std::string form;
-    // What the programmer should know about the type.
-    std::string caveat;
+    // What the programmer should know about the type, and the part that rules it out for a root.
+    std::string caveat, flaw;
     // A container in it may use other memory than the heap.
     bool needs_guard = false;
     // The classes that are being described, since a class can contain itself.
     std::set<const void *> open;
+
+    void warn(const std::string &text) { add(caveat, text); }
+    void refuse(const std::string &text) { add(caveat, text), add(flaw, text); }
+    static void add(std::string &list, const std::string &text) {
+        if (list.find(text) == std::string::npos) list += list.empty() ? text : "; " + text;
+    }
 };
 
 template <class T> [[gnu::cold]] void describe(Type &type);
@@ -69,6 +78,13 @@ template <class T> using Parts = typename Standard<T>::parts;
 
 template <class T> inline constexpr bool is_pair = false;
 template <class A, class B> inline constexpr bool is_pair<std::pair<A, B>> = true;
+
+// These point to malloc's memory or to the program's code, whatever they hold.
+template <class T> inline constexpr bool points_outside = std::is_same_v<T, std::any>;
+template <class T> inline constexpr bool points_outside<std::unique_ptr<T>> = true;
+template <class T> inline constexpr bool points_outside<std::shared_ptr<T>> = true;
+template <class T> inline constexpr bool points_outside<std::weak_ptr<T>> = true;
+template <class T> inline constexpr bool points_outside<std::function<T>> = true;
 
 // To find member I of the aggregate T, code is compiled that initialises this member from a probe.
 // The code never runs, but the conversion that it needs registers the type before main() begins.
@@ -165,8 +181,12 @@ template <class T> [[gnu::cold]] void describe_container(Type &type) {
         type.form += "plain ";
         type.needs_guard = true;
     }
-    if (std::is_same_v<Allocator, std::allocator<Element>>)
-        type.caveat = name_of<T>() + " allocates outside the heap: use its std::pmr version";
+    if (std::is_same_v<Allocator, std::allocator<Element>>) {
+        if (has<Characters, T>)
+            type.warn("a commit fails once a std::string holds a long text: use std::pmr::string");
+        else
+            type.refuse(name_of<T>() + " allocates outside the heap: use its std::pmr version");
+    }
     type.form += has<Characters, T> ? "string"
                  : has<Hasher, T>   ? "hash table"
                  : has<Order, T>    ? "tree"
@@ -183,7 +203,9 @@ template <class T> [[gnu::cold]] void describe_class(Type &type) {
     type.needs_guard |= may_own_memory && !passes_resource;
     type.form += extent_of<T>();
     if constexpr (std::is_polymorphic_v<T>)
-        type.caveat = name_of<T>() + " has virtual functions, which no later owner can call";
+        type.refuse(name_of<T>() + " has virtual functions: use a std::variant");
+    else if constexpr (points_outside<T>)
+        type.refuse(name_of<T>() + " points outside the heap: store the value itself");
     else if constexpr (has<Listed, T>)
         describe_all(type, static_cast<Listed<T> *>(nullptr));
     else if constexpr (has<Parts, T>)
@@ -193,10 +215,10 @@ template <class T> [[gnu::cold]] void describe_class(Type &type) {
     else if constexpr (shows_members<T>())
         describe_members<T>(type);
     else if (may_own_memory && name_of<T>().rfind("std::", 0) == 0)
-        type.caveat = name_of<T>() + " may point outside the heap, and no commit checks that";
-    else if (may_own_memory && type.caveat.empty())
-        type.caveat = "only the size of " + name_of<T>() +
-                      " is compared with later builds: list its members as `outlive_members`";
+        type.warn(name_of<T>() + " may point outside the heap, and no commit checks that");
+    else if (may_own_memory)
+        type.warn("only the size of " + name_of<T>() +
+                  " is compared with later builds: list its members as `outlive_members`");
 }
 
 template <class Qualified> [[gnu::cold]] void describe(Type &type) {

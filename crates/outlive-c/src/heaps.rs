@@ -53,6 +53,7 @@ struct Root {
     form: Text,
     caveat: Text,
     guarded_resource: usize,
+    flaw: Text,
 }
 
 /// `outlive_convert`
@@ -354,6 +355,7 @@ impl Root {
         let mut it = RootType::new(self.size, 0);
         (it.language, it.name) = (text(self.language)?, text(self.type_name)?);
         (it.form, it.caveat) = (text(self.form)?, text(self.caveat)?);
+        it.flaw = text(self.flaw)?;
         if let Some(last) = self.parts.iter().rposition(|part| *part != 0) {
             (it.language, it.form) = ("C".to_owned(), format!("{:?}", &self.parts[..=last]));
         }

@@ -409,7 +409,20 @@ impl Heap {
         if !self.is_converting() {
             self.ensure_migrated()?;
         }
-        let found = self.with_room(|arena| arena.root(name, wanted.bytes, wanted.fingerprint));
+        let found = self.with_room(|arena| {
+            let RootType {
+                bytes,
+                fingerprint,
+                flaw,
+                ..
+            } = wanted;
+            if !flaw.is_empty() && arena.existing_root(name, *bytes, *fingerprint)?.is_none() {
+                return Err(Error::invalid(format!(
+                    "no later owner could use root {name:?}: {flaw}"
+                )));
+            }
+            arena.root(name, *bytes, *fingerprint)
+        });
         let root = found.and_then(|(offset, is_new)| {
             if is_new {
                 self.new_root = Some(name.to_owned());

@@ -22,6 +22,8 @@ pub struct RootType {
     pub form: String,
     /// It is logged when the heap first records the type.
     pub caveat: String,
+    /// Unless it is empty, no root of this type is created, for this reason.
+    pub flaw: String,
 }
 
 impl RootType {

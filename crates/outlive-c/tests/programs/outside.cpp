@@ -54,6 +54,12 @@ struct User {
     std::pmr::string mail;
 };
 
+struct Owning {
+    std::unique_ptr<long> one;
+    std::function<void()> call;
+    std::vector<bool> bits;
+};
+
 int main() {
     auto owned = outlive::Heap::own(outlive::Session(), "outside", {.size = 1 << 20});
     heap = &owned;
@@ -81,8 +87,16 @@ int main() {
     check<std::unordered_set<char>, std::pmr::unordered_set<char>>();
     for (int value = 0; value < 64; value++) assert(refuses<std::vector<int>>(1 + value % 3, value));
 
+    try {
+        heap->root<Owning>("owning");
+        return 1;
+    } catch (const outlive::Error &error) {
+        for (auto name : {"unique_ptr", "function", "vector<bool"}) assert(std::strstr(error.what(), name));
+    }
+
     auto lenient = outlive::Heap::own(outlive::Session(), "lenient",
                                       {.size = 1 << 20, .flags = OUTLIVE_HEAP_NO_GUARD});
     lenient.root<std::string>("cache").resize(100, 'x');
+    lenient.root<Owning>("owning");
     lenient.commit().wait();
 }

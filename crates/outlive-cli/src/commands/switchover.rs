@@ -76,7 +76,15 @@ impl Switchover {
         } else {
             "primary now"
         };
-        let message = format!("pair {0} has no {lacks}: see `outlive status {0}`", self.pair);
+        let last = pair.others.iter().min_by_key(|member| member.silent);
+        let cause = last
+            .filter(|_| !is_served)
+            .map(|member| format!("; {}", health::pairs::why_idle(member)))
+            .unwrap_or_default();
+        let message = format!(
+            "pair {0} has no {lacks}{cause}: see `outlive status {0}`",
+            self.pair
+        );
         Failure::new(Exit::NoSuchRegion, message)
     }
 }

@@ -230,3 +230,29 @@ fn the_former_owner_comes_back_after_a_crash_late_in_a_migration() {
     heap.close().unwrap();
     assert_eq!(*count(&mut own(&server.session(), &options("old"))), 1);
 }
+
+#[test]
+fn a_failed_switchover_names_the_cause_of_its_own_candidate() {
+    let server = Server::in_memory("16MiB");
+    let (session, mut newer) = (server.session(), options("new"));
+    (newer.layout, newer.migrates_from) = (1, vec![0]);
+    let _heap = own(&session, &options("old"));
+    let attempt = |end: &dyn Fn(Heap)| {
+        let standby = Heap::open(&session, "h", &newer).unwrap();
+        eventually(|| session.status().unwrap().pairs[0].members.len() == 2);
+        thread::scope(|scope| {
+            let operator = scope.spawn(|| session.switchover("h", PATIENCE));
+            end(standby.own().unwrap());
+            operator.join().unwrap().unwrap_err().to_string()
+        })
+    };
+    attempt(&|mut heap| heap.fail_migration(&"an earlier mistake"));
+    let error = attempt(&|mut heap| {
+        heap.migrate(|_, _| Ok::<_, Error>(())).unwrap();
+        heap.abandon().unwrap();
+    });
+    assert!(
+        error.contains("its program has failed") && !error.contains("earlier"),
+        "{error}"
+    );
+}

@@ -113,7 +113,14 @@ impl Pairs {
         let left = timeout.saturating_sub(begun.elapsed());
         let is_settled = |pair: Option<&Pair>| pair.is_none_or(|it| !it.awaits_backup(to)).then_some(());
         self.until(name, left.min(PRESENT), is_settled).await;
-        let (_asked, old) = self.ask(name, |pair| pair.hand_over(name, to))?;
+        let mut ended = Vec::new();
+        let (_asked, old) = self.ask(name, |pair| {
+            let earlier = pair
+                .in_state(MemberState::Gone)
+                .chain(pair.in_state(MemberState::Stopped));
+            ended.extend(earlier.map(|member| member.status.id.clone()));
+            pair.hand_over(name, to)
+        })?;
         let settles = if matches!(old.kind(), MemberKind::Program | MemberKind::Heap) {
             PROGRAM_SETTLES
         } else {
@@ -132,7 +139,7 @@ impl Pairs {
                 return Some(Ok(()));
             }
             let before = serving.take();
-            let new = match successor(name, pair, &old)? {
+            let new = match successor(name, pair, &old, &ended)? {
                 Ok(new) => new,
                 Err(error) => return Some(Err(error)),
             };
@@ -452,13 +459,22 @@ impl Pair {
 }
 
 /// The address of the member that became primary after `old`, or `None` while there is none.
-fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Result<String, ControlError>> {
+fn successor(
+    name: &str,
+    pair: Option<&Pair>,
+    old: &MemberStatus,
+    ended: &[Vec<u8>],
+) -> Option<Result<String, ControlError>> {
     // A heap's former owner leaves once its successor has changed the heap.
     let may_serve = |it: &Member| !it.has_stopped && (old.kind() != MemberKind::Heap || it.is_present());
     let Some(pair) = pair.filter(|pair| pair.members.iter().any(may_serve)) else {
-        return Some(Err(no_pair(format!(
-            "every member of pair {name:?} left during the switchover"
-        ))));
+        let causes = pair.map(|pair| causes(pair, old, ended)).unwrap_or_default();
+        let message = format!("every member of pair {name:?} left during the switchover{causes}");
+        // Clients show no message with `NoSuchPair`, which is the released code for the others.
+        return Some(Err(match old.kind() {
+            MemberKind::Heap => timed_out(message),
+            _ => no_pair(message),
+        }));
     };
     let primaries = pair.in_state(MemberState::Primary).map(|member| &member.status);
     let new = primaries
@@ -474,25 +490,34 @@ fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Resu
     } else {
         return Some(Ok(address.clone()));
     };
-    let others = pair.members.iter().filter(|other| other.status.id != old.id);
-    let causes = others.filter_map(|other| {
+    let causes = causes(pair, old, ended);
+    Some(Err(timed_out(format!(
+        "pair {name:?}: {outcome}{causes}: see `outlive status {name}`"
+    ))))
+}
+
+/// The members' problems, without those of members that had `ended` before the switchover.
+fn causes(pair: &Pair, old: &MemberStatus, ended: &[Vec<u8>]) -> String {
+    let cause = |member: &Member| {
         let MemberStatus {
+            id,
             address,
             why,
             warning,
             ..
-        } = &other.status;
-        let cause = if other.has_stopped || warning.is_empty() {
-            why
-        } else {
-            warning
+        } = &member.status;
+        let cause = match member.state() {
+            _ if ended.contains(id) => return None,
+            MemberState::Stopped => why.clone(),
+            _ if *id == old.id => return None,
+            MemberState::Gone if why.is_empty() => "it has crashed or is cut off".to_owned(),
+            MemberState::Gone => format!("it has crashed or is cut off, and {why}"),
+            _ if warning.is_empty() => why.clone(),
+            _ => warning.clone(),
         };
         (!cause.is_empty()).then(|| format!("; {address}: {cause}"))
-    });
-    let causes: String = causes.take(NAMED_CAUSES).collect();
-    Some(Err(timed_out(format!(
-        "pair {name:?}: {outcome}{causes}: see `outlive status {name}`"
-    ))))
+    };
+    pair.members.iter().filter_map(cause).take(NAMED_CAUSES).collect()
 }
 
 fn addresses<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {

@@ -177,12 +177,12 @@ fn without_backup(pair: &PairView) -> Problem {
         MemberState::Stopped => !has_left(member),
         _ => false,
     };
-    match pair
+    // A failure explains nothing once another member has ended after it.
+    let candidates = pair
         .others
         .iter()
-        .filter(has_failed)
-        .min_by_key(|member| member.silent)
-    {
+        .filter(|member| has_failed(member) || !member.state.lives());
+    match candidates.min_by_key(|member| member.silent).filter(has_failed) {
         None => Problem::new(Kind::NoBackup, &[name], text),
         Some(member) => {
             let problem = Problem::new(Kind::NoBackup, &[name], format!("{text}; {}", why_idle(member)));
