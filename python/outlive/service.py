@@ -19,6 +19,16 @@ class Service(ABC):
     compare_replies: bool = True
     """Set it to False if replies may differ. After a crash, only the same code then takes over."""
 
+    stable_snapshots: bool = True
+    """Set it to False if equal states give snapshots that differ in more than their order."""
+
+    undo_exceptions: bool = False
+    """Set it to True to undo what `apply` has changed before an exception.
+
+    The primary then loads its state again, while other requests wait. The failed request's number
+    stays free.
+    """
+
     replays_alike: bool = False
     """Set it to True if all versions of the code reach the same state from the same requests.
 
@@ -31,7 +41,7 @@ class Service(ABC):
 
         `at` is the time of the request in seconds since 1970, the same in both members. An
         exception is passed on to the caller as `outlive.ServiceError`. What has changed before
-        stays changed, in both members. So check a request before you change the state.
+        stays changed, in both members. So check a request first, or set `undo_exceptions`.
         """
 
     def is_read_only(self, request: bytes) -> bool:  # noqa: ARG002

@@ -63,13 +63,22 @@ impl Member {
         make: Py<PyAny>,
     ) -> PyResult<Self> {
         let state = make.call0(py)?;
-        let compares = state.bind(py).getattr_opt("compare_replies")?;
-        let is_alike = state.bind(py).getattr_opt("replays_alike")?;
+        let flag = |name: &str, default: bool| -> PyResult<bool> {
+            state
+                .bind(py)
+                .getattr_opt(name)?
+                .map_or(Ok(default), |flag| flag.is_truthy())
+        };
+        let snapshots = py
+            .import("outlive._snapshots")?
+            .call_method1("Snapshots", (&state,))?;
         let edition = py.import("outlive._edition")?.call_method1("of", (&state,))?;
         let service = Service {
             edition: edition.extract()?,
-            compares: compares.map_or(Ok(true), |compares| compares.is_truthy())?,
-            is_alike: is_alike.map_or(Ok(false), |is_alike| is_alike.is_truthy())?,
+            compares: flag("compare_replies", true)?,
+            is_alike: flag("replays_alike", false)?,
+            undoes: flag("undo_exceptions", false)?,
+            snapshots: snapshots.unbind(),
             refused: RefCell::default(),
             state,
             make,
@@ -241,6 +250,9 @@ struct Service {
     state: Py<PyAny>,
     compares: bool,
     is_alike: bool,
+    undoes: bool,
+    /// Takes the snapshots, and checks them.
+    snapshots: Py<PyAny>,
     /// The request for which `is_read_only` has just raised, and the reply that says so.
     refused: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
     edition: u32,
@@ -283,7 +295,23 @@ impl outlive_pair::Service for Service {
     }
 
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
-        self.carry_out("apply", request, at)
+        let reply = self.carry_out("apply", request, at);
+        if let (true, [EXCEPTION, text @ ..]) = (self.undoes, &reply[..]) {
+            fail(&String::from_utf8_lossy(text));
+        }
+        reply
+    }
+
+    /// The journal has requests that raised, if they were not undone at their time.
+    fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
+        Ok(self.carry_out("apply", request, at))
+    }
+
+    fn has_stable_snapshots(&self) -> bool {
+        Python::attach(|py| {
+            let are_stable = self.snapshots.getattr(py, "are_stable");
+            are_stable.and_then(|it| it.is_truthy(py)).unwrap_or(true)
+        })
     }
 
     /// Of an exception only its class is compared: its text may hold an address, and differs
@@ -312,7 +340,7 @@ impl outlive_pair::Service for Service {
 
     fn snapshot(&self) -> Vec<u8> {
         Python::attach(|py| {
-            let snapshot = self.state.call_method0(py, "snapshot");
+            let snapshot = self.snapshots.call_method1(py, "take", (&self.state,));
             let snapshot =
                 snapshot.and_then(|bytes| Ok(bytes.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
             match snapshot {
@@ -346,6 +374,6 @@ fn as_reply(py: Python<'_>, error: &PyErr) -> Vec<u8> {
 }
 
 /// Has the pair treat the exception like a panic of a service in Rust.
-fn fail(error: &PyErr) -> ! {
+fn fail(error: &impl ToString) -> ! {
     resume_unwind(Box::new(error.to_string()))
 }

@@ -1,6 +1,7 @@
 """Deploys of a service whose own file never changes: its rules are in a module that it imports."""
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -14,7 +15,7 @@ import outlive
 PROGRAM = """
 import os, signal, sys
 import outlive
-from rules import COMPARES, FEE, KINDS, TELLS
+from rules import BALLAST, COMPARES, FEE, KINDS, TELLS
 
 class Account(outlive.Service):
     compare_replies = COMPARES
@@ -31,7 +32,7 @@ class Account(outlive.Service):
         return b"%d" % self.balance
 
     def snapshot(self):
-        return b"%d" % self.balance
+        return b"%d" % self.balance + b" " * BALLAST
 
     def restore(self, snapshot):
         self.balance = int(snapshot)
@@ -50,7 +51,7 @@ def main():
 
 main()
 """
-RULES = {"COMPARES": True, "FEE": 0, "KINDS": {"pay": 10}, "TELLS": True}
+RULES = {"BALLAST": 0, "COMPARES": True, "FEE": 0, "KINDS": {"pay": 10}, "TELLS": True}
 
 
 @pytest.fixture
@@ -96,7 +97,8 @@ def test_a_stop_without_a_call_of_leave_passes_the_state_on(start, how):
     assert ask(old, "pay") == "10"
     if how:
         old.send_signal(how)
-    else:
+    if how != signal.SIGTERM:
+        # Python notices a SIGINT that arrives just before a read only when that returns.
         old.stdin.close()
     assert old.wait(60) == -how
     assert ask(start("primary", FEE=1), "pay") == "19"
@@ -136,6 +138,19 @@ def test_after_a_crash_the_old_code_is_the_remedy(start, server, name, tells, wh
     old.terminate()
     old.wait(60)
     assert ask(start("primary", TELLS=tells, FEE=1), "?") == "10"
+
+
+def test_a_state_that_is_too_large_to_compare_passes_only_as_a_snapshot(start):
+    rules = {"BALLAST": 2 << 20, "TELLS": False}
+    old = start("primary", **rules)
+    ask(old, "pay")
+    old.kill()
+    old.wait()
+    assert "could not be compared" in ask(start("stopped", FEE=1, **rules), "?")
+    old = start("primary", **rules)
+    new = start("backup", FEE=1, **rules)
+    old.terminate()
+    assert ask(new, "?") == "10"
 
 
 def test_without_the_old_code_one_replay_can_be_accepted(start):
@@ -187,3 +202,39 @@ def test_no_callback_ends_the_pair(session, server, name):
     assert second.settled().wait() == "primary"
     assert second.call(b"1", session=client, number=3).wait() == b"7"
     second.leave().wait()
+
+
+class Deposits(outlive.Service):
+    undo_exceptions = True
+
+    def __init__(self):
+        self.accounts = {7: 0}
+
+    def apply(self, request, at):
+        for account in request.split():
+            self.accounts[int(account)] += 1
+        return b"%d" % self.accounts[7]
+
+    def snapshot(self):
+        return json.dumps(self.accounts).encode()
+
+    def restore(self, snapshot):
+        self.accounts = json.loads(snapshot)
+
+
+class Unreadable(Deposits):
+    def restore(self, snapshot):
+        self.accounts = json.loads(snapshot)["accounts"]
+
+
+@pytest.mark.parametrize(("service", "why"), [(Deposits, "keys"), (Unreadable, "KeyError")])
+def test_a_bad_snapshot_never_replaces_the_journal(session, server, name, service, why):
+    for balance in (b"1", b"2"):
+        member = session.join(name, service, address="only", size="1MiB")
+        assert member.settled().wait() == "primary"
+        with pytest.raises(outlive.ServiceError, match="KeyError"):
+            member.call(b"7 8").wait()
+        assert member.call(b"7").wait() == balance
+        assert warns(server, name, "`restore`")
+        assert why in command(server, "status", name).stdout.split("`restore`")[1]
+        member.leave().wait()

@@ -3,7 +3,9 @@
 //!
 //! The *digest* of a batch's replies is a small set right behind the batch, in the same flush. The
 //! primary holds the replies until both are committed, so every acknowledged batch has its digest.
-//! The *fingerprint* of a small state follows now and then.
+//! The *fingerprint* of a small state follows now and then. A blank one says that the state is
+//! unchecked from here on. It precedes the first batch of a primary, and the first after a
+//! snapshot.
 //!
 //! Earlier releases refuse every record that they do not know, but they must be able to follow a
 //! new primary during an upgrade. So both have the form of a record that they ignore: one without
@@ -102,6 +104,9 @@ pub(crate) struct Fingerprint {
 }
 
 impl Fingerprint {
+    /// The checksum of no state.
+    pub(crate) const BLANK: u64 = 0;
+
     pub(crate) fn in_set(set: &[u8]) -> Option<Self> {
         match (set.len() == FINGERPRINT_SET_BYTES).then(|| batch::decode(set))? {
             Ok(Record::Requests { at_ms, .. }) if FINGERPRINTS.contains(&at_ms) => Some(Self {
@@ -135,7 +140,8 @@ impl ByteCounts {
     }
 
     pub(crate) fn checksum(&self) -> u64 {
-        u64::from(crc32c::crc32c(self.counts.map(u32::to_le_bytes).as_flattened())) % (1 << STATE_BITS)
+        u64::from(crc32c::crc32c(self.counts.map(u32::to_le_bytes).as_flattened())) % ((1 << STATE_BITS) - 1)
+            + 1
     }
 }
 

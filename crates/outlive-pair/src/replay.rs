@@ -1,8 +1,9 @@
 //! Judges whether a replay of the journal has led to the state that clients have seen.
 //!
 //! Replies are compared whichever edition wrote the journal, because an edition cannot see every
-//! change of a program. States are compared only between editions: a service whose snapshots are
-//! not deterministic must still survive an ordinary crash.
+//! change of a program. Another edition must also match the last fingerprint of the state. Within
+//! one edition a mismatch is only a warning: a service whose snapshots are not deterministic must
+//! still survive an ordinary crash. Journals of release 0.1.0 have no fingerprints.
 
 use std::mem;
 
@@ -22,6 +23,8 @@ pub(crate) enum Divergence {
     Failure(String),
     #[error("its replies are not compared with the primary's")]
     Unverified,
+    #[error("its state could not be compared with the primary's, as when it has over 1 MiB")]
+    Uncompared,
 }
 
 /// What a replica knows about its replay since its snapshot.
@@ -41,6 +44,8 @@ pub(crate) struct Replay {
     /// Another edition has written a part of the journal.
     is_foreign: bool,
     divergence: Option<Divergence>,
+    /// The state differs from the last fingerprint of the same edition.
+    is_in_doubt: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,12 +87,24 @@ impl Replay {
 
     /// Whether another replay might lead to another state, so that this one must be saved.
     pub(crate) fn needs_snapshot(&self) -> bool {
-        self.divergence.is_some() || self.is_foreign && !self.is_alike
+        self.divergence.is_some() || self.is_in_doubt || self.is_foreign && !self.is_alike
+    }
+
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    /// Whether the next fingerprint decides.
+    fn is_open(&self) -> bool {
+        matches!(
+            self.divergence,
+            None | Some(Divergence::State | Divergence::Uncompared)
+        )
     }
 
     /// Keeps the first cause, unless a later fingerprint could withdraw that.
     pub(crate) fn diverge(&mut self, cause: Divergence) {
-        if matches!(self.divergence, None | Some(Divergence::State)) {
+        if self.is_open() {
             self.divergence = Some(cause);
         }
     }
@@ -163,10 +180,25 @@ impl Replay {
     }
 
     /// Compares the state with a `journalled` fingerprint, if that can change the verdict.
-    pub(crate) fn compare_state(&mut self, journalled: Fingerprint, checksum: impl FnOnce() -> Option<u64>) {
-        let is_open = matches!(self.divergence, None | Some(Divergence::State));
-        if is_open && self.is_foreign && !self.is_alike && journalled.edition != self.edition {
-            self.divergence = (checksum() != Some(journalled.checksum)).then_some(Divergence::State);
+    pub(crate) fn compare_state(
+        &mut self,
+        journalled: Fingerprint,
+        is_stable: impl Fn() -> bool,
+        checksum: impl FnOnce() -> Option<u64>,
+    ) {
+        if self.is_alike || !self.is_open() {
+            return;
+        }
+        let is_blank = journalled.checksum == Fingerprint::BLANK;
+        if journalled.edition != self.edition {
+            self.is_foreign = true;
+            self.divergence = match is_blank {
+                true => Some(Divergence::Uncompared),
+                false => (checksum() != Some(journalled.checksum)).then_some(Divergence::State),
+            };
+        } else if !is_blank && is_stable() {
+            // The service may learn from this snapshot that it is not stable.
+            self.is_in_doubt = checksum() != Some(journalled.checksum) && is_stable();
         }
     }
 }

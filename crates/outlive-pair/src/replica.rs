@@ -207,10 +207,17 @@ impl<S: Service> Replica<S> {
         Ok(self.replay.fingerprint(checksum?).to_set(self.at_ms))
     }
 
+    /// The set that says that the state is unchecked from here on, if the service needs one.
+    pub(crate) fn blank_fingerprint(&self) -> Option<Vec<u8>> {
+        let blank = (!self.replay.is_alike()).then(|| self.replay.fingerprint(Fingerprint::BLANK));
+        blank?.to_set(self.at_ms)
+    }
+
     /// Compares the state with the fingerprint in the set that was just applied.
     pub(crate) fn compare_state(&mut self, journalled: Fingerprint) {
         let own = || checksum(&self.service, &mut ByteCounts::new()).ok();
-        self.replay.compare_state(journalled, own);
+        self.replay
+            .compare_state(journalled, || self.service.has_stable_snapshots(), own);
     }
 
     pub(crate) fn replay(&self) -> &Replay {

@@ -65,13 +65,20 @@ pub trait Service: Send + 'static {
         Some(reply)
     }
 
-    /// Identifies this version of the program. The low 16 bits count. A member that replays the
-    /// journal of another edition also compares its state with the primary's, while their snapshots
-    /// have at most 1 MiB.
+    /// Identifies this version of the program. The low 16 bits count. A member that has replayed
+    /// the journal of another edition serves only if its snapshot matches the primary's, too. Only
+    /// snapshots of up to 1 MiB are compared.
     ///
     /// The default differs between builds of the executable.
     fn edition(&self) -> u32 {
         crate::digest::edition_of::<Self>()
+    }
+
+    /// Whether equal states give snapshots with the same bytes, in any order. A backup then warns
+    /// if its snapshot differs from that of a primary of its edition. Return `false` if snapshots
+    /// are compressed or hold a timestamp.
+    fn has_stable_snapshots(&self) -> bool {
+        true
     }
 
     /// Whether all editions of the program reach the same state from the same journal.

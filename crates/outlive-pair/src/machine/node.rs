@@ -100,6 +100,8 @@ pub struct Node<S> {
     /// Why the service could not write its state the last time.
     snapshot_failure: Option<String>,
     handover: Handover,
+    /// The journal has no fingerprint since this primary began or took a snapshot.
+    owes_blank: bool,
     /// It reads the region again because it has diverged, and has seen no new set since.
     rereads_diverged: bool,
     /// Serving begins when the snapshot in progress is saved.
@@ -140,6 +142,7 @@ impl<S: Service> Node<S> {
             unread_final: None,
             accepted_replay: None,
             snapshot_failure: None,
+            owes_blank: false,
             handover: Handover::None,
             rereads_diverged: false,
             begin_after_save: false,
@@ -348,6 +351,7 @@ impl<S: Service> Node<S> {
         self.part.holds = Some(Holds::Served);
         self.rereads_diverged = false;
         self.handover = Handover::None;
+        self.owes_blank = true;
         self.replica.trust();
         self.replica
             .begin(now.unix_ms, self.generation, self.limits.replies);

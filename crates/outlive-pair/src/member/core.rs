@@ -401,6 +401,7 @@ impl<S: Service> Core<S> {
 
     /// The event that is due at this time, if any.
     pub(super) fn time(&mut self) -> Option<Event> {
+        self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
         if let Link::Primary(primary, flights) = &self.link {
             let held = flights.held() as u64;
             self.shared.counters.held_replies.store(held, Ordering::Relaxed);
@@ -513,6 +514,7 @@ impl<S: Service> Core<S> {
 
     /// Publishes the role when it has changed.
     fn publish(&mut self) {
+        self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
         self.publish_size();
         let role = if self.is_catching_up() {
             Role::Starting
@@ -583,6 +585,7 @@ impl<S: Service> Core<S> {
             waits_for: catches_up.or_else(|| self.waits_for.clone()),
             snapshot_failure: self.node.snapshot_failure().map(str::to_owned),
             divergence: self.node.divergence(),
+            is_in_doubt: self.node.replica().replay().is_in_doubt(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,
             generation: self.standing.generation,

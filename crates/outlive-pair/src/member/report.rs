@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive::membership::{Member, Profile, Reporter, Standing};
@@ -17,6 +18,14 @@ use super::shared::{Input, Shared, State, lock};
 /// A member without a region is reported only after this time, which is longer than opening
 /// one takes. Earlier there may be nothing to report.
 const SLOW_START: Duration = Duration::from_secs(1);
+
+/// A primary whose core has stood still for so long is reported. Its heartbeats go on meanwhile.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
+const STUCK: &str = "it answers no request, probably because a call of its service does not return. \
+    If that stays, kill this process, and its backup takes over";
+const IN_DOUBT: &str = "its snapshot differs from the primary's although both run the same code, so a \
+    crash may change the state. Give the members the same settings and make `apply` deterministic, \
+    or declare that the service has no stable snapshots";
 
 pub(super) fn start(
     shared: &Arc<Shared>,
@@ -39,6 +48,7 @@ pub(super) fn start(
         unit: String::new(),
         unchecked: config.region.clone().map(|spec| (session.clone(), spec)),
         since: Instant::now(),
+        pulse: (0, Instant::now()),
     };
     Reporter::start(session, profile, &shared.membership, reported)
 }
@@ -54,6 +64,8 @@ struct Reported {
     unchecked: Option<(Session, RegionSpec)>,
     /// When the member was started.
     since: Instant,
+    /// The core's pulse, and when it last changed.
+    pulse: (u64, Instant),
 }
 
 impl Member for Reported {
@@ -71,6 +83,10 @@ impl Member for Reported {
         let is_early = !is_last && self.since.elapsed() < SLOW_START;
         if is_early && view.role == Role::Starting && state.region.is_none() {
             return None;
+        }
+        let pulse = self.shared.counters.pulse.load(Ordering::Relaxed);
+        if pulse != self.pulse.0 || view.role != Role::Primary {
+            self.pulse = (pulse, Instant::now());
         }
         let metrics = self.shared.counters.read();
         let mut standing = Standing::new(state_of(view.role), view.generation);
@@ -116,6 +132,7 @@ impl Reported {
     /// The most urgent one.
     fn warning(&self, doing: MemberState, state: &State) -> Option<String> {
         let own = match doing {
+            MemberState::Primary if self.pulse.1.elapsed() >= STUCK_AFTER => STUCK.to_owned(),
             MemberState::Primary if let Some(why) = &state.snapshot_failure => {
                 format!("its service cannot write a snapshot, so its journal will fill up: {why}")
             }
@@ -124,6 +141,7 @@ impl Reported {
             MemberState::Backup if state.refuses_takeover_until_ms.is_some_and(is_ahead) => {
                 "it would not take over now: the pair has reached its limit on crash loops".to_owned()
             }
+            MemberState::Backup if state.is_in_doubt => IN_DOUBT.to_owned(),
             _ => String::new(),
         };
         let validity = self.profile.certificate_validity.as_ref();

@@ -67,6 +67,8 @@ pub(super) struct State {
     pub(super) waits_for: Option<String>,
     /// What is wrong, if its state has diverged from the primary's.
     pub(super) divergence: Option<String>,
+    /// Its snapshot differs from that of a primary of its edition.
+    pub(super) is_in_doubt: bool,
     /// Why the service cannot write its state.
     pub(super) snapshot_failure: Option<String>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
@@ -176,6 +178,8 @@ impl Callers {
 /// Counters behind [`MemberMetrics`].
 #[derive(Default)]
 pub(super) struct Counters {
+    /// Rises at least once a second while the core of a primary runs.
+    pub(super) pulse: AtomicU64,
     pub(super) requests: AtomicU64,
     pub(super) reads: AtomicU64,
     pub(super) batches: AtomicU64,

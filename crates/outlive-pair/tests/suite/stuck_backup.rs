@@ -78,3 +78,29 @@ async fn a_switchover_waits_until_a_new_backup_has_applied_the_journal() {
     switch(60_000).expect("handed over");
     assert_eq!(number(&backup, Request::plain("get")).await, Ok(2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_warns_while_its_service_does_not_return() {
+    let server = Server::start();
+    let gate = Arc::<RwLock<()>>::default();
+    let service = Gated(Counter::default(), Arc::clone(&gate));
+    let primary = Member::start(server.session(), config("pair", "a:1"), service).expect("a member");
+    settled(&primary, Role::Primary).await;
+    let session = server.session();
+    let warning = || {
+        Some(
+            outside(|| session.status())
+                .ok()?
+                .pairs
+                .pop()?
+                .members
+                .pop()?
+                .warning,
+        )
+    };
+    let closed = gate.write();
+    drop(primary.send(Request::plain("add 1")).await.expect("accepted"));
+    eventually(|| warning().filter(|it| it.contains("does not return"))).await;
+    drop(closed);
+    eventually(|| warning().filter(String::is_empty)).await;
+}

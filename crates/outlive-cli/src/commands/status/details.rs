@@ -184,10 +184,12 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
         }),
     );
     let region = status.regions.iter().find(|region| region.name == pair.name);
+    let warns = |it: &MemberView| it.role == outlive::Role::Backup && !it.warning.is_empty();
     let lag = match (Service::of(pair, region), views::lag(pair)) {
         (Service::Stopped, _) => "not served".to_owned(),
         (Service::Unknown, _) => "its primary does not report".to_owned(),
         (Service::Served, None) => "no backup".to_owned(),
+        (Service::Served, Some(0)) if pair.members.iter().any(warns) => "the backup has a warning".to_owned(),
         (Service::Served, Some(0)) => "the backup has everything".to_owned(),
         (Service::Served, Some(sets)) => format!("the backup is {} behind", count(sets, "set")),
     };

@@ -84,7 +84,8 @@ impl<S: Service> Node<S> {
     pub(super) fn fingerprint(&mut self) -> Option<Effect> {
         let set = self.wants_fingerprint().then(|| self.replica.fingerprint())?;
         self.snapshot_failure = set.as_ref().err().map(ToString::to_string);
-        Some(self.append_check(set.ok()??))
+        let set = set.ok().flatten().or_else(|| self.replica.blank_fingerprint())?;
+        Some(self.append_check(set))
     }
 
     /// Appends a digest or a fingerprint for which no reply waits.

@@ -118,9 +118,20 @@ impl<S: Service> Node<S> {
     }
 
     fn carry_out(&mut self, take: usize, now: Clock) -> Vec<Effect> {
+        let blank = self
+            .owes_blank
+            .then(|| self.replica.blank_fingerprint())
+            .flatten();
         let batch = &self.waiting.make_contiguous()[..take];
         let (answered, mut effects) = serve::serve(&mut self.replica, batch, now.unix_ms);
         self.waiting.drain(..answered);
+        let has_changes = matches!(effects.last(), Some(Effect::AppendDigest { .. }));
+        if has_changes
+            && std::mem::take(&mut self.owes_blank)
+            && let Some(set) = blank
+        {
+            effects.insert(0, Effect::AppendDigest { set, answers: vec![] });
+        }
         if self.replica.is_spoilt() {
             effects.push(Effect::Drain);
         }
@@ -299,6 +310,7 @@ impl<S: Service> Node<S> {
     /// does not support that.
     fn freeze(&mut self) -> Option<Effect> {
         self.frozen = Some(self.replica.freeze()?);
+        self.owes_blank = true;
         Some(Effect::SaveFrozen)
     }
 
@@ -352,6 +364,7 @@ impl<S: Service> Node<S> {
             return vec![self.outgrow()];
         }
         self.saving = Saving::UnderWay;
+        self.owes_blank = true;
         vec![Effect::Save { snapshot }]
     }
 

@@ -2,6 +2,7 @@
 
 use super::divergence::{NOW, add, open, read, sets, suspect};
 use super::*;
+use crate::digest::Fingerprint;
 
 fn edition(number: u32) -> Counter {
     Counter {
@@ -24,6 +25,11 @@ fn served(counter: Counter) -> (Node<Counter>, Vec<Fed>) {
     let mut effects = [open(&mut primary, vec![]), add(&mut primary)].concat();
     effects.extend(primary.handle(at(NOW), Event::FingerprintDue));
     (primary, sets(effects))
+}
+
+/// Release 0.1.0 wrote no fingerprints.
+fn is_released(set: &Fed) -> bool {
+    matches!(set, Fed::Update(set) if Fingerprint::in_set(set).is_none())
 }
 
 fn following(counter: Counter, journal: &[Fed]) -> Node<Counter> {
@@ -79,7 +85,28 @@ fn snapshots_of_one_edition_may_differ() {
         },
         &journal,
     );
+    assert!(backup.replica().replay().is_in_doubt());
     assert_eq!(suspect(&mut backup), [Effect::TakeOver]);
+}
+
+#[test]
+fn another_edition_needs_a_fingerprint_since_the_snapshot() {
+    let (mut primary, mut journal) = served(edition(1));
+    journal.pop();
+    assert!(following(edition(2), &journal).must_not_serve());
+    let Some(Effect::Save { snapshot }) = primary.handle(at(NOW), Event::Damaged).pop() else {
+        panic!("it saves");
+    };
+    let mut journal = vec![Fed::Snapshot(snapshot)];
+    journal.extend(sets(add(&mut primary)));
+    assert!(!following(edition(1), &journal).must_not_serve());
+    let mut backup = following(edition(2), &journal);
+    assert!(backup.must_not_serve());
+    backup.handle(
+        at(NOW),
+        Event::Fresh(sets(primary.handle(at(NOW), Event::FingerprintDue))),
+    );
+    assert!(!backup.must_not_serve());
 }
 
 #[test]
@@ -102,12 +129,12 @@ fn a_verified_or_accepted_replay_is_saved_before_it_is_served() {
 #[test]
 fn a_journal_in_which_an_earlier_release_changed_editions_opens_with_the_last_code() {
     let (_, mut journal) = served(edition(1));
-    journal.pop();
+    journal.retain(is_released);
     // That release replayed without comparing, and neither signed nor saved.
     let mut second = Node::new(with_fee(), limits());
     open(&mut second, journal[..2].to_vec());
     journal.push(began(2, NOW));
-    journal.extend(sets(add(&mut second)));
+    journal.extend(sets(add(&mut second)).into_iter().filter(is_released));
     assert_eq!(
         following(
             Counter {
