@@ -9,9 +9,12 @@ use outlive::WHOLE_SITE;
 use outlive_identity::{Credentials, Predecessors};
 use outlive_proto::v1;
 
+use super::Target;
 use super::description::{Deputy, Description, Identity};
-use super::restore::{Target, set_restoring};
 use crate::Result;
+
+/// Certificates that three restores leave. Clients accept no longer chain than theirs.
+const MOST_INHERITED: usize = 9;
 
 /// Who may use a restored site.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +58,6 @@ impl Target<'_> {
                 "{why}: each client needs a new context file, from `outlive access invite NAME --renew`"
             ));
         }
-        set_restoring(self.session, false)?;
         Ok(Access {
             identities: stored.identities.len(),
             admits_old_clients,
@@ -86,6 +88,11 @@ impl Target<'_> {
         // The site has kept its trust folder, and lost only its media.
         if deputy.inherited.contains(signer) {
             return Ok(());
+        }
+        if deputy.inherited.matches("-----BEGIN").count() > MOST_INHERITED {
+            (self.warn)(
+                "context files that have not changed during the last three restores do not work here: replace them with `outlive access invite NAME --renew`",
+            );
         }
         let credentials = Credentials {
             certificate_pem: deputy.certificate,

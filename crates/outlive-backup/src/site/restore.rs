@@ -171,6 +171,14 @@ impl<'a> Target<'a> {
         Ok(outcomes)
     }
 
+    /// Ends the status's report of an unfinished restore. Call it when nothing has failed.
+    ///
+    /// # Errors
+    /// [`Error::Region`].
+    pub fn complete(&self) -> Result<()> {
+        set_restoring(self.session, false)
+    }
+
     fn regions_at(&self, at_ms: Option<u64>) -> Result<Regions> {
         let mut regions = Description::at(self.contents, at_ms)?.regions;
         let Some(at_ms) = at_ms else { return Ok(regions) };

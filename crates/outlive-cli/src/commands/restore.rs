@@ -140,6 +140,9 @@ impl RestoreCommand {
             values.push(json!({"region": name, "result": word, "at_unix_ms": at_ms}));
             rows.push([name, word.replace('_', " "), at_ms.map_or("-".to_owned(), time)]);
         }
+        if failed.is_empty() {
+            target.complete()?;
+        }
         let value = json!({"regions": values, "identities": access.identities, "admits_old_clients": access.admits_old_clients});
         output.result(&value, || {
             let regions = count((rows.len() - failed.len()) as u64, "region");
@@ -155,7 +158,7 @@ impl RestoreCommand {
         })?;
         if let Some(exit) = failed.first() {
             let missing = format!("{} could not be restored", count(failed.len() as u64, "region"));
-            return Err(Failure::new(*exit, missing).and("remove the cause and repeat this command, or restore them by name, before their services start"));
+            return Err(Failure::new(*exit, missing).and("remove the cause and repeat this command before their services start; to do without them, or after restoring them by name, run `outlive backup forget --all`"));
         }
         output.note("unless this is a drill: run `outlive login --at HOST` on each client if the addresses are new, start the services, and run the backup once with --take-over");
         Ok(())

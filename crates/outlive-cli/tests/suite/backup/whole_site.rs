@@ -288,6 +288,9 @@ fn a_time_between_two_runs_is_restored_and_an_unfinished_restore_is_a_problem() 
         .unwrap();
     out.fails(new, restore, "its last state before");
     rival.close().unwrap();
+    out.ok(new, "region rename renamed+restoring renamed");
+    out.fails(new, restore, "1 region could not be restored");
+    out.ok(new, "region rm renamed --yes");
     await_problem(new, Kind::Restoring);
     out.fails(new, &format!("{BACK_UP} --take-over"), "has not ended");
     assert_eq!(
