@@ -152,7 +152,7 @@ pub(super) fn list(store: &Store, first: u64) -> Result<Vec<Listed>> {
     store.wait(store.objects().list("heads", after))
 }
 
-async fn read(store: &Store, number: u64) -> Result<Tip> {
+pub(super) async fn read(store: &Store, number: u64) -> Result<Tip> {
     let id = Id::of_head(number);
     let (format, commit) = Commit::open(id, &store.objects().read(id, None).await?)?;
     Ok(Tip {

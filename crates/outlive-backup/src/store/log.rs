@@ -162,21 +162,22 @@ impl Log {
 
     /// Creates a commit, unless another writer has.
     fn establish(&self, object: &Bytes) -> Result<()> {
-        let own = (self.number(), self.state().root.writer);
+        let own = self.state().root.writer;
         for _ in 0..ATTEMPTS {
             if self.create(object)? {
                 return Ok(());
             }
-            match heads::tip(&self.store)? {
+            match self.store.wait(heads::read(&self.store, self.number())) {
                 // An attempt whose answer was lost has created it.
-                Some(tip) if (tip.number, tip.commit.root.writer) == own => return Ok(()),
-                Some(tip) if tip.number >= self.number() => return Err(Error::Superseded),
+                Ok(found) if found.commit.root.writer == own => return Ok(()),
+                Ok(_) => return Err(Error::Superseded),
                 // S3 also reports a conflict with a write that then fails.
-                _ => {}
+                Err(Error::Damaged(_)) => {}
+                Err(error) => return Err(error),
             }
         }
         let id = Id::of_head(self.number());
-        Err(Error::Store(format!("it refuses {id}, but does not list it")))
+        Err(Error::Store(format!("it refuses {id}, but has no such commit")))
     }
 
     fn create(&self, object: &Bytes) -> Result<bool> {

@@ -13,8 +13,8 @@ use crate::{Error, Result};
 const SILENT: Duration = Duration::from_secs(45);
 /// How often a writer that keeps failing sweeps its folder.
 const MAKE_ROOM_EVERY: Duration = Duration::from_secs(60);
-/// Shortest and longest pause of a process that stands by or fails. In a bucket the pause is a
-/// quarter of the time so far, since each look costs money.
+/// Shortest and longest pause of a process that stands by or fails. In a bucket the pause is half
+/// of the time so far, since each look costs money.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 /// For how long a request is repeated. Giving up loses the progress of a snapshot's copy.
 const OUTAGE: Duration = Duration::from_secs(3600);
@@ -73,7 +73,7 @@ pub(super) fn run(plan: &Plan<'_>, report: &Report) -> Result<Option<Summary>> {
 fn pause_after(plan: &Plan<'_>, waited: Duration) -> Duration {
     plan.store
         .folder()
-        .map_or((waited / 4).clamp(PAUSES.0, PAUSES.1), |_| PAUSES.0)
+        .map_or((waited / 2).clamp(PAUSES.0, PAUSES.1), |_| PAUSES.0)
 }
 
 /// Watches the commits of another writer.
