@@ -115,6 +115,8 @@ fn released_layers_are_recognised_until_they_declare_themselves() {
     let world = unpacked("0b392c33-layers.tar.xz");
     let _server = world.serve();
     let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    // As in C and Python. A Rust program that declares nothing may open an undeclared directory.
+    let session = session.declaring(Declaration::of(Content::Checkpoints));
     let options = OpenOptions {
         take_over: true,
         ..OpenOptions::default()
