@@ -43,6 +43,9 @@ pub enum Error {
     /// The object store answers that it is busy or out of order.
     #[error("the store answers {0}")]
     Unavailable(String),
+    /// The object store cannot serve the request, and repeating it would not help.
+    #[error("{0}")]
+    Rejected(String),
     /// The object store refuses the credentials.
     #[error(
         "the store denies access ({0}): check the credentials, which a backup uses to list, read, write and delete"

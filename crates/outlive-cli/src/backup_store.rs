@@ -129,7 +129,7 @@ impl From<Error> for Failure {
             Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
             Error::Shortens { .. } => Exit::NotConfirmed,
             Error::Exists(_) => Exit::Exists,
-            Error::Unreachable(_) | Error::Unavailable(_) => Exit::Unreachable,
+            Error::Unreachable(_) | Error::Unavailable(_) | Error::Rejected(_) => Exit::Unreachable,
             Error::Key(KeyError::NotEncrypted) => Exit::Usage,
             Error::Key(KeyError::Lost | KeyError::Replaced) => Exit::Corrupt,
             Error::Denied(_) | Error::Key(_) => Exit::NoAccess,

@@ -20,7 +20,7 @@ pub(super) fn of_request(error: &object_store::Error) -> Error {
     let text = text(error);
     match error {
         PermissionDenied { .. } | Unauthenticated { .. } => Error::Denied(text),
-        _ if matches!(cause(error), Some(rustls::Error::InvalidCertificate(_))) => Error::Store(format!(
+        _ if matches!(cause(error), Some(rustls::Error::InvalidCertificate(_))) => Error::Rejected(format!(
             "this host does not trust the store's certificate ({text}): install the package ca-certificates, or name the authority's file in SSL_CERT_FILE"
         )),
         // The client reports a redirect without an address as a failure with no deeper cause.
@@ -28,7 +28,7 @@ pub(super) fn of_request(error: &object_store::Error) -> Error {
             .and_then(StdError::source)
             .is_some_and(|it| it.source().is_none()) =>
         {
-            Error::Store(format!("{text}; set AWS_REGION to the bucket's region"))
+            Error::Rejected(format!("{text}; set AWS_REGION to the bucket's region"))
         }
         Generic { .. } => Error::Unreachable(text),
         _ => Error::Store(text),
@@ -62,9 +62,8 @@ fn of_answer(status: reqwest::StatusCode, body: &str) -> Error {
     let advice = match (status.as_u16(), code) {
         (_, "RequestTimeTooSkewed") => "; correct this host's clock",
         (_, "AuthorizationHeaderMalformed") | (300..=399, _) => "; set AWS_REGION to the bucket's region",
-        (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") | (401 | 403, _) => {
-            return Error::Denied(said);
-        }
+        (401 | 403, _) => "",
+        (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => "; renew the credentials",
         (404, _) => "; check that the bucket exists",
         (501, _) | (_, "NotImplemented" | "InvalidArgument") => {
             "; a backup needs conditional writes (If-None-Match), and sends checksums unless AWS_REQUEST_CHECKSUM_CALCULATION is when_required"
@@ -74,7 +73,11 @@ fn of_answer(status: reqwest::StatusCode, body: &str) -> Error {
         | (200 | 408 | 429 | 499.., _) => return Error::Unavailable(said),
         _ => "",
     };
-    Error::Store(format!("the store answers {said}{advice}"))
+    match status.as_u16() {
+        401 | 403 => Error::Denied(format!("{said}{advice}")),
+        404 | 409 | 412 => Error::Store(format!("the store answers {said}{advice}")),
+        _ => Error::Rejected(format!("the store answers {said}{advice}")),
+    }
 }
 
 /// The first cause of this type.

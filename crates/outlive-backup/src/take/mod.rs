@@ -284,7 +284,11 @@ impl Error {
     fn is_of_store(&self) -> bool {
         matches!(
             self,
-            Self::Store(_) | Self::Unreachable(_) | Self::Unavailable(_) | Self::Denied(_)
+            Self::Store(_)
+                | Self::Unreachable(_)
+                | Self::Unavailable(_)
+                | Self::Rejected(_)
+                | Self::Denied(_)
         )
     }
 

@@ -85,13 +85,20 @@ fn a_store_that_never_answers_ends_the_command() {
 fn a_stores_own_reason_is_passed_on_also_by_a_host_without_authorities() {
     let world = World::new();
     for (status, code, exit, advice) in [
-        (400, "ExpiredToken", 9, "credentials"),
-        (403, "RequestTimeTooSkewed", 1, "clock"),
-        (501, "NotImplemented", 1, "conditional writes"),
+        (400, "ExpiredToken", 10, "credentials"),
+        (403, "RequestTimeTooSkewed", 9, "clock"),
+        (404, "NoSuchBucket", 1, "bucket exists"),
+        (501, "NotImplemented", 10, "conditional writes"),
         (503, "SlowDown", 10, "503"),
     ] {
         let endpoint = scripted(move |_| (status, refusal(code)));
-        let mut command = client(&world, &endpoint, &["backup", "ls", PLACE, "--retry-for", "0"]);
+        // Only a busy store is asked again.
+        let retry_for = if status == 503 { "0" } else { "1h" };
+        let mut command = client(
+            &world,
+            &endpoint,
+            &["backup", "ls", PLACE, "--retry-for", retry_for],
+        );
         let said = ends_well(command.env("SSL_CERT_FILE", "/dev/null"), &[exit]).stderr;
         assert!(
             said.contains(&format!("{code}: its reason")) && said.contains(advice),
@@ -114,7 +121,7 @@ fn writes_have_the_checksum_that_object_lock_needs_unless_it_is_turned_off() {
     });
     for (setting, code) in [("", "WithChecksum"), ("when_required", "WithoutChecksum")] {
         let mut command = client(&world, &endpoint, &["backup", "shop", "--to", PLACE]);
-        let said = ends_well(command.env("AWS_REQUEST_CHECKSUM_CALCULATION", setting), &[1]).stderr;
+        let said = ends_well(command.env("AWS_REQUEST_CHECKSUM_CALCULATION", setting), &[10]).stderr;
         assert!(said.contains(code), "{said}");
     }
 }
