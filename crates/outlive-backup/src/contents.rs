@@ -1,7 +1,5 @@
 //! What a place holds: one region, or all regions of a site with its description.
 
-use std::time::Duration;
-
 use crate::format::commit::{SITE, State};
 use crate::format::frame::{self, Kind};
 use crate::format::purpose::Purpose;
@@ -41,11 +39,6 @@ impl Contents {
     /// Whether it is the backup of a whole site.
     pub fn is_site(&self) -> bool {
         self.state.is_site()
-    }
-
-    /// The retention of the last writer. Release 0.1.0 records none.
-    pub fn keep_for(&self) -> Option<Duration> {
-        self.state.root.keep_for_ms.map(Duration::from_millis)
     }
 
     pub(crate) fn purpose(&self) -> Option<Purpose> {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use outlive_backup::{Contents, Error, Key, KeyError, Store};
+use outlive_backup::{Error, Key, KeyError, Plan, Scope, Store};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -43,7 +43,7 @@ pub(crate) struct Keep {
     keep_for: Option<KeepFor>,
     /// Let a new or shorter --keep-for delete most of the time that the backup covers
     #[arg(long, requires = "keep_for")]
-    pub(crate) shorten: bool,
+    shorten: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,27 +66,22 @@ impl KeepFor {
 }
 
 impl Keep {
-    /// Refuses what may mean months, unless a job may have used it for this backup all along.
-    pub(crate) fn time(&self, store: &Store, output: Output) -> Result<Option<Duration>, Failure> {
-        if let Some(KeepFor {
-            time,
-            ambiguous: Some(number),
-        }) = self.keep_for
-        {
-            let days = number * 31.0;
-            let remark =
-                format!("--keep-for {number}m means minutes, and not months: write {number}min or {days}d");
-            let is_usual = || match Contents::read(store) {
-                Err(Error::NoBackup(_)) => Ok(false),
-                // Release 0.1.0 writes format 1, and records no retention.
-                found => found.map(|it| it.keep_for().map_or(it.format() == 1, |before| before == time)),
-            };
-            if number <= MOST_MONTHS && !is_usual()? {
-                return Err(Failure::usage(remark));
-            }
-            output.warn(&remark);
+    /// Gives a plan this retention.
+    pub(crate) fn apply(&self, plan: &mut Plan<'_>, output: Output) -> Result<(), Failure> {
+        (plan.keep_for, plan.shorten) = (self.keep_for.map(|it| it.time), self.shorten);
+        let Some(number) = self.keep_for.and_then(|it| it.ambiguous) else {
+            return Ok(());
+        };
+        let days = number * 31.0;
+        let remark =
+            format!("--keep-for {number}m means minutes, and not months: write {number}min or {days}d");
+        plan.keep_for_is_ambiguous = number <= MOST_MONTHS;
+        // Release 0.1.0 accepts this unit for the backup of one region.
+        if plan.keep_for_is_ambiguous && matches!(plan.scope, Scope::Site(_)) {
+            return Err(Failure::usage(remark));
         }
-        Ok(self.keep_for.map(|it| it.time))
+        output.warn(&remark);
+        Ok(())
     }
 }
 

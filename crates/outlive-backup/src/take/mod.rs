@@ -60,6 +60,8 @@ pub struct Plan<'a> {
     pub keep_for: Option<Duration>,
     /// `keep_for` may remove most of what the backup has.
     pub shorten: bool,
+    /// The user may mean a longer `keep_for`, so a new one needs `shorten` to remove anything.
+    pub keep_for_is_ambiguous: bool,
     /// The shortest time between two commits, within [`INTERVALS`](Self::INTERVALS).
     pub interval: Duration,
     /// Continues the backup of another site, which is refused from then on.
@@ -152,6 +154,7 @@ impl<'a> Plan<'a> {
             tell,
             keep_for: None,
             shorten: false,
+            keep_for_is_ambiguous: false,
             interval: Duration::from_secs(1),
             takes_over: false,
             accepts_loss: false,

@@ -146,7 +146,7 @@ impl Backup {
                 .note("give a scheduled backup --max-age, so that `outlive status` notices when it stops");
         }
         let mut plan = Plan::new(session, scope, store, &tell);
-        (plan.keep_for, plan.shorten) = (self.keep.time(store, invocation.output)?, self.keep.shorten);
+        self.keep.apply(&mut plan, invocation.output)?;
         (plan.takes_over, plan.accepts_loss) = (self.take_over, self.accept_loss);
         plan.interval = self.every.unwrap_or(plan.interval);
         let (event, summary) = match self.follow {

@@ -307,7 +307,7 @@ fn a_job_with_a_doubtful_unit_and_folder_continues_its_backup_with_warnings() {
         said.contains("not months") && said.contains("on this host"),
         "{said}"
     );
-    assert!(run("new", "90m").contains("not months"));
+    assert!(run("new", "10m").contains("not months"));
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn mistakes_are_refused_with_advice() {
             "needs a unit",
         ),
         (
-            &["backup", "shop", "--to", place, "--keep-for", "1m"],
+            &["backup", "--all", "--to", new, "--keep-for", "1m"],
             2,
             "1min or 31d",
         ),
