@@ -1,0 +1,171 @@
+//! Shows the node's state to the member's handles, to the manager and in the log.
+
+use std::sync::atomic::Ordering;
+
+use tracing::{error, info};
+
+use crate::member::report::takeover_view;
+use crate::member::shared::{State, lock};
+use crate::{Role, RoleView, Service, Takeover};
+
+use super::{Core, Link};
+
+impl<S: Service> Core<S> {
+    /// Publishes the state's size. Logs when the state becomes too large for a snapshot, and when
+    /// it fits again.
+    fn publish_size(&mut self) {
+        let bytes = self.node.state_bytes();
+        let max_bytes = match &self.link {
+            Link::Backup(_) => self.backup_max_snapshot,
+            _ => self.node.max_state_bytes(),
+        };
+        let counters = &self.shared.counters;
+        counters.state_bytes.store(bytes, Ordering::Relaxed);
+        counters.max_state_bytes.store(max_bytes, Ordering::Relaxed);
+        let outgrown = self.node.is_outgrown();
+        if std::mem::replace(&mut self.outgrown, outgrown) == outgrown {
+            return;
+        }
+        let pair = &self.config.pair;
+        if outgrown {
+            error!(
+                pair,
+                bytes, max_bytes, "the state has outgrown its snapshots: what would add to it is refused"
+            );
+        } else {
+            info!(pair, bytes, max_bytes, "the state fits into a snapshot again");
+        }
+    }
+
+    /// Whether it is a backup that is not ready yet. Users and the manager see it as starting.
+    fn is_catching_up(&self) -> bool {
+        self.node.role() == Role::Backup && !self.has_caught_up
+    }
+
+    /// Publishes the role when it has changed.
+    pub(super) fn publish(&mut self) {
+        self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
+        self.publish_size();
+        let role = if self.is_catching_up() {
+            Role::Starting
+        } else {
+            self.node.role()
+        };
+        let lacks_another = self.publish_standing();
+        let takeover = self.finish_takeover(role);
+        let primary = match (&self.link, role) {
+            (Link::Primary(..), Role::Primary | Role::HandingOver) => Some(self.config.advertise.clone()),
+            (Link::Backup(backup), _) => Some(backup.region().owner).filter(|owner| !owner.is_empty()),
+            _ => None,
+        };
+        let generation = match &self.link {
+            Link::Backup(backup) => backup.region().generation,
+            Link::Primary(primary, _) => primary.generation(),
+            Link::None => self.node.generation(),
+        };
+        if let Link::Backup(_) = &self.link {
+            self.standing.generation = self.standing.generation.max(generation);
+        }
+        let before = self.shared.view.borrow().role;
+        // The last primary's warning has ended with it.
+        if let (Link::Primary(primary, _), Role::Primary, false) = (&self.link, role, before == role) {
+            self.growth.resume(primary, self.node.state_bytes());
+        }
+        // A handle that sees `Stopped` expects that all work is done. So `run` publishes that role
+        // at its end.
+        let shown = if role == Role::Stopped { before } else { role };
+        let stopped = self.node.stopped().map(str::to_owned);
+        if let Some(takeover) = &takeover {
+            self.shared.membership.has_taken_over(takeover_view(takeover));
+        }
+        let changed = self.shared.view.send_if_modified(|view| {
+            let last_takeover = takeover.or_else(|| view.last_takeover.clone());
+            let now = RoleView {
+                role: shown,
+                primary,
+                generation,
+                stopped,
+                last_takeover,
+            };
+            let changed = *view != now || lacks_another;
+            *view = now;
+            changed
+        });
+        if changed {
+            self.shared.membership.report_now();
+        }
+        if role != before {
+            match self.node.stopped() {
+                Some(why) => error!(pair = self.config.pair, why, "the member stops"),
+                None => info!(pair = self.config.pair, from = %before, to = %role, generation, "role"),
+            }
+        }
+    }
+
+    /// Publishes how complete the state in memory is and why the region is missing. Returns whether
+    /// the latter has changed.
+    fn publish_standing(&self) -> bool {
+        let catches_up = self
+            .is_catching_up()
+            .then(|| "it has not caught up yet".to_owned());
+        let now = State {
+            held: self.standing.held(self.node.holds()),
+            missing: self.node.missing().map(str::to_owned),
+            is_forked: self.node.is_forked(),
+            waits_for: catches_up.or_else(|| self.waits_for.clone()),
+            snapshot_failure: self.node.snapshot_failure().map(str::to_owned),
+            divergence: self.node.divergence(),
+            is_in_doubt: self.node.replica().replay().is_in_doubt(),
+            refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
+            region: self.standing.region,
+            generation: self.standing.generation,
+            is_volatile: self.standing.is_volatile,
+        };
+        let mut state = lock(&self.shared.state);
+        let lacks_another = now.missing.is_some() && state.missing != now.missing;
+        if lacks_another {
+            error!(
+                pair = self.config.pair,
+                why = now.missing,
+                "the member keeps its state and serves nobody"
+            );
+        }
+        match (&state.divergence, &now.divergence) {
+            (None, Some(why)) => error!(pair = self.config.pair, why, "the member has diverged"),
+            (Some(_), None) => info!(
+                pair = self.config.pair,
+                "the member's state counts as right again"
+            ),
+            _ => {}
+        }
+        *state = now;
+        lacks_another
+    }
+
+    fn finish_takeover(&mut self, role: Role) -> Option<Takeover> {
+        if role == Role::TakingOver {
+            return None;
+        }
+        let (certificate, began) = self.taking_over.take()?;
+        if role != Role::Primary {
+            return None;
+        }
+        self.shared.counters.takeovers.fetch_add(1, Ordering::Relaxed);
+        let took = began.elapsed();
+        let read = certificate.read + certificate.persist;
+        Some(Takeover {
+            fenced_generation: certificate.fenced_generation,
+            generation: certificate.generation,
+            last_sequence: certificate.last_sequence,
+            unread_sets: certificate.unread_sets,
+            unread_bytes: certificate.unread_bytes,
+            torn_sets: certificate.torn_sets,
+            detect: certificate.detect,
+            fence: certificate.fence,
+            read,
+            resume: took.saturating_sub(certificate.fence + read),
+            total: certificate.detect + took,
+            unix_ms: self.clock().unix_ms,
+        })
+    }
+}
