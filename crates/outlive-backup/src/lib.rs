@@ -48,7 +48,7 @@ pub use restore::{Copied, Restore, Restored, copy_directory};
 pub use site::{Access, Describer, Outcome, Target};
 pub use store::Store;
 pub use store::keys::change_key;
-pub use take::{Describe, Event, Job, Plan, Scope, Summary, forget};
+pub use take::{Describe, Event, Job, Plan, Scope, Summary, forget, forget_target};
 pub use verify::{Verified, verify};
 
 /// Is told the number of bytes that were just handled.

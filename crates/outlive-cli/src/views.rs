@@ -23,6 +23,7 @@ pub(crate) fn archive(archive: &ArchiveView) -> Value {
         "target": archive.target,
         "host": Some(&archive.host).filter(|host| !host.is_empty()),
         "age_ms": archive.age.map(|age| micros(age) / 1000),
+        "max_age_s": archive.max_age.map(|age| age.as_secs()),
         "follows": archive.follows,
         "before_loss_unix_ms": archive.before_loss_unix_ms,
         "failure": Some(&archive.failure).filter(|failure| !failure.is_empty()),

@@ -194,6 +194,7 @@ impl Archives {
             target: place.target.clone(),
             host: place.host.clone(),
             age_ms: known.last().and_then(Heard::age_ms),
+            max_age_s: known.last().and_then(|it| it.report.max_age_s),
             before_loss_unix_ms: known.last().and_then(|it| it.report.before_loss_unix_ms),
             went_back: known
                 .last()

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::frame::{self, Kind};
 use super::pack::Loose;
 use super::purpose::Purpose;
+use super::schedule::Schedule;
 use super::{Head, Id, optional};
 use crate::Result;
 
@@ -36,6 +37,7 @@ pub(crate) struct State {
     pub(crate) root: Root,
     pub(crate) heads: Heads,
     pub(crate) loose: Loose,
+    pub(crate) schedule: Schedule,
 }
 
 /// What every commit says about its writer.
@@ -65,6 +67,8 @@ pub(crate) struct Commit {
     dropped: Vec<String>,
     /// One for each pack that is not stored yet.
     pieces: Vec<Piece>,
+    #[serde(deserialize_with = "optional")]
+    schedule: Schedule,
 }
 
 /// How many earlier commits a commit replaces.
@@ -130,12 +134,13 @@ impl State {
             heads: changed.map(|head| Head::clone(head)).collect(),
             dropped: dropped.cloned().collect(),
             pieces: pieces.collect(),
+            schedule: self.schedule,
         }
     }
 
     /// Goes from the state of a commit's last base to that of the commit.
     pub(crate) fn apply(&mut self, number: u64, commit: Commit) -> Result<Base> {
-        self.root = commit.root;
+        (self.root, self.schedule) = (commit.root, commit.schedule);
         self.heads.retain(|name, _| !commit.dropped.contains(name));
         for head in commit.heads {
             self.heads.insert(head.name.clone(), Arc::new(head));

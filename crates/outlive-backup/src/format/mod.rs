@@ -11,6 +11,7 @@ pub(crate) mod layer;
 pub(crate) mod pack;
 mod presence;
 pub(crate) mod purpose;
+mod schedule;
 
 use std::fmt;
 use std::ops::RangeInclusive;

@@ -12,7 +12,7 @@ use super::admission::Origin;
 use super::clock::Clock;
 use super::report::Report;
 use super::sweep::{Drafts, Sweep, Swept};
-use super::{Plan, Summary};
+use super::{Plan, Summary, millis};
 use crate::format::commit::{Heads, SITE};
 use crate::format::{Head, Id};
 use crate::store::heads;
@@ -92,8 +92,18 @@ impl<'a> Ledger<'a> {
         Clock::checked(plan)?;
         report.learn_purpose(plan);
         let is_first = !report.facts().has_claimed;
-        let log = Log::claim(plan.store, |state| plan.admit(state, &origin, is_first))?;
+        let log = Log::claim(plan.store, |state| {
+            plan.admit(state, &origin, is_first)?;
+            if plan.is_site() && is_first {
+                state.schedule.declared_ms = plan.max_age.map(millis).or(state.schedule.declared_ms);
+                if !report.follows {
+                    state.schedule.note_run(now_ms());
+                }
+            }
+            Ok(())
+        })?;
         let state = log.state();
+        report.facts().max_age = state.schedule.max_age().filter(|_| !report.follows);
         report.committed(&state.heads);
         let store = plan.store.branch().with_loose(state.loose.clone());
         let outbox = Outbox::new(&store, state.format, log.number());

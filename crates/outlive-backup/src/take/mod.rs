@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use outlive::{RegionView, Session, WHOLE_SITE};
 
-pub use self::report::forget;
+pub use self::report::{forget, forget_target};
 
 use self::ledger::Ledger;
 use self::report::Report;
@@ -62,6 +62,9 @@ pub struct Plan<'a> {
     pub shorten: bool,
     /// The user may mean a longer `keep_for`, so a new one needs `shorten` to remove anything.
     pub keep_for_is_ambiguous: bool,
+    /// How old the status lets the backup get, from now on. Without it, that of a site learns the
+    /// age from its single runs.
+    pub max_age: Option<Duration>,
     /// The shortest time between two commits, within [`INTERVALS`](Self::INTERVALS).
     pub interval: Duration,
     /// Continues the backup of another site, which is refused from then on.
@@ -156,6 +159,7 @@ impl<'a> Plan<'a> {
             shorten: false,
             keep_for_is_ambiguous: false,
             interval: Duration::from_secs(1),
+            max_age: None,
             takes_over: false,
             accepts_loss: false,
         }

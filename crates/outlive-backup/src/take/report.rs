@@ -42,11 +42,43 @@ pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
     if name == WHOLE_SITE {
         crate::site::set_restoring(session, false)?;
     }
-    let forget = |ArchiveView { target, host, .. }: ArchiveView| {
-        session.report_backup(ArchiveReport::new(name, &target, &host))?;
-        Ok(target)
+    withdraw(session, known)
+}
+
+/// Like [`forget`], for the backup in one target.
+///
+/// # Errors
+/// [`Error::Region`]; [`Error::Refused`] if the status has no such backup.
+pub fn forget_target(session: &Session, name: &str, target: &str) -> Result<Vec<String>> {
+    let folder = std::fs::canonicalize(target)
+        .or_else(|_| std::path::absolute(target))
+        .unwrap_or_default();
+    let spellings = [target, &*folder.to_string_lossy()].map(|it| distinct(it.trim_end_matches('/')));
+    let known = session
+        .status()?
+        .archives
+        .into_iter()
+        .filter(|it| it.region == name);
+    let (meant, others): (Vec<_>, Vec<_>) = known.partition(|it| spellings.contains(&it.target));
+    if meant.is_empty() {
+        return Err(Error::Refused(
+            "the manager knows no such backup: name its target as `outlive status` shows it".to_owned(),
+        ));
+    }
+    // The site may have taken its allowed age from this backup.
+    if meant.iter().any(|it| it.max_age.is_some()) {
+        let allowed = others.iter().filter_map(|it| it.max_age).min();
+        session.expect_backups(name, allowed.unwrap_or_default())?;
+    }
+    withdraw(session, meant)
+}
+
+fn withdraw(session: &Session, backups: Vec<ArchiveView>) -> Result<Vec<String>> {
+    let withdraw = |it: ArchiveView| {
+        session.report_backup(ArchiveReport::new(&it.region, &it.target, &it.host))?;
+        Ok(it.target)
     };
-    known.into_iter().map(forget).collect()
+    backups.into_iter().map(withdraw).collect()
 }
 
 pub(super) struct Report {
@@ -61,6 +93,8 @@ pub(super) struct Report {
 pub(super) struct Facts {
     /// The last time that is committed for all regions.
     until_ms: Option<u64>,
+    /// How old the backup may get before the next single run is missed.
+    pub(super) max_age: Option<Duration>,
     /// A region that has lost commits, and its last time before that.
     loss: Option<(String, u64)>,
     /// When the last new head was written or seen.
@@ -153,6 +187,9 @@ impl Report {
         accident: impl FnOnce() -> Option<String>,
         work: impl FnOnce(&Self) -> Result<T>,
     ) -> Result<T> {
+        if let Some(age) = plan.max_age {
+            plan.session.expect_backups(plan.reported_name(), age)?;
+        }
         let report = &Self {
             facts: Mutex::default(),
             follows,
@@ -244,6 +281,7 @@ impl Report {
             &distinct(plan.store.host()),
         );
         report.age = facts.age_ms().map(Duration::from_millis);
+        report.max_age = facts.max_age;
         if let Some((name, before_ms)) = &facts.loss {
             report.before_loss_unix_ms = Some(*before_ms);
             if self.is_site {

@@ -67,7 +67,8 @@ pub(crate) struct Backup {
     #[command(flatten)]
     key: KeyFile,
     /// From now on, `outlive status` warns when the newest backup is older than this, such as 25h
-    /// for a daily job. `outlive backup forget` ends that
+    /// for a daily job. `outlive backup forget` ends that. With --all, the default is learnt from
+    /// three runs at equal intervals
     #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
     max_age: Option<Duration>,
     /// Continue the backup of another site, such as the lost one that this site replaces. That site
@@ -96,6 +97,9 @@ enum Action {
         /// The backups of the whole site, from `outlive backup --all`
         #[arg(long, conflicts_with = "name")]
         all: bool,
+        /// Only the backup in this target
+        #[arg(long, value_name = "PLACE")]
+        to: Option<String>,
     },
     ChangeKey(super::change_key::ChangeKey),
 }
@@ -107,10 +111,12 @@ impl Backup {
             (None, _, Some(place)) => self.take(invocation, &open(place)?),
             (Some(Action::Ls(it)), None, None) => it.list(&open(&it.place)?, invocation.output),
             (Some(Action::Verify(it)), None, None) => it.verify(&open(&it.place)?, invocation.output),
-            (Some(Action::Forget { name, .. }), None, None) => forget(name.as_deref(), invocation),
+            (Some(Action::Forget { name, to, .. }), None, None) => {
+                forget(name.as_deref(), to.as_deref(), invocation)
+            }
             (Some(Action::ChangeKey(it)), None, None) => it.run(&self.key, invocation),
             _ => Err(Failure::usage(
-                "`ls`, `verify`, `forget` and `change-key` come before their arguments, and take no --to",
+                "`ls`, `verify`, `forget` and `change-key` come before their arguments",
             )),
         }
     }
@@ -138,16 +144,10 @@ impl Backup {
             describe = move |regions: &[RegionView]| describer.site(regions);
             Scope::Site(&describe)
         };
-        if let Some(age) = self.max_age {
-            session.expect_backups(name.unwrap_or(WHOLE_SITE), age)?;
-        } else if self.all && !self.follow && session.describe_site(&[])?.max_backup_age_s == 0 {
-            invocation
-                .output
-                .note("give a scheduled backup --max-age, so that `outlive status` notices when it stops");
-        }
         let mut plan = Plan::new(session, scope, store, &tell);
         self.keep.apply(&mut plan, invocation.output)?;
         (plan.takes_over, plan.accepts_loss) = (self.take_over, self.accept_loss);
+        plan.max_age = self.max_age;
         plan.interval = self.every.unwrap_or(plan.interval);
         let (event, summary) = match self.follow {
             true => ("ended", plan.follow(accident)),
@@ -279,8 +279,12 @@ pub(super) fn with_ranks(name: &str, regions: usize) -> String {
     }
 }
 
-fn forget(name: Option<&str>, invocation: &Invocation) -> Result<(), Failure> {
-    let targets = outlive_backup::forget(&invocation.session()?, name.unwrap_or(WHOLE_SITE))?;
+fn forget(name: Option<&str>, target: Option<&str>, invocation: &Invocation) -> Result<(), Failure> {
+    let (session, subject) = (&invocation.session()?, name.unwrap_or(WHOLE_SITE));
+    let targets = match target {
+        Some(target) => outlive_backup::forget_target(session, subject, target)?,
+        None => outlive_backup::forget(session, subject)?,
+    };
     let value = json!({"region": name, "forgotten": targets});
     invocation.output.result(&value, || {
         let backups = count(targets.len() as u64, "backup");

@@ -13,7 +13,9 @@ use crate::text::age_text;
 
 pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
     let failing = status.archives.iter().filter(|it| is_problem(it));
-    let mut problems: Vec<_> = failing.map(|it| old(&it.region, text(it))).collect();
+    let mut problems: Vec<_> = failing
+        .map(|it| old(&it.region, Some(&it.target), text(it)))
+        .collect();
     problems.extend(overdue(status, WHOLE_SITE, &status.site_purpose));
     // A problem of the site's backup stands for all regions.
     if problems.iter().all(|it| !it.subjects.is_empty()) {
@@ -39,15 +41,18 @@ fn overdue(status: &StatusView, name: &str, purpose: &PurposeView) -> Option<Pro
     };
     Some(old(
         name,
+        None,
         format!("{state}, and one is due every {}", age_text(allowed)),
     ))
 }
 
-fn old(name: &str, text: String) -> Problem {
+fn old(name: &str, target: Option<&str>, text: String) -> Problem {
     let kind = Kind::BackupOld;
     match name {
         WHOLE_SITE => {
-            Problem::new(kind, &[], text).with_remedy(kind.advice(), Some("outlive backup forget --all"))
+            let to = target.map(|it| format!(" --to '{}'", it.replace('\'', r"'\''")));
+            let command = format!("outlive backup forget --all{}", to.unwrap_or_default());
+            Problem::new(kind, &[], text).with_remedy(kind.advice(), Some(&command))
         }
         _ => Problem::new(kind, &[name], text),
     }
@@ -103,7 +108,12 @@ pub(super) fn notes(status: &StatusView) -> Vec<String> {
 }
 
 fn is_problem(archive: &ArchiveView) -> bool {
-    !archive.failure.is_empty() || archive.follows && archive.age.is_none_or(|age| age >= BACKUP_OLD)
+    let allowed = if archive.follows {
+        Some(BACKUP_OLD)
+    } else {
+        archive.max_age
+    };
+    !archive.failure.is_empty() || allowed.is_some_and(|allowed| archive.age.is_none_or(|age| age >= allowed))
 }
 
 fn text(archive: &ArchiveView) -> String {
@@ -114,7 +124,10 @@ fn text(archive: &ArchiveView) -> String {
     };
     let more = match archive.failure.as_str() {
         "" if archive.follows => String::new(),
-        "" => ", and does not follow".to_owned(),
+        "" => match archive.max_age {
+            Some(allowed) => format!(", and should be at most {} old", age_text(allowed)),
+            None => ", and does not follow".to_owned(),
+        },
         failure => format!(": {failure}"),
     };
     let on = if archive.host.is_empty() { "" } else { " on " };

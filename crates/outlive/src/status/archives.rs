@@ -16,6 +16,8 @@ pub struct ArchiveView {
     pub host: String,
     /// Time since the last moment that can be restored, if there is one.
     pub age: Option<Duration>,
+    /// The age at which its next scheduled run is missed.
+    pub max_age: Option<Duration>,
     /// Whether a process is meant to keep it up to date.
     pub follows: bool,
     /// Why the last attempt failed. Empty if it did not.
@@ -39,6 +41,9 @@ pub struct ArchiveReport {
     pub host: String,
     /// Time since the last moment that can be restored, if there is one.
     pub age: Option<Duration>,
+    /// The age at which the next scheduled run is missed. It also replaces the age that was
+    /// [declared](crate::Session::expect_backups) for the region or site.
+    pub max_age: Option<Duration>,
     /// The process keeps the backup up to date, and is missed if it stops reporting.
     pub follows: bool,
     /// Why the last attempt failed, in at most 500 bytes. Empty if it did not.
@@ -69,7 +74,7 @@ impl ArchiveReport {
 
     pub(crate) fn into_proto(self) -> v1::ArchiveStatus {
         v1::ArchiveStatus {
-            max_age_s: None,
+            max_age_s: self.max_age.map(|age| age.as_secs().max(1)),
             region: self.region,
             target: self.target,
             host: self.host,
@@ -92,6 +97,7 @@ impl From<v1::ArchiveStatus> for ArchiveView {
             target: archive.target,
             host: archive.host,
             age: archive.age_ms.map(Duration::from_millis),
+            max_age: archive.max_age_s.map(Duration::from_secs),
             follows: archive.follows,
             failure: archive.failure,
             before_loss_unix_ms: archive.before_loss_unix_ms,

@@ -299,3 +299,27 @@ fn a_time_between_two_runs_is_restored_and_an_unfinished_restore_is_a_problem() 
     );
     await_ok(new);
 }
+
+#[test]
+fn a_job_that_stops_is_missed_and_forgotten_apart_from_the_others() {
+    let (out, world) = (Outside::new(), &World::new());
+    let _server = world.serve();
+    for line in [
+        "backup --all --to ~/once",
+        "backup --all --to ~/healthy --max-age 1h",
+        "backup --all --to ~/job's --max-age 1s",
+        "backup --all --to ~/healthy",
+    ] {
+        out.ok(world, line);
+    }
+    out.fails(world, "backup forget --all --to ~/mistyped", "no such backup");
+    paste_remedy(world, Kind::BackupOld);
+    await_ok(world);
+    let status = super::status(world);
+    let allowed = status["backups"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["max_age_s"].as_u64());
+    assert_eq!(Vec::from_iter(allowed), [Some(3600), None]);
+}
