@@ -1,8 +1,9 @@
 """Tells versions of a service's code apart.
 
-The edition covers the modules that define its class and base classes, and the program's own modules
-that these import, directly or not. It reads only their files, so it is the same on every host and
-whatever has been imported so far. Other installed packages and the standard library do not count.
+The edition covers the modules that define its class, its base classes and its factory, and the
+program's own modules that these import, directly or not. It reads only their files, so it is the
+same on every host and whatever has been imported so far. Other installed packages and the standard
+library do not count.
 """
 
 from __future__ import annotations
@@ -22,9 +23,10 @@ if TYPE_CHECKING:
 _INSTALLED = {"site-packages", "dist-packages"}
 
 
-def of(service: object) -> int:
+def of(service: object, factory: object) -> int:
     """Return the edition of a service."""
     due = [base.__module__ for base in type(service).__mro__]
+    due.append(getattr(factory, "__module__", None) or "builtins")
     own = {_top(name) for name in due}
     seen: set[str] = set()
     sums: set[int] = set()

@@ -22,6 +22,12 @@ class Service(ABC):
     stable_snapshots: bool = True
     """Set it to False if equal states give snapshots that differ in more than their order."""
 
+    try_snapshots: bool = True
+    """Set it to False if `restore` must not be tried on a copy of the service."""
+
+    transient: tuple[str, ...] = ()
+    """The attributes that a snapshot need not bring back, such as a cache."""
+
     undo_exceptions: bool = False
     """Set it to True to undo what `apply` has changed before an exception.
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::ops::Deref;
 use std::panic::resume_unwind;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use outlive_pair::{CallError, Moment, PairConfig, Request, RestoreError, Role, RoleView, SessionId};
 use pyo3::exceptions::{PyException, PyMemoryError, PyValueError};
@@ -13,10 +13,13 @@ use pyo3::types::PyBytes;
 use crate::call::{Answer, Call};
 use crate::errors::raise;
 use crate::local::Local;
+use crate::lock;
 
 /// First byte of a reply: what follows is the service's reply, or the text of its exception.
 const REPLY: u8 = 0;
 const EXCEPTION: u8 = 1;
+
+const SPARE: &str = "outlive._spare";
 
 /// One of the two processes of a pair. It becomes primary if the pair has none, and else follows
 /// the primary, ready to take over.
@@ -69,16 +72,19 @@ impl Member {
                 .getattr_opt(name)?
                 .map_or(Ok(default), |flag| flag.is_truthy())
         };
-        let snapshots = py
-            .import("outlive._snapshots")?
-            .call_method1("Snapshots", (&state,))?;
-        let edition = py.import("outlive._edition")?.call_method1("of", (&state,))?;
+        let edition = py
+            .import("outlive._edition")?
+            .call_method1("of", (&state, &make))?;
         let service = Service {
+            pair: config.pair.clone(),
             edition: edition.extract()?,
             compares: flag("compare_replies", true)?,
             is_alike: flag("replays_alike", false)?,
+            is_stable: flag("stable_snapshots", true)?,
             undoes: flag("undo_exceptions", false)?,
-            snapshots: snapshots.unbind(),
+            make_spare: spare_factory(py, &state)?,
+            original: None,
+            omission: Arc::default(),
             refused: RefCell::default(),
             state,
             make,
@@ -245,14 +251,20 @@ fn refused(error: CallError) -> PyErr {
 
 /// A service whose state is a Python object.
 struct Service {
+    pair: String,
     /// Makes the state before the first request.
     make: Py<PyAny>,
     state: Py<PyAny>,
     compares: bool,
     is_alike: bool,
     undoes: bool,
-    /// Takes the snapshots, and checks them.
-    snapshots: Py<PyAny>,
+    is_stable: bool,
+    /// The `make` of a spare, if the service can have one.
+    make_spare: Option<Py<PyAny>>,
+    /// In a spare: the state whose snapshot it tries.
+    original: Option<Py<PyAny>>,
+    /// What the last spare has lacked.
+    omission: Arc<Mutex<Option<String>>>,
     /// The request for which `is_read_only` has just raised, and the reply that says so.
     refused: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
     edition: u32,
@@ -308,10 +320,39 @@ impl outlive_pair::Service for Service {
     }
 
     fn has_stable_snapshots(&self) -> bool {
-        Python::attach(|py| {
-            let are_stable = self.snapshots.getattr(py, "are_stable");
-            are_stable.and_then(|it| it.is_truthy(py)).unwrap_or(true)
-        })
+        self.is_stable
+    }
+
+    fn spare(&self) -> Option<Box<dyn outlive_pair::Service>> {
+        let make = self.make_spare.as_ref()?;
+        Some(Box::new(Python::attach(|py| Self {
+            pair: self.pair.clone(),
+            make: make.clone_ref(py),
+            state: py.None(),
+            make_spare: None,
+            original: Some(self.state.clone_ref(py)),
+            omission: Arc::clone(&self.omission),
+            refused: RefCell::default(),
+            ..*self
+        })))
+    }
+
+    fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
+        snapshot.get(1..).unwrap_or_default()
+    }
+
+    fn omission(&self) -> Option<String> {
+        lock(&self.omission).clone()
+    }
+
+    fn log(&self, problem: &str) {
+        // `outlive status` shows the problem too, if the interpreter cannot log it.
+        let _ = Python::try_attach(|py| -> PyResult<()> {
+            let logger = py.import("logging")?.call_method1("getLogger", ("outlive",))?;
+            logger
+                .call_method1("warning", ("pair %s: %s", &self.pair, problem))
+                .map(drop)
+        });
     }
 
     /// Of an exception only its class is compared: its text may hold an address, and differs
@@ -340,7 +381,7 @@ impl outlive_pair::Service for Service {
 
     fn snapshot(&self) -> Vec<u8> {
         Python::attach(|py| {
-            let snapshot = self.snapshots.call_method1(py, "take", (&self.state,));
+            let snapshot = self.state.call_method0(py, "snapshot");
             let snapshot =
                 snapshot.and_then(|bytes| Ok(bytes.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
             match snapshot {
@@ -354,14 +395,26 @@ impl outlive_pair::Service for Service {
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         Python::attach(|py| {
             let state = self.make.call0(py)?;
+            if self.make_spare.is_some() {
+                self.make_spare = spare_factory(py, &state)?;
+            }
             if let [_, snapshot @ ..] = snapshot {
                 state.call_method1(py, "restore", (PyBytes::new(py, snapshot),))?;
+            }
+            if let Some(original) = &self.original {
+                let omission = py.import(SPARE)?.call_method1("omission", (original, &state))?;
+                *lock(&self.omission) = omission.extract()?;
             }
             self.state = state;
             Ok(())
         })
         .map_err(|error: PyErr| RestoreError::new(error))
     }
+}
+
+fn spare_factory(py: Python<'_>, initial: &Py<PyAny>) -> PyResult<Option<Py<PyAny>>> {
+    let factory = py.import(SPARE)?.call_method1("factory", (initial,))?;
+    Ok((!factory.is_none()).then(|| factory.unbind()))
 }
 
 /// The reply for an exception, unless that says something about this process and not the request.

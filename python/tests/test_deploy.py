@@ -7,6 +7,9 @@ import re
 import signal
 import subprocess
 import sys
+import threading
+import time
+from collections import defaultdict
 
 import pytest
 
@@ -19,6 +22,7 @@ from rules import BALLAST, COMPARES, FEE, KINDS, TELLS
 
 class Account(outlive.Service):
     compare_replies = COMPARES
+    try_snapshots = False  # An early snapshot would leave nothing to replay after a crash.
     balance = 0
 
     def apply(self, request, at):
@@ -238,3 +242,113 @@ def test_a_bad_snapshot_never_replaces_the_journal(session, server, name, servic
         assert warns(server, name, "`restore`")
         assert why in command(server, "status", name).stdout.split("`restore`")[1]
         member.leave().wait()
+
+
+class Shop(outlive.Service):
+    fields = ("total",)
+
+    def __init__(self, fee=0):
+        self.total, self.fee, self.lock = 0, fee, threading.Lock()
+
+    def apply(self, request, at):
+        self.total += int(request) - self.fee
+        return b"ok"
+
+    def snapshot(self):
+        return json.dumps({field: getattr(self, field) for field in self.fields}).encode()
+
+    def restore(self, snapshot):
+        vars(self).update(json.loads(snapshot))
+
+
+class WithNotes(Shop):
+    fields = ("total", "notes")
+    notes = ""
+
+    def apply(self, request, at):
+        self.notes += request.decode()
+        return super().apply(request, at)
+
+
+@pytest.fixture
+def join(session, name):
+    def join(service, role):
+        members.append(session.join(name, service, address=f"m{len(members)}", size="1MiB"))
+        assert members[-1].settled().wait() == role, members[-1].stopped
+        return members[-1]
+
+    members = []
+    yield join
+    for member in reversed(members):
+        member.leave().wait()
+
+
+def test_a_rollback_names_what_it_drops_and_sets_the_state_aside(join, session, server, name):
+    join(Shop, "primary")
+    new = join(WithNotes, "backup")
+    assert "dropped" not in command(server, "switchover", name).stderr
+    new.call(b"5").wait()
+    assert warns(server, name, 'drops the field "notes"')
+    said = command(server, "switchover", name).stderr
+    aside = re.search(r'dropped the field "notes".*`outlive load (\S+)`', said)[1]
+    assert json.loads(command(server, "load", aside).stdout) == {"total": 5, "notes": "5"}
+    new.leave().wait()
+    join(Shop, "backup")
+    session.delete(aside)
+    assert any(command(server, "status", "--check", name).returncode == 0 for _ in range(200))
+
+
+def test_a_broken_restore_shows_before_the_first_handover(join, server, name, caplog):
+    class NeedsNotes(WithNotes):
+        def restore(self, snapshot):
+            self.notes = json.loads(snapshot)["notes"]
+
+    class ReadsOnlyTheOld(WithNotes):
+        def restore(self, snapshot):
+            (self.total,) = json.loads(snapshot).values()
+
+    join(Shop, "primary").call(b"5").wait()
+    assert "KeyError" in join(NeedsNotes, "stopped").stopped
+    assert "KeyError" in caplog.text
+    join(ReadsOnlyTheOld, "backup")
+    assert warns(server, name, "own snapshot")
+
+
+def test_what_a_snapshot_omits_is_named(join, server, name):
+    class Forgetful(WithNotes):
+        fields = ("total", "counts")
+        transient = ("cache",)
+        counts = None
+
+        def apply(self, request, at):
+            self.counts, self.cache = defaultdict(int), request
+            return super().apply(request, at)
+
+    join(Forgetful, "primary").call(b"5").wait()
+    assert warns(server, name, "of `counts`, `notes`, and so")
+
+
+def test_a_backup_with_another_setting_will_not_take_over(join, server, name, caplog):
+    primary = join(Shop, "primary")
+    join(lambda: Shop(fee=1), "backup")
+    primary.call(b"5").wait()
+    assert warns(server, name, "state differs from the primary's, so it will not take over")
+    assert "diverged" in caplog.text
+
+
+def test_a_timestamp_in_snapshots_is_no_difference(join, caplog):
+    class Dated(Shop):
+        def snapshot(self):
+            takers.add(id(self))
+            return json.dumps({"total": self.total, "at": time.time_ns()}).encode()
+
+        def apply(self, request, at):
+            appliers.add(id(self))
+            return super().apply(request, at)
+
+    takers, appliers = set(), set()
+    primary, backup = join(Dated, "primary"), join(Dated, "backup")
+    while len(takers & appliers) < 2:
+        primary.call(b"5").wait()
+    backup.leave().wait()
+    assert not caplog.text

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use crate::Frozen;
 use crate::batch::{BatchError, Body, Bounds};
 use crate::replies::{FrozenReplies, SavedSession};
+use crate::spare::Spare;
 use crate::tenure::Tenure;
 
 /// Version of the snapshot encoding.
@@ -23,18 +24,33 @@ pub struct FrozenReplica {
     head: Head,
     /// The frozen state, or the snapshot of a service that cannot be frozen.
     service: Result<Frozen, Vec<u8>>,
+    /// It must load the service's snapshot before that is written.
+    spare: Option<Spare>,
 }
 
 impl FrozenReplica {
-    pub(crate) fn new(head: Head, service: Result<Frozen, Vec<u8>>) -> Self {
-        Self { head, service }
+    pub(crate) fn new(head: Head, service: Result<Frozen, Vec<u8>>, spare: Option<Spare>) -> Self {
+        Self { head, service, spare }
     }
 
-    /// Measures the snapshot by writing the whole state once without keeping the bytes.
+    /// Measures the snapshot by writing the whole state once without keeping the bytes. With a
+    /// spare, it keeps them and tries them there.
     ///
     /// # Errors
     /// Errors of the service itself. Counting its bytes cannot fail.
-    pub fn measure(self) -> io::Result<Measured> {
+    pub fn measure(mut self) -> io::Result<Measured> {
+        if let Some(mut spare) = self.spare {
+            let snapshot = match self.service {
+                Ok(frozen) => {
+                    let mut snapshot = Vec::new();
+                    frozen.write_to(&mut snapshot)?;
+                    snapshot
+                }
+                Err(snapshot) => snapshot,
+            };
+            spare.load(&snapshot)?;
+            self.service = Err(snapshot);
+        }
         let service_bytes = match &self.service {
             Ok(frozen) => {
                 let mut count = Count(0);

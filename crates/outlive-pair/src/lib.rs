@@ -68,10 +68,12 @@
 //! outgrown the largest snapshot of its region can still be read and made smaller
 //! ([`Service::weigh`]).
 
+mod basis;
 #[doc(hidden)]
 pub mod batch;
 pub mod config;
 mod digest;
+mod fields;
 #[doc(hidden)]
 pub mod frozen;
 mod guard;
@@ -95,6 +97,7 @@ pub mod service;
 mod sigterm;
 #[cfg(test)]
 mod simulation;
+mod spare;
 mod tenure;
 #[cfg(test)]
 mod testing;

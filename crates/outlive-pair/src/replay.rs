@@ -2,8 +2,10 @@
 //!
 //! Replies are compared whichever edition wrote the journal, because an edition cannot see every
 //! change of a program. Another edition must also match the last fingerprint of the state. Within
-//! one edition a mismatch is only a warning: a service whose snapshots are not deterministic must
-//! still survive an ordinary crash. Journals of release 0.1.0 have no fingerprints.
+//! one edition a mismatch must be [proven](crate::basis): a service whose snapshots are not
+//! deterministic must still survive an ordinary crash.
+//!
+//! Journals of release 0.1.0 have no fingerprints.
 
 use std::mem;
 
@@ -23,8 +25,19 @@ pub(crate) enum Divergence {
     Failure(String),
     #[error("its replies are not compared with the primary's")]
     Unverified,
-    #[error("its state could not be compared with the primary's, as when it has over 1 MiB")]
+    #[error(
+        "its state could not be compared with the primary's, as when that has over 1 MiB or its snapshots fail"
+    )]
     Uncompared,
+}
+
+/// Whether the state differs from that of a primary of the same edition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mismatch {
+    /// The fingerprints are equal, or say nothing about the state.
+    None,
+    Suspected,
+    Proven,
 }
 
 /// What a replica knows about its replay since its snapshot.
@@ -46,6 +59,8 @@ pub(crate) struct Replay {
     divergence: Option<Divergence>,
     /// The state differs from the last fingerprint of the same edition.
     is_in_doubt: bool,
+    /// The service has a reply that is not compared, so it does not claim to be deterministic.
+    may_vary: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,6 +86,10 @@ impl Replay {
             is_alike: self.is_alike,
             ..Self::default()
         };
+    }
+
+    pub(crate) fn edition(&self) -> u64 {
+        self.edition
     }
 
     pub(crate) fn is_alike(&self) -> bool {
@@ -122,6 +141,7 @@ impl Replay {
 
     /// Adds the [compared](Service::compared) part of a reply to the batch.
     pub(crate) fn add(&mut self, compared: Option<&[u8]>) {
+        self.may_vary |= compared.is_none();
         let batch = self.batch.get_or_insert_default();
         match compared {
             Some(reply) => batch.digest.add(reply),
@@ -183,8 +203,9 @@ impl Replay {
     pub(crate) fn compare_state(
         &mut self,
         journalled: Fingerprint,
-        is_stable: impl Fn() -> bool,
+        is_stable: bool,
         checksum: impl FnOnce() -> Option<u64>,
+        judge: impl FnOnce() -> Mismatch,
     ) {
         if self.is_alike || !self.is_open() {
             return;
@@ -196,9 +217,15 @@ impl Replay {
                 true => Some(Divergence::Uncompared),
                 false => (checksum() != Some(journalled.checksum)).then_some(Divergence::State),
             };
-        } else if !is_blank && is_stable() {
-            // The service may learn from this snapshot that it is not stable.
-            self.is_in_doubt = checksum() != Some(journalled.checksum) && is_stable();
+        } else if !is_blank && is_stable {
+            let is_equal = checksum() == Some(journalled.checksum);
+            let mismatch = if is_equal { Mismatch::None } else { judge() };
+            self.is_in_doubt = mismatch != Mismatch::None;
+            if mismatch == Mismatch::Proven && !self.may_vary {
+                self.divergence = Some(Divergence::State);
+            } else if !self.is_foreign {
+                self.divergence = None;
+            }
         }
     }
 }

@@ -10,14 +10,16 @@ use std::io::{self, Write};
 use outlive::bugs;
 use thiserror::Error;
 
+use crate::basis::Basis;
 use crate::batch::{self, BatchError, Body, Entry, Record};
 use crate::digest::{ByteCounts, FINGERPRINTED_BYTES, Fingerprint};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
-use crate::replay::{Divergence, Replay};
+use crate::replay::{Divergence, Mismatch, Replay};
 use crate::replies::{FrozenReplies, Look, Replies};
 use crate::service::Frozen;
-use crate::tenure::Tenure;
+use crate::spare::Spare;
+use crate::tenure::{Stamp, Tenure};
 use crate::{CallError, Moment, ReplyBounds, RestoreError, Service, SessionId, Weight};
 
 pub use crate::tenure::MAX_BEGINNINGS;
@@ -29,6 +31,8 @@ pub struct Replica<S> {
     at_ms: u64,
     tenure: Tenure,
     replay: Replay,
+    pub(crate) basis: Basis,
+    has_spare: bool,
     /// A change of the state has begun and not ended.
     is_spoilt: bool,
     /// This primary has changed the state since its last fingerprint.
@@ -66,6 +70,8 @@ impl<S: Service> Replica<S> {
     pub fn new(service: S, bounds: ReplyBounds) -> Self {
         Self {
             replay: Replay::new(&service),
+            basis: Basis::default(),
+            has_spare: Spare::of(&service).is_some(),
             service,
             replies: Replies::new(bounds),
             at_ms: 0,
@@ -213,11 +219,33 @@ impl<S: Service> Replica<S> {
         blank?.to_set(self.at_ms)
     }
 
-    /// Compares the state with the fingerprint in the set that was just applied.
-    pub(crate) fn compare_state(&mut self, journalled: Fingerprint) {
+    /// Compares the state with the fingerprint in the set that was just applied. If this process
+    /// took it, in the generation that it has `served`, no other member could replay any better.
+    pub(crate) fn compare_state(&mut self, journalled: Fingerprint, served: Option<u64>) {
         let own = || checksum(&self.service, &mut ByteCounts::new()).ok();
+        let judge = || match self.basis.judge(&self.service) {
+            Mismatch::Proven if served == Some(self.tenure.generation()) => Mismatch::Suspected,
+            mismatch => mismatch,
+        };
         self.replay
-            .compare_state(journalled, || self.service.has_stable_snapshots(), own);
+            .compare_state(journalled, self.service.has_stable_snapshots(), own, judge);
+    }
+
+    pub(crate) fn has_spare(&self) -> bool {
+        self.has_spare
+    }
+
+    /// Whether to save snapshots that the journal does not need yet. Only tried ones are harmless.
+    pub(crate) fn saves_early(&self) -> bool {
+        self.has_spare && !self.replay.is_alike() && self.basis.wants_trial()
+    }
+
+    /// Makes a pair that has never had a primary begin with a snapshot.
+    pub(crate) fn initialise(&mut self, now_ms: u64) {
+        if self.tenure.generation() == 0 && self.saves_early() {
+            self.advance(now_ms);
+            (self.basis.is_strict, self.basis.is_outdated) = (true, true);
+        }
     }
 
     pub(crate) fn replay(&self) -> &Replay {
@@ -328,10 +356,10 @@ impl<S: Service> Replica<S> {
     /// The whole replica as a snapshot.
     ///
     /// # Panics
-    /// If the service does.
+    /// If the service does, or cannot restore that snapshot.
     pub fn snapshot(&self) -> Vec<u8> {
         let snapshot = self.freeze_with(None).into_bytes();
-        snapshot.expect("memory takes any bytes")
+        snapshot.expect("a snapshot that restores")
     }
 
     /// As [`snapshot`](Self::snapshot), but from the service's frozen state, whose writing may
@@ -390,14 +418,17 @@ impl<S: Service> Replica<S> {
             true => FrozenReplies::none(),
             false => self.replies.freeze(),
         };
+        let tenure = match self.replay.is_alike() {
+            true => self.tenure.clone(),
+            false => self.tenure.stamped(Stamp {
+                edition: self.replay.edition(),
+                is_strict: self.basis.is_strict,
+            }),
+        };
         FrozenReplica::new(
-            (
-                self.at_ms,
-                self.tenure.clone(),
-                self.replies.bounds().into(),
-                replies,
-            ),
+            (self.at_ms, tenure, self.replies.bounds().into(), replies),
             service.ok_or_else(|| self.service.snapshot()),
+            Spare::of(&self.service).filter(|_| self.basis.wants_trial()),
         )
     }
 
@@ -413,10 +444,20 @@ impl<S: Service> Replica<S> {
             self.replies = Replies::new(self.replies.bounds());
             self.at_ms = 0;
             self.tenure = Tenure::default();
+            self.basis = Basis::default();
             return Ok(());
         };
-        let saved = Saved::decode(snapshot)?;
+        let mut saved = Saved::decode(snapshot)?;
+        let stamp = saved.tenure.take_stamp();
         self.restore_service(saved.service.0)?;
+        self.basis = Basis::loaded(saved.service.0, stamp.is_some_and(|it| it.is_strict));
+        if !self.replay.is_alike() && stamp.is_none_or(|it| it.edition != self.replay.edition()) {
+            self.basis.examine(&self.service, saved.service.0);
+        }
+        if self.basis.is_strict && saved.tenure.generation() == 0 {
+            // The first primary began with the initial state itself, not with a restored one.
+            self.restore_service(&[])?;
+        }
         self.replies = Replies::restore(saved.bounds.into(), saved.sessions);
         self.at_ms = saved.at_ms;
         self.tenure = saved.tenure;

@@ -74,11 +74,40 @@ pub trait Service: Send + 'static {
         crate::digest::edition_of::<Self>()
     }
 
-    /// Whether equal states give snapshots with the same bytes, in any order. A backup then warns
-    /// if its snapshot differs from that of a primary of its edition. Return `false` if snapshots
-    /// are compressed or hold a timestamp.
+    /// Whether equal states give snapshots with the same bytes, in any order. A backup then
+    /// compares its snapshot with that of a primary of its edition. Return `false` if it warns of a
+    /// difference that does not matter, such as a date.
     fn has_stable_snapshots(&self) -> bool {
         true
+    }
+
+    /// Another instance of the service, which shares no state with this one. It must be cheap to
+    /// make, and is used on another thread.
+    ///
+    /// The pair [restores](Self::restore) snapshots into it before they replace the journal. It
+    /// then also saves a small state now and then, so that new code shows as backup whether it can
+    /// load the present state. With the default, `None`, it does neither.
+    fn spare(&self) -> Option<Box<dyn Service>> {
+        None
+    }
+
+    /// A snapshot without the header that a binding has put before it.
+    #[doc(hidden)]
+    fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
+        snapshot
+    }
+
+    /// What the last snapshot did not bring back in the [spare](Self::spare), if a binding can see
+    /// that. It may be intended, so the pair warns, and saves only the snapshots that it needs.
+    #[doc(hidden)]
+    fn omission(&self) -> Option<String> {
+        None
+    }
+
+    /// Logs a problem of the member, for a binding whose users do not see `tracing`.
+    #[doc(hidden)]
+    fn log(&self, problem: &str) {
+        let _ = problem;
     }
 
     /// Whether all editions of the program reach the same state from the same journal.

@@ -8,6 +8,22 @@ use serde::{Deserialize, Serialize};
 /// How many unclean takeovers are remembered. The crash-loop limit can count no more than this.
 pub const MAX_BEGINNINGS: usize = 256;
 
+/// Bits of the stored generation that hold a [`Stamp`]. No region's generation reaches them.
+const EDITION_SHIFT: u32 = 40;
+const EDITION: u64 = 0xffff << EDITION_SHIFT;
+const STRICT: u64 = 1 << 56;
+const STAMPED: u64 = 1 << 57;
+
+/// What a snapshot says about its writer. It is stored in the generation, of which release 0.1.0
+/// asks only whether it is 0. That release would not recognise a snapshot with a further field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub(crate) edition: u64,
+    /// A member whose state differs must not serve, even within one edition. Only the first primary
+    /// of a pair sets this, so pairs of release 0.1.0 behave as they did.
+    pub(crate) is_strict: bool,
+}
+
 /// The primaries, as the journal knows them. It is a part of every snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenure {
@@ -31,6 +47,30 @@ impl Tenure {
         }
         self.generation = generation;
         self.ended = false;
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The form that a snapshot stores.
+    pub(crate) fn stamped(&self, stamp: Stamp) -> Self {
+        let strict = if stamp.is_strict { STRICT } else { 0 };
+        Self {
+            generation: self.generation | STAMPED | strict | stamp.edition << EDITION_SHIFT,
+            ended: !self.is_open(),
+            unclean_ms: self.unclean_ms.clone(),
+        }
+    }
+
+    /// Undoes [`stamped`](Self::stamped).
+    pub(crate) fn take_stamp(&mut self) -> Option<Stamp> {
+        let stored = Some(self.generation).filter(|stored| stored & STAMPED != 0)?;
+        self.generation &= !(STAMPED | STRICT | EDITION);
+        Some(Stamp {
+            edition: (stored & EDITION) >> EDITION_SHIFT,
+            is_strict: stored & STRICT != 0,
+        })
     }
 
     /// The primary hands over.

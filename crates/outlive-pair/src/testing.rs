@@ -4,7 +4,7 @@ use crate::{Frozen, Moment, RestoreError, Service, Weight};
 
 /// A counter: `add N` returns the new value, `get` the current one. `reset` sets it to 0, which
 /// makes the state smaller. `double` doubles it, which earlier builds do not know.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Counter {
     pub(crate) value: i64,
     /// Number of additions. It is part of the state.
@@ -21,6 +21,11 @@ pub(crate) struct Counter {
     pub(crate) edition: Option<u32>,
     /// It panics in the middle of an `add` of this number.
     pub(crate) panics_at: Option<i64>,
+    pub(crate) has_spare: bool,
+    /// Its snapshots end with so many spaces, which are no part of the state.
+    pub(crate) padding: usize,
+    /// It cannot restore a state with this value.
+    pub(crate) unreadable: Option<i64>,
 }
 
 impl Service for Counter {
@@ -59,6 +64,10 @@ impl Service for Counter {
         self.edition.is_none()
     }
 
+    fn spare(&self) -> Option<Box<dyn Service>> {
+        self.has_spare.then(|| Box::new(self.clone()) as Box<dyn Service>)
+    }
+
     fn is_new(&self, request: &[u8]) -> bool {
         request == b"double"
     }
@@ -76,7 +85,7 @@ impl Service for Counter {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        format!("{} {}", self.value, self.additions).into_bytes()
+        format!("{} {}{}", self.value, self.additions, " ".repeat(self.padding)).into_bytes()
     }
 
     fn freeze(&self) -> Option<Frozen> {
@@ -99,7 +108,10 @@ impl Service for Counter {
             .split_once(' ')
             .ok_or_else(|| RestoreError::new("no space"))?;
         self.value = value.parse().map_err(RestoreError::new)?;
-        self.additions = additions.parse().map_err(RestoreError::new)?;
+        self.additions = additions.trim().parse().map_err(RestoreError::new)?;
+        if self.unreadable == Some(self.value) {
+            return Err(RestoreError::new("unreadable"));
+        }
         Ok(())
     }
 }

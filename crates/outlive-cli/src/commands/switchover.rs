@@ -38,6 +38,7 @@ impl Switchover {
         }
         let done = session.switchover_to(&self.pair, self.to.as_deref().unwrap_or_default(), self.timeout);
         let done = done.map_err(|error| self.explained(&session, error))?;
+        self.warn_of_successor(invocation, &session);
         let value = json!({
             "pair": self.pair,
             "old_primary": done.old_primary,
@@ -51,6 +52,18 @@ impl Switchover {
                 done.old_primary, done.new_primary
             )
         })
+    }
+
+    /// The new primary may have dropped a part of the state. The handover is done, so a status that
+    /// cannot be read is no failure.
+    fn warn_of_successor(&self, invocation: &Invocation, session: &Session) {
+        let pairs = session.status().into_iter().flat_map(|status| status.pairs);
+        for member in pairs.filter(|it| it.name == self.pair).flat_map(|it| it.members) {
+            if member.state == MemberState::Primary && !member.warning.is_empty() {
+                let text = format!("{}: {}", member.address, member.warning);
+                invocation.output.warn(&text);
+            }
+        }
     }
 
     /// The manager's answer is the same for an unknown pair and for one that lacks a member.

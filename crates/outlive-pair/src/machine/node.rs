@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::basis::Dropped;
 use crate::batch::{self, Record};
 use crate::frozen::FrozenReplica;
 use crate::replica::Replica;
@@ -15,6 +16,7 @@ use super::standing::Holds;
 use handover::Handover;
 use part::{Part, Transfer};
 use reading::Reading;
+use refresh::Refresh;
 use room::{Purpose, Room};
 use work::Saving;
 
@@ -22,6 +24,7 @@ mod divergence;
 mod handover;
 mod part;
 mod reading;
+mod refresh;
 mod rollback;
 mod room;
 mod work;
@@ -99,6 +102,11 @@ pub struct Node<S> {
     accepted_replay: Option<u64>,
     /// Why the service could not write its state the last time.
     snapshot_failure: Option<String>,
+    refresh: Refresh,
+    /// The generation in which this process last began to serve.
+    served: Option<u64>,
+    /// See [`take_dropped`](Self::take_dropped).
+    dropped: Option<Dropped>,
     handover: Handover,
     /// The journal has no fingerprint since this primary began or took a snapshot.
     owes_blank: bool,
@@ -142,6 +150,9 @@ impl<S: Service> Node<S> {
             unread_final: None,
             accepted_replay: None,
             snapshot_failure: None,
+            refresh: Refresh::default(),
+            served: None,
+            dropped: None,
             owes_blank: false,
             handover: Handover::None,
             rereads_diverged: false,
@@ -208,6 +219,12 @@ impl<S: Service> Node<S> {
     /// Takes the state for [`Effect::SaveFrozen`]; `None` the second time.
     pub fn take_frozen(&mut self) -> Option<FrozenReplica> {
         self.frozen.take()
+    }
+
+    /// Takes the state of which this member drops a part, as it is about to serve. The driver must
+    /// set it aside before it carries out the effects, which replace that snapshot.
+    pub(crate) fn take_dropped(&mut self) -> Option<Dropped> {
+        self.dropped.take()
     }
 
     /// The replicated state.
@@ -333,11 +350,14 @@ impl<S: Service> Node<S> {
         self.room.told(journal);
         self.saving = Saving::Idle;
         self.retry_ms = RETRY_MS.0;
+        self.dropped = self.replica.basis.dropped.take();
         if ahead || !self.room.takes(batch::set_bound_bytes(0), Purpose::Beginning) {
             return self.save_first(now, ahead);
         }
         let mut effects = Vec::from_iter(self.replica.sign().map(|set| self.append_check(set)));
-        effects.extend(match self.replica.replay().needs_snapshot() {
+        self.replica.initialise(now.unix_ms);
+        let needs_snapshot = self.replica.replay().needs_snapshot() || self.replica.basis.is_outdated;
+        effects.extend(match needs_snapshot {
             true => self.save_replayed(now),
             false => self.begin(now, false),
         });
@@ -352,6 +372,11 @@ impl<S: Service> Node<S> {
         self.rereads_diverged = false;
         self.handover = Handover::None;
         self.owes_blank = true;
+        self.served = Some(self.generation);
+        self.refresh = Refresh::default();
+        if !anew {
+            self.plan_refresh(now);
+        }
         self.replica.trust();
         self.replica
             .begin(now.unix_ms, self.generation, self.limits.replies);

@@ -3,6 +3,7 @@
 mod deploys;
 mod divergence;
 mod room;
+mod trials;
 
 use crate::batch::{self, Body, Entry, Record};
 use crate::replica::Replica;

@@ -24,7 +24,8 @@ use super::flights::Flights;
 use super::growth::Grower;
 use super::pace::Pace;
 use super::region::{fed, is_fatal, journal};
-use super::shared::{Input, Queued, Shared};
+use super::set_aside::SetAside;
+use super::shared::{Input, Queued, Shared, lock};
 use super::standing::Standing;
 
 /// A backup has caught up once it applies all that is new within this time. A takeover then has
@@ -421,6 +422,9 @@ impl<S: Service> Core<S> {
             if self.node.wants_fingerprint() && self.fingerprint_at <= Instant::now() {
                 return Some(Event::FingerprintDue);
             }
+            if self.node.wants_refresh(self.clock()) {
+                return Some(Event::Tick);
+            }
         }
         let is_due = self.tick_at.is_some_and(|at| at <= Instant::now());
         is_due.then(|| {
@@ -452,6 +456,11 @@ impl<S: Service> Core<S> {
             let effects = self.node.handle(self.clock(), event);
             if let Some(began) = fingerprinting {
                 self.fingerprint_at = began + FINGERPRINT_PAUSE.max(began.elapsed() * FINGERPRINT_SHARE);
+            }
+            if let Some(dropped) = self.node.take_dropped() {
+                let kept = SetAside::save(&self.session, &self.config.pair, self.node.generation(), dropped);
+                self.log_finding(&kept.warning);
+                *lock(&self.shared.set_aside) = Some(kept);
             }
             self.waits_for.take_if(|_| self.node.role() != Role::Starting);
             // Report `Primary` only after the first set is appended. Other roles are reported

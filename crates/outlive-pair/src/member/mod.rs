@@ -18,6 +18,7 @@ mod pace;
 mod region;
 mod report;
 mod serve;
+mod set_aside;
 mod shared;
 mod standing;
 
@@ -117,6 +118,7 @@ impl Member {
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
             listener_warning: Mutex::default(),
+            set_aside: Mutex::default(),
         });
         let memory = Memory::load(config.remember_in.clone(), &config.pair);
         let belonging = memory.known().cloned();

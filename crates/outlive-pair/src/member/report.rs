@@ -13,6 +13,7 @@ use tracing::warn;
 use crate::{PairConfig, Role, Takeover};
 
 use super::belonging::{Belonging, Memory};
+use super::set_aside::SetAside;
 use super::shared::{Input, Shared, State, lock};
 
 /// A member without a region is reported only after this time, which is longer than opening
@@ -23,9 +24,6 @@ const SLOW_START: Duration = Duration::from_secs(1);
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 const STUCK: &str = "it answers no request, probably because a call of its service does not return. \
     If that stays, kill this process, and its backup takes over";
-const IN_DOUBT: &str = "its snapshot differs from the primary's although both run the same code, so a \
-    crash may change the state. Give the members the same settings and make `apply` deterministic, \
-    or declare that the service has no stable snapshots";
 
 pub(super) fn start(
     shared: &Arc<Shared>,
@@ -46,7 +44,8 @@ pub(super) fn start(
         profile: profile.clone(),
         memory,
         unit: String::new(),
-        unchecked: config.region.clone().map(|spec| (session.clone(), spec)),
+        unchecked: config.region.clone(),
+        session: session.clone(),
         since: Instant::now(),
         pulse: (0, Instant::now()),
     };
@@ -61,7 +60,8 @@ struct Reported {
     memory: Memory,
     /// The unit's id, as the manager last reported it.
     unit: String,
-    unchecked: Option<(Session, RegionSpec)>,
+    unchecked: Option<RegionSpec>,
+    session: Session,
     /// When the member was started.
     since: Instant,
     /// The core's pulse, and when it last changed.
@@ -70,8 +70,8 @@ struct Reported {
 
 impl Member for Reported {
     fn standing(&mut self, is_last: bool) -> Option<Standing> {
-        if let Some((session, spec)) = self.unchecked.take()
-            && let Some(warning) = session.other_copies(&self.profile.name, &spec)
+        if let Some(spec) = self.unchecked.take()
+            && let Some(warning) = self.session.other_copies(&self.profile.name, &spec)
         {
             warn!("{warning}");
         }
@@ -124,32 +124,44 @@ impl Member for Reported {
             let _ = self.shared.inputs.send(input);
         }
         self.unit.clone_from(&orders.unit);
+        self.look_for_set_aside();
         self.remember();
     }
 }
 
 impl Reported {
-    /// The most urgent one.
+    /// The findings about its snapshots, and the most urgent other problem.
     fn warning(&self, doing: MemberState, state: &State) -> Option<String> {
         let own = match doing {
             MemberState::Primary if self.pulse.1.elapsed() >= STUCK_AFTER => STUCK.to_owned(),
-            MemberState::Primary if let Some(why) = &state.snapshot_failure => {
-                format!("its service cannot write a snapshot, so its journal will fill up: {why}")
-            }
             MemberState::Primary => lock(&self.shared.warning).clone(),
             MemberState::Backup | MemberState::Holding if let Some(why) = &state.divergence => why.clone(),
             MemberState::Backup if state.refuses_takeover_until_ms.is_some_and(is_ahead) => {
                 "it would not take over now: the pair has reached its limit on crash loops".to_owned()
             }
-            MemberState::Backup if state.is_in_doubt => IN_DOUBT.to_owned(),
             _ => String::new(),
         };
         let validity = self.profile.certificate_validity.as_ref();
-        Some(own)
+        let urgent = Some(own)
             .filter(|own| !own.is_empty())
             .or_else(|| certificate_warning(validity?, SystemTime::now()).map(str::to_owned))
             .or_else(|| lock(&self.shared.listener_warning).clone())
-            .or_else(|| lock(&self.shared.outside_warning).clone())
+            .or_else(|| lock(&self.shared.outside_warning).clone());
+        let set_aside = lock(&self.shared.set_aside).clone().map(|it| it.warning);
+        let all = state.findings.iter().cloned().chain(urgent).chain(set_aside);
+        all.reduce(|first, next| format!("{first}. Also, {next}"))
+    }
+
+    /// Ends the warning about a state that was set aside, once its region is removed.
+    fn look_for_set_aside(&self) {
+        let region = lock(&self.shared.set_aside)
+            .as_mut()
+            .and_then(SetAside::due_region);
+        if let Some(region) = region
+            && let Err(outlive::Error::NoSuchRegion { .. }) = self.session.describe(&region)
+        {
+            *lock(&self.shared.set_aside) = None;
+        }
     }
 
     /// Records the region that the member belongs to, once it has opened it.

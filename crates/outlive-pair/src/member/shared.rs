@@ -12,6 +12,8 @@ use crate::machine::{Ask, Event};
 use crate::output::{Answer, CallId};
 use crate::{CallError, MemberMetrics, RoleView};
 
+use super::set_aside::SetAside;
+
 /// A call in the queue to the core.
 pub(super) struct Queued {
     pub(super) ask: Ask,
@@ -53,6 +55,8 @@ pub(super) struct Shared {
     pub(super) outside_warning: Mutex<Option<String>>,
     /// What [`Member::warn_of_listener`](crate::Member::warn_of_listener) has set.
     pub(super) listener_warning: Mutex<Option<String>>,
+    /// The last state of which this member has dropped a part.
+    pub(super) set_aside: Mutex<Option<SetAside>>,
 }
 
 /// What the manager is told about the state in the member's memory.
@@ -67,10 +71,8 @@ pub(super) struct State {
     pub(super) waits_for: Option<String>,
     /// What is wrong, if its state has diverged from the primary's.
     pub(super) divergence: Option<String>,
-    /// Its snapshot differs from that of a primary of its edition.
-    pub(super) is_in_doubt: bool,
-    /// Why the service cannot write its state.
-    pub(super) snapshot_failure: Option<String>,
+    /// What the checks of its snapshots have found.
+    pub(super) findings: Vec<String>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
     pub(super) refuses_takeover_until_ms: Option<u64>,
     /// The region that the member belongs to.

@@ -142,6 +142,13 @@ pub(super) fn read<S: State, T: DeserializeOwned>(part: Part, bytes: &[u8]) -> R
     T::deserialize(&mut from).map_err(|error| unreadable::<S>(part.what(), &error))
 }
 
+/// The encoded value behind the header.
+pub(super) fn value(bytes: &[u8]) -> Option<&[u8]> {
+    let mut rest = bytes.get(2..)?;
+    rmp_serde::from_read::<_, (String, u32)>(&mut rest).ok()?;
+    Some(rest)
+}
+
 /// Writes a reply.
 pub(super) fn write_reply<S: State>(reply: &S::Reply) -> Result<Vec<u8>, FormatError> {
     rmp_serde::to_vec_named(reply).map_err(|error| FormatError::Encode {

@@ -55,10 +55,10 @@
 //! The state passes as a snapshot, so the new program never repeats old commands. If the primary
 //! crashes instead, another build takes over only if its replay has given the same results.
 //!
-//! You go back in the same way, also after commands that the old program does not know. It ignores
-//! fields that it does not know, so their content is then lost. If that would be wrong, raise
-//! [`State::VERSION`] with the change: an old program then stops with a message instead of
-//! continuing from newer data.
+//! You go back in the same way, also after commands that the old program does not know. It drops
+//! fields that it does not know. `outlive status` names them, and the state from before is set
+//! aside in another region. To forbid such a rollback, raise [`State::VERSION`] with the change:
+//! an old program then stops with a message instead of continuing from newer data.
 
 mod client;
 mod format;
@@ -97,6 +97,10 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
     /// that none serves from a state that has diverged. Set it to `false` if a reply contains a
     /// `HashMap` or `HashSet`. After a crash, only the same build can then take over.
     const COMPARES_REPLIES: bool = true;
+
+    /// Whether members of the same build [compare](crate::Service::has_stable_snapshots) their
+    /// states. Set it to `false` if a field may differ between them.
+    const STABLE_SNAPSHOTS: bool = true;
 
     /// Whether all builds of the program [replay alike](crate::Service::replays_alike), so that a
     /// switchover needs no snapshot.

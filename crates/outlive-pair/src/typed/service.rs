@@ -59,6 +59,18 @@ impl<S: State> Service for Typed<S> {
         S::REPLAYS_ALIKE
     }
 
+    fn has_stable_snapshots(&self) -> bool {
+        S::STABLE_SNAPSHOTS
+    }
+
+    fn spare(&self) -> Option<Box<dyn Service>> {
+        Some(Box::new(Self::default()))
+    }
+
+    fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
+        format::value(snapshot).unwrap_or(snapshot)
+    }
+
     fn is_of_other_edition(&self, request: &[u8]) -> bool {
         matches!(
             format::read::<S, S::Command>(Part::Command, request),
@@ -84,7 +96,7 @@ impl<S: State> Service for Typed<S> {
         }
     }
 
-    /// Members use the [frozen](Self::freeze) state instead, whose writing may fail without a
+    /// Members save the [frozen](Self::freeze) state instead, whose writing may fail without a
     /// panic.
     ///
     /// # Panics

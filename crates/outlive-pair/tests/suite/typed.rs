@@ -3,7 +3,7 @@
 use outlive::{RegionSpec, Session};
 use outlive_pair::{CallError, JoinError, Pair, PairError, Request, Role, SessionId, State};
 
-use crate::support::{Server, config, number, settled, within};
+use crate::support::{Server, config, eventually, number, outside, settled, within};
 
 /// The first version of a program.
 mod old {
@@ -146,7 +146,21 @@ async fn both_members_are_upgraded_one_after_the_other_and_back() {
     assert_eq!(stock, Compatible { value: 6, pieces: 12 });
 
     // Switch back to the old version. It continues without the fields that it does not know.
+    let operator = server.session();
+    let warns = |text: &str| {
+        let pair = outside(|| operator.status()).ok()?.pairs.pop()?;
+        pair.members
+            .iter()
+            .any(|it| it.warning.contains(text))
+            .then_some(())
+    };
+    eventually(|| warns(r#"drops the field "value""#)).await;
     hand_over(&new_b, &old_a).await;
+    let aside = format!("pair.before-{}", old_a.role().generation);
+    eventually(|| warns(&aside)).await;
+    let kept = outside(|| operator.backup(&aside)?.read_all()).expect("a region");
+    let kept = kept.snapshot.expect("the state").bytes;
+    assert_eq!(rmp_serde::from_slice(&kept).ok(), Some(stock));
     assert_eq!(add(&old_a, session, 4, 1).await, 13);
     hand_over(&old_a, &new_b).await;
     within(old_a.leave()).await;
@@ -167,13 +181,18 @@ async fn an_old_program_does_not_go_on_from_newer_data_that_forbids_it() {
     let session = old_a.open_session().await.expect("a session");
     assert_eq!(add(&old_a, session, 1, 5).await, 5);
     let new_b: Pair<Incompatible> = joined(&server, "b:2", Role::Backup).await;
-    hand_over(&old_a, &new_b).await;
+    // The old program may stop at the new one's first snapshot before this returns.
+    let _ = within(old_a.switchover()).await;
+    within(new_b.wait_until(|view| view.role == Role::Primary)).await;
     let buy = new::Command::Add { price: 3, pieces: 2 };
     within(new_b.call(session, 2, &buy)).await.expect("carried out");
 
     let upgrade = "the data is version 2 of `Stock`, and this program knows 1: upgrade it";
     let stopped = within(old_a.wait_until(|_| false)).await.stopped;
-    assert_eq!(stopped.as_deref(), Some(upgrade));
+    assert_eq!(
+        stopped,
+        Some(format!("the service cannot restore its snapshot: {upgrade}"))
+    );
     // The old program is refused both beside the new one and after that has left.
     let refused = join::<old::Stock>(&server, "a:1").await.err().expect("refused");
     assert!(refused.to_string().ends_with(upgrade), "{refused}");

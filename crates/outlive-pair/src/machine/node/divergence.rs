@@ -26,7 +26,7 @@ impl<S: Service> Node<S> {
         } else if replay.is_foreign() {
             "`outlive switchover` and a clean stop of the primary still work. Finish the deploy, so that all members run the same code"
         } else {
-            "Give the members the same settings, and make `apply` deterministic (the order of a set or hash map may differ between processes)"
+            "Give the members the same settings, change nothing in queries, and make `apply` deterministic (the order of a set or hash map may differ between processes)"
         };
         Some(format!(
             "{cause}, so it will not take over after a crash. {advice}"
@@ -65,8 +65,8 @@ impl<S: Service> Node<S> {
     pub(super) fn stop_diverged(&mut self, effect: Effect) -> Vec<Effect> {
         let why = format!(
             "this member has diverged: {}. Start the code that served last once, with its settings, and \
-             switch over or stop it cleanly. If that code is gone or not deterministic, start this \
-             member with {ACCEPT_REPLAY}={}, which may change what clients were told",
+             switch over or stop it cleanly. If that code is gone, cannot write a snapshot or is not \
+             deterministic, start this member with {ACCEPT_REPLAY}={}, which may change what clients were told",
             self.cause().unwrap_or_default(),
             self.replica.at_ms()
         );
@@ -83,7 +83,10 @@ impl<S: Service> Node<S> {
 
     pub(super) fn fingerprint(&mut self) -> Option<Effect> {
         let set = self.wants_fingerprint().then(|| self.replica.fingerprint())?;
-        self.snapshot_failure = set.as_ref().err().map(ToString::to_string);
+        // A fingerprint does not show that the next snapshot would pass its trial.
+        if set.is_err() || !self.replica.saves_early() {
+            self.snapshot_failure = set.as_ref().err().map(ToString::to_string);
+        }
         let set = set.ok().flatten().or_else(|| self.replica.blank_fingerprint())?;
         Some(self.append_check(set))
     }

@@ -151,6 +151,7 @@ impl<S: Service> Node<S> {
         self.retry_ms = RETRY_MS.0;
         self.part.transfer = Transfer::Reading;
         self.is_up_to_date = false;
+        self.snapshot_failure = None;
         vec![]
     }
 

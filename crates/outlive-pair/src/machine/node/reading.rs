@@ -2,7 +2,7 @@
 
 use crate::digest::Fingerprint;
 use crate::replica::ReplicaError;
-use crate::{Service, batch};
+use crate::{Role, Service, batch};
 
 use super::{Effect, Fed, Holds, Node, Transfer};
 
@@ -70,6 +70,10 @@ impl<S: Service> Node<S> {
                 Fed::Snapshot(bytes) => {
                     self.state_bytes = bytes.len() as u64;
                     self.replica.restore(Some(bytes))?;
+                    if self.role == Role::Backup && self.replica.basis.is_outdated {
+                        // Try now the snapshot that a takeover would begin with.
+                        self.snapshot_failure = self.replica.write_out().err().map(|error| error.to_string());
+                    }
                 }
                 Fed::Update(bytes) => {
                     if let Some(generation) = self.apply_update(bytes)? {
@@ -84,7 +88,7 @@ impl<S: Service> Node<S> {
             self.is_behind_snapshot = matches!(set, Fed::Snapshot(_));
             self.unread_final.take_if(|_| update(set).is_none());
             if let Some((_, fingerprint)) = last.filter(|(at, _)| *at == index) {
-                self.replica.compare_state(fingerprint);
+                self.replica.compare_state(fingerprint, self.served);
             }
         }
         Ok(Reading::Whole)

@@ -126,6 +126,9 @@ impl<S: Service> Node<S> {
         let (answered, mut effects) = serve::serve(&mut self.replica, batch, now.unix_ms);
         self.waiting.drain(..answered);
         let has_changes = matches!(effects.last(), Some(Effect::AppendDigest { .. }));
+        if has_changes {
+            self.plan_refresh(now);
+        }
         if has_changes
             && std::mem::take(&mut self.owes_blank)
             && let Some(set) = blank
@@ -289,13 +292,20 @@ impl<S: Service> Node<S> {
         will_be_due.then_some(Effect::Rest { ms })
     }
 
-    /// Saves a snapshot, unless a save is in progress, has just failed, or the state is too large.
-    pub(super) fn save(&mut self, now: Clock) -> Vec<Effect> {
+    /// Not if a save is in progress, has just failed, or the state is too large.
+    pub(super) fn may_save(&self, now: Clock) -> bool {
         match self.saving {
-            _ if self.replica.is_spoilt() => return vec![],
-            Saving::Idle => {}
-            Saving::Failed(until_ms) if now.mono_ms >= until_ms => {}
-            _ => return vec![],
+            _ if self.replica.is_spoilt() => false,
+            Saving::Idle => true,
+            Saving::Failed(until_ms) => now.mono_ms >= until_ms,
+            Saving::UnderWay | Saving::Outgrown { .. } => false,
+        }
+    }
+
+    /// Saves a snapshot, if it [may](Self::may_save).
+    pub(super) fn save(&mut self, now: Clock) -> Vec<Effect> {
+        if !self.may_save(now) {
+            return vec![];
         }
         match self.freeze() {
             Some(effect) => {
@@ -336,6 +346,7 @@ impl<S: Service> Node<S> {
     }
 
     fn save_later(&mut self, now: Clock) -> Effect {
+        self.plan_refresh(now);
         self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
         Effect::Rest { ms: SAVE_RETRY_MS }
     }
@@ -406,6 +417,7 @@ impl<S: Service> Node<S> {
     /// Handles a tick as primary.
     pub(super) fn serve_on(&mut self, now: Clock) -> Vec<Effect> {
         let mut effects = self.work(now);
+        effects.extend(self.refresh(now));
         if self.is_outgrown() {
             effects.push(Effect::Rest { ms: MEASURE_MS.0 });
         }
@@ -414,6 +426,7 @@ impl<S: Service> Node<S> {
 
     pub(super) fn saved(&mut self, now: Clock, journal: Journal) -> Vec<Effect> {
         self.snapshot_failure = None;
+        self.replica.basis.saved(self.state_bytes);
         self.saving = Saving::Idle;
         self.room.told(journal);
         if std::mem::take(&mut self.begin_after_save) {
@@ -445,6 +458,10 @@ impl<S: Service> Node<S> {
                 format!("the state could not be saved before serving: {why}"),
                 vec![Effect::Close],
             );
+        }
+        if self.replica.has_spare() {
+            // The trial of a frozen state fails on the thread that saves it.
+            self.snapshot_failure = Some(why.to_owned());
         }
         let mut effects = vec![self.save_later(now)];
         effects.extend(match self.role {

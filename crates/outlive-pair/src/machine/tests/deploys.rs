@@ -4,7 +4,7 @@ use super::divergence::{NOW, add, open, read, sets, suspect};
 use super::*;
 use crate::digest::Fingerprint;
 
-fn edition(number: u32) -> Counter {
+pub(super) fn edition(number: u32) -> Counter {
     Counter {
         compares: true,
         edition: Some(number),
@@ -32,7 +32,7 @@ fn is_released(set: &Fed) -> bool {
     matches!(set, Fed::Update(set) if Fingerprint::in_set(set).is_none())
 }
 
-fn following(counter: Counter, journal: &[Fed]) -> Node<Counter> {
+pub(super) fn following(counter: Counter, journal: &[Fed]) -> Node<Counter> {
     let mut backup = Node::new(counter, limits());
     read(&mut backup, journal);
     backup

@@ -2,13 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use crate::member::report::takeover_view;
 use crate::member::shared::{State, lock};
 use crate::{Role, RoleView, Service, Takeover};
 
 use super::{Core, Link};
+
+const IN_DOUBT: &str = "its snapshot differs from the primary's although both run the same code, so a \
+    crash may change the state. Give the members the same settings, make `apply` deterministic and \
+    let `restore` read everything, or declare that the service has no stable snapshots";
 
 impl<S: Service> Core<S> {
     /// Publishes the state's size. Logs when the state becomes too large for a snapshot, and when
@@ -96,7 +100,7 @@ impl<S: Service> Core<S> {
         }
         if role != before {
             match self.node.stopped() {
-                Some(why) => error!(pair = self.config.pair, why, "the member stops"),
+                Some(why) => self.log_error("the member stops", why),
                 None => info!(pair = self.config.pair, from = %before, to = %role, generation, "role"),
             }
         }
@@ -113,33 +117,56 @@ impl<S: Service> Core<S> {
             missing: self.node.missing().map(str::to_owned),
             is_forked: self.node.is_forked(),
             waits_for: catches_up.or_else(|| self.waits_for.clone()),
-            snapshot_failure: self.node.snapshot_failure().map(str::to_owned),
+            findings: self.findings(),
             divergence: self.node.divergence(),
-            is_in_doubt: self.node.replica().replay().is_in_doubt(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,
             generation: self.standing.generation,
             is_volatile: self.standing.is_volatile,
         };
-        let mut state = lock(&self.shared.state);
-        let lacks_another = now.missing.is_some() && state.missing != now.missing;
-        if lacks_another {
-            error!(
-                pair = self.config.pair,
-                why = now.missing,
-                "the member keeps its state and serves nobody"
-            );
+        // The service's log may be slow, so the lock is released first.
+        let before = std::mem::replace(&mut *lock(&self.shared.state), now.clone());
+        let lacks_another = now.missing.is_some() && before.missing != now.missing;
+        if let (true, Some(why)) = (lacks_another, &now.missing) {
+            self.log_error("the member keeps its state and serves nobody", why);
         }
-        match (&state.divergence, &now.divergence) {
-            (None, Some(why)) => error!(pair = self.config.pair, why, "the member has diverged"),
+        match (&before.divergence, &now.divergence) {
+            (None, Some(why)) => self.log_error("the member has diverged", why),
             (Some(_), None) => info!(
                 pair = self.config.pair,
                 "the member's state counts as right again"
             ),
             _ => {}
         }
-        *state = now;
+        for finding in now.findings.iter().filter(|it| !before.findings.contains(it)) {
+            self.log_finding(finding);
+        }
         lacks_another
+    }
+
+    /// What the checks of the service's snapshots have found.
+    fn findings(&self) -> Vec<String> {
+        let replica = self.node.replica();
+        let failure = self.node.snapshot_failure();
+        let dropped = replica.basis.dropped.as_ref();
+        let findings = [
+            failure
+                .map(|why| format!("it cannot write a snapshot, without which the journal fills up: {why}")),
+            replica.service().omission(),
+            dropped.map(|it| format!("if it takes over, its code drops {} of the state", it.what)),
+            (replica.replay().is_in_doubt() && !replica.has_diverged()).then(|| IN_DOUBT.to_owned()),
+        ];
+        findings.into_iter().flatten().collect()
+    }
+
+    pub(super) fn log_finding(&self, finding: &str) {
+        warn!(pair = self.config.pair, "{finding}");
+        self.node.replica().service().log(finding);
+    }
+
+    fn log_error(&self, what: &str, why: &str) {
+        error!(pair = self.config.pair, why, "{what}");
+        self.node.replica().service().log(&format!("{what}: {why}"));
     }
 
     fn finish_takeover(&mut self, role: Role) -> Option<Takeover> {

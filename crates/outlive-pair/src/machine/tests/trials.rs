@@ -1,0 +1,139 @@
+//! Services whose snapshots are tried in a spare.
+
+use super::deploys::{edition, following};
+use super::divergence::{NOW, add, open, sets};
+use super::*;
+use crate::recognise::is_pair_snapshot;
+
+const SOON: u64 = NOW + 1000;
+
+fn tried(number: u32) -> Counter {
+    Counter {
+        has_spare: true,
+        ..edition(number)
+    }
+}
+
+fn saved(mut effects: Vec<Effect>) -> Fed {
+    let Some(Effect::Save { snapshot }) = effects.pop() else {
+        panic!("it saves no snapshot");
+    };
+    assert!(is_pair_snapshot(&snapshot, snapshot.len() as u64));
+    Fed::Snapshot(snapshot)
+}
+
+/// The first primary of a pair, and its region with one batch and a fingerprint.
+fn served(counter: Counter) -> (Node<Counter>, Vec<Fed>) {
+    let mut primary = Node::new(counter, limits());
+    let mut region = vec![saved(open(&mut primary, vec![]))];
+    region.extend(sets(primary.handle(at(NOW), Event::Saved { journal: EMPTY })));
+    region.extend(sets(add(&mut primary)));
+    region.extend(sets(primary.handle(at(NOW), Event::FingerprintDue)));
+    (primary, region)
+}
+
+#[test]
+fn code_that_cannot_load_the_present_state_never_becomes_a_backup() {
+    let (mut primary, _) = served(tried(1));
+    assert_eq!(primary.handle(at(SOON - 1), Event::Tick), []);
+    let region = [saved(primary.handle(at(SOON), Event::Tick))];
+    let backup = following(
+        Counter {
+            unreadable: Some(1),
+            ..tried(2)
+        },
+        &region,
+    );
+    assert!(backup.stopped().is_some_and(|why| why.contains("unreadable")));
+    primary.handle(at(SOON), Event::Saved { journal: EMPTY });
+    assert!(!primary.wants_refresh(at(2 * NOW)), "an idle pair saves nothing");
+}
+
+#[test]
+fn a_frozen_state_is_tried_by_the_thread_that_saves_it() {
+    let (mut primary, _) = served(Counter {
+        unreadable: Some(1),
+        freezes: true,
+        ..tried(1)
+    });
+    assert_eq!(primary.handle(at(SOON), Event::Tick), [Effect::SaveFrozen]);
+    let measured = primary.take_frozen().expect("a state").measure();
+    let why = measured.expect_err("it does not restore").to_string();
+    primary.handle(at(SOON), Event::SaveFailed { why });
+    add(&mut primary);
+    primary.handle(at(SOON), Event::FingerprintDue);
+    assert!(
+        primary
+            .snapshot_failure()
+            .is_some_and(|why| why.contains("unreadable"))
+    );
+    assert_eq!(primary.handle(at(SOON + 2000), Event::Tick), [Effect::SaveFrozen]);
+}
+
+#[test]
+fn one_edition_refuses_another_state_but_not_another_snapshot_of_the_same() {
+    let (_, region) = served(tried(1));
+    assert!(!following(tried(1), &region).replica().replay().is_in_doubt());
+    assert!(
+        following(
+            Counter {
+                hidden_skew: 1,
+                ..tried(1)
+            },
+            &region
+        )
+        .must_not_serve()
+    );
+    assert!(
+        !following(
+            Counter {
+                padding: 1,
+                ..tried(1)
+            },
+            &region
+        )
+        .must_not_serve()
+    );
+}
+
+#[test]
+fn a_pair_that_began_without_trials_only_warns_of_another_state() {
+    let mut first = Node::new(edition(1), limits());
+    let mut primary = Node::new(tried(1), limits());
+    open(&mut primary, sets(open(&mut first, vec![])));
+    let mut region = vec![saved(primary.handle(at(SOON), Event::Tick))];
+    region.extend(sets(add(&mut primary)));
+    region.extend(sets(primary.handle(at(SOON), Event::FingerprintDue)));
+    let backup = following(
+        Counter {
+            hidden_skew: 1,
+            ..tried(1)
+        },
+        &region,
+    );
+    assert!(backup.replica().replay().is_in_doubt() && !backup.must_not_serve());
+}
+
+#[test]
+fn an_opaque_state_that_other_code_shortens_is_set_aside() {
+    let (primary, _) = served(Counter {
+        padding: 2,
+        ..tried(1)
+    });
+    for (number, padding, dropped) in [(2, 0, Some(b"1 1  ".to_vec())), (2, 3, None), (1, 0, None)] {
+        let mut next = Node::new(
+            Counter {
+                padding,
+                ..tried(number)
+            },
+            limits(),
+        );
+        open(&mut next, vec![Fed::Snapshot(primary.replica().snapshot())]);
+        assert_eq!(next.take_dropped().map(|it| it.state), dropped);
+        assert_eq!(
+            next.role() == Role::Primary,
+            number == 1,
+            "other code saves first"
+        );
+    }
+}

@@ -1,0 +1,64 @@
+//! Keeps a state of which this member's code drops a part, in a region of its own.
+//!
+//! A refusal to serve would forbid every rollback, and every deploy that removes a field.
+
+use std::time::{Duration, Instant};
+
+use outlive::{Content, Declaration, Error, OpenOptions, RegionSpec, Session};
+
+use crate::basis::Dropped;
+
+/// Room for the region's head and its unused journal.
+const OVERHEAD_BYTES: u64 = 256 << 10;
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// A state that was set aside, or could not be.
+#[derive(Clone, Debug)]
+pub(super) struct SetAside {
+    pub(super) warning: String,
+    region: Option<String>,
+    looked_at: Instant,
+}
+
+impl SetAside {
+    pub(super) fn save(session: &Session, pair: &str, generation: u64, dropped: Dropped) -> Self {
+        let name = format!("{pair}.before-{generation}");
+        let written = write(session, pair, &name, dropped.state);
+        let rest = match &written {
+            Ok(()) => format!(
+                "`outlive load {name}` prints that state, and `outlive region rm {name}` ends this warning"
+            ),
+            Err(error) => format!("That state could not be set aside, so only a backup has it: {error}"),
+        };
+        Self {
+            warning: format!(
+                "its code has dropped {} of the previous code's state. {rest}",
+                dropped.what
+            ),
+            region: written.is_ok().then_some(name),
+            looked_at: Instant::now(),
+        }
+    }
+
+    /// The region, if it is time to ask whether an operator has removed it.
+    pub(super) fn due_region(&mut self) -> Option<String> {
+        if self.looked_at.elapsed() < LOOK_EVERY {
+            return None;
+        }
+        self.looked_at = Instant::now();
+        self.region.clone()
+    }
+}
+
+/// The region gets the rights of the pair's own.
+fn write(session: &Session, pair: &str, name: &str, state: Vec<u8>) -> Result<(), Error> {
+    let original = session.describe(pair)?;
+    let slot_bytes = (state.len() as u64).next_multiple_of(4096);
+    let mut spec = RegionSpec::checkpoint(2 * slot_bytes + OVERHEAD_BYTES).max_snapshot(slot_bytes);
+    (spec.owners, spec.readers) = (original.may_own, original.may_read);
+    let session = session.declaring(Declaration::of(Content::Checkpoints));
+    session.create(name, &spec)?;
+    let primary = session.primary(name, &OpenOptions::default())?;
+    primary.save(state)?.wait()?;
+    primary.close()
+}
