@@ -236,7 +236,7 @@ impl<'a> Target<'a> {
             return Ok(done.into_iter().map(|it| (it.name.clone(), it)).collect());
         };
         let origin = if other.purpose.restore_mark == 0 {
-            ""
+            " (if services have started too early, stop them, and delete their regions with `outlive region rm`)"
         } else {
             " from another backup or another --at (to start over, delete its regions with `outlive region rm`)"
         };

@@ -166,8 +166,16 @@ impl Plan<'_> {
         let mut stored = state
             .heads
             .values()
-            .filter(|head| head.presence.removed_ms.is_none());
-        match stored.find(|head| head.current.is_some() && !names.contains(&head.name)) {
+            .filter(|head| head.presence.removed_ms.is_none() && head.current.is_some())
+            .peekable();
+        // Services that start on a new site create empty regions with the same names.
+        let is_restored = regions.iter().any(|region| region.purpose.restore_mark != 0);
+        let is_unrelated = self.is_site() && !is_restored && stored.peek().is_some();
+        match stored.find(|head| !names.contains(&head.name)) {
+            None if is_unrelated => Err(Error::Refused(format!(
+                "no region of this site comes from `outlive restore --all`, so the backup in {} was not taken over: restore it first, or back up to a new place",
+                self.store.name()
+            ))),
             None => Ok(()),
             Some(head) => Err(Error::Refused(format!(
                 "this site lacks region {} of the backup in {}, so nothing was taken over: finish `outlive restore --all` first; to go on without that region, create an empty one of its name, or back up to a new place",

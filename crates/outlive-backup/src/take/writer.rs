@@ -172,10 +172,12 @@ impl<'a> Writer<'a> {
             }
             let saved = tail.track.newest;
             tail.begin(why)?;
-            if why == Break::OtherRegion && was_known && tail.has_inherited(saved)? {
+            let is_heir = why == Break::OtherRegion && was_known && tail.has_inherited(saved)?;
+            if is_heir {
                 self.head.presence.note_heir(tail.track.chain.region);
             }
             match why {
+                Break::OtherRegion if is_heir && self.ledger.plan.is_site() => {}
                 Break::OtherRegion if was_known => self.teller()(Event::Replaced),
                 Break::Diverged if was_known => self.teller()(Event::WentBack),
                 _ => {}
@@ -209,7 +211,10 @@ impl<'a> Writer<'a> {
             if before_ms > 0 && before_ms + 1 < after_ms {
                 self.head.lost.push((before_ms + 1, after_ms - 1));
                 self.head.lost.sort_unstable();
-                self.teller()(Event::Gap(before_ms, after_ms));
+                // The gap before a new history is told with its first span.
+                if after_ms > self.tails[at].track.chain.since_ms {
+                    self.teller()(Event::Gap(before_ms, after_ms));
+                }
             }
         }
     }

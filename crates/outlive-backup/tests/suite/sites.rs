@@ -266,6 +266,12 @@ fn a_place_holds_one_region_or_one_site() {
     plan.takes_over = true;
     assert!(plan.once().unwrap_err().to_string().contains("lacks region shop"));
     other.add(NAME);
+    assert!(plan.once().unwrap_err().to_string().contains("restore it first"));
+    let restored = outlive_proto::v1::RegionPurpose {
+        restore_mark: 7,
+        ..Default::default()
+    };
+    other.session.restore_purpose(NAME, restored).unwrap();
     plan.once().unwrap();
     other.back_up_all().unwrap();
     assert!(matches!(site.back_up_all(), Err(Error::Refused(_))));

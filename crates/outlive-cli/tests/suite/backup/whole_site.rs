@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::UNIX_EPOCH;
 
-use outlive::{Context, PurposeView, Session};
+use outlive::group::Group;
+use outlive::{Context, PurposeView, SaveOptions, Session};
 use outlive_server::health::Kind;
 use serde_json::{Value, json};
 
@@ -322,4 +323,57 @@ fn a_job_that_stops_is_missed_and_forgotten_apart_from_the_others() {
         .iter()
         .map(|it| it["max_age_s"].as_u64());
     assert_eq!(Vec::from_iter(allowed), [Some(3600), None]);
+}
+
+#[test]
+fn ranks_return_with_their_site_and_the_backup_continues() {
+    let (out, lost, new) = (Outside::new(), &World::new(), &World::new());
+    let _servers = [lost.serve(), new.serve()];
+    let [before, after] = [lost, new]
+        .map(|site| Session::connect(&Context::load(&site.path("context.json")).unwrap()).unwrap());
+    let step = |session: &Session, step: u8| {
+        let group = Group::new(session, "job");
+        let mut coordinator = group.coordinator().unwrap();
+        let shards = [0, 1].map(|rank| group.member(rank.into()).save([vec![step, rank].into()]).unwrap());
+        coordinator.commit(shards.into(), [step]).unwrap();
+    };
+    step(&before, 7);
+    for (rank, name) in ["run", "run+rank1"].into_iter().enumerate() {
+        lost.create_small(name);
+        let primary = before.primary(name, &outlive::OpenOptions::default()).unwrap();
+        let options = SaveOptions::default().label(format!("step 1, rank {rank} of 2, save 0-ab"));
+        primary
+            .save_with([name.into()], &options)
+            .unwrap()
+            .wait()
+            .unwrap();
+        primary.close().unwrap();
+    }
+    out.ok(lost, BACK_UP);
+    let names = ["job", "job.0", "job.1", "run", "run+rank1"];
+    for result in ["restored", "restored_earlier"] {
+        assert_eq!(
+            results(&out.ok(new, &format!("--json {RESTORE}"))),
+            Value::from_iter(names.map(|name| (name, result)))
+        );
+    }
+    for name in names {
+        assert_eq!(settings(new, name), settings(lost, name), "{name}");
+    }
+    assert_eq!(new.ok(&["load", "run+rank1"]), b"run+rank1");
+    let manifest = Group::new(&after, "job").manifest().unwrap().unwrap();
+    let (shard, mut bytes) = (&manifest.shards[1], [0; 2]);
+    after
+        .backup(&shard.region)
+        .unwrap()
+        .read_range(shard.sequence, 0, &mut bytes)
+        .unwrap();
+    assert_eq!(bytes, [7, 1]);
+
+    step(&after, 8);
+    let said = out.ok(new, &format!("{BACK_UP} --take-over")).stderr;
+    assert!(
+        !said.contains("another region") && said.matches("has a gap").count() == 2,
+        "{said}"
+    );
 }
