@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use outlive::{RegionView, WHOLE_SITE};
 use outlive_backup::{Describer, Error, Event, Plan, Scope, Store, Summary};
-use outlive_server::daemon::service;
+use outlive_server::daemon::{process, service};
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
@@ -122,6 +122,8 @@ impl Backup {
     }
 
     fn take(&self, invocation: &Invocation, store: &Store) -> Result<(), Failure> {
+        // A follower keeps two descriptors open for each region.
+        process::allow_open_files();
         let accident = watch_for_accident()?;
         if self.follow {
             crate::spool::start();
