@@ -85,7 +85,11 @@ impl Description {
                 ..Self::default()
             });
         };
-        let bytes = contents.description(at_ms.map(|at_ms| at_ms.max(known.from_ms).min(known.until_ms)))?;
+        let bytes = contents.description(at_ms.map(|at_ms| at_ms.max(known.from_ms).min(known.until_ms)));
+        let bytes = bytes.map_err(|error| match error {
+Error::Damaged(what) => Error::Damaged(format!("{what}; it has only settings and identities, so the regions that `outlive backup verify` lists can be restored by name")),
+error => error,
+})?;
         // The parser's message may quote the key.
         serde_json::from_slice(&bytes)
             .map_err(|_| Error::Damaged("the site's description cannot be understood".to_owned()))

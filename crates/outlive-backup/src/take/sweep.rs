@@ -89,13 +89,14 @@ impl Checked {
     /// Fails while a kept time is known to be damaged.
     pub(super) fn verdict(&self) -> Result<()> {
         self.damaged.last().map_or(Ok(()), |(_, what)| Err(Error::Damaged(format!(
-"{what}; `outlive backup verify` lists the times that are whole: put the object back, let the others expire with --keep-for, or back up to a new place"
+"{what}; no old data is deleted meanwhile, and `outlive backup verify` lists the times that are whole: put the object back, let the others expire with --keep-for, or back up to a new place"
 ))))
     }
 }
 
 impl Sweep {
-    /// Removes nothing from a damaged backup, so that it can be mended by hand.
+    /// Removes nothing from a damaged backup: a damaged index hides which objects are needed, and
+    /// their names do not tell their regions.
     pub(super) fn run(&self, store: &Store, is_first: bool) -> Result<Swept> {
         let State {
             root, heads, loose, ..

@@ -31,6 +31,7 @@ impl ChangeKey {
         let new = backup_store::read_key(&self.new_key_file)?;
         let store = backup_store::open(&self.place, present, invocation)?;
         outlive_backup::change_key(&store, &new)?;
+        invocation.output.warn("the old key still works with an earlier copy of the folder `keys`, which a versioned bucket keeps: if that key has leaked, begin a new backup in a new place");
         invocation.output.result(&json!({"target": store.name()}), || {
             format!(
                 "changed the key of {}: give the new one to every job and service that backs up there",
