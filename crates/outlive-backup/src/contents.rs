@@ -141,6 +141,12 @@ impl Catalog {
     }
 }
 
+/// The first time of a region that has not expired by now. `None` if all have. A reader that misses
+/// an object tells expiry from damage by this.
+pub(crate) fn now_kept_from_ms(store: &Store, name: &str) -> Result<Option<u64>> {
+    Ok(Contents::read(store)?.region(name).ok().map(|it| it.kept_from_ms))
+}
+
 pub(crate) fn description_at(store: &Store, site: &Head, at_ms: u64) -> Result<Option<Vec<u8>>> {
     let entry = index::last_from(store, &site.earlier, at_ms)?;
     entry.map(|entry| read_description(store, entry)).transpose()

@@ -6,13 +6,14 @@ use std::ops::ControlFlow;
 
 use outlive_directory::{changes, has_changes};
 
+use crate::contents::now_kept_from_ms;
 use crate::format::frame::Kind;
 use crate::format::layer::{self, BLOCK_BYTES};
 use crate::format::{Content, Id, Span, Stripe};
 use crate::places::Places;
 use crate::source::journal_bytes;
 use crate::store::{index, stripes};
-use crate::{Catalog, Contents, Error, Progress, Result, Store, Stretch};
+use crate::{Catalog, Error, Progress, Result, Store, Stretch};
 
 /// The result of [`verify`].
 #[derive(Debug, Default)]
@@ -50,7 +51,8 @@ pub fn verify(catalog: &Catalog, progress: Progress<'_>) -> Result<Verified> {
     for (from_ms, until_ms, span) in earlier.chain([(current.from_ms, current.until_ms, Ok(current))]) {
         match span.and_then(|span| check.span(&span)) {
             Ok(()) => catalog.add_span(&mut verified.whole, from_ms, until_ms),
-            Err(Error::Damaged(_)) if has_expired(catalog, until_ms)? => {}
+            Err(Error::Damaged(_))
+                if now_kept_from_ms(store, catalog.name())?.is_none_or(|ms| ms > until_ms) => {}
             Err(Error::Damaged(what)) => verified.damaged.push((Stretch { from_ms, until_ms }, what)),
             Err(error) => return Err(error),
         }
@@ -62,12 +64,6 @@ pub fn verify(catalog: &Catalog, progress: Progress<'_>) -> Result<Verified> {
     }
     verified.bytes = bytes.get();
     Ok(verified)
-}
-
-/// Whether a time has expired since the catalog was read.
-fn has_expired(catalog: &Catalog, at_ms: u64) -> Result<bool> {
-    let now = Contents::read(&catalog.store)?.region(catalog.name()).ok();
-    Ok(now.is_none_or(|now| now.kept_from_ms > at_ms))
 }
 
 struct Check<'a> {

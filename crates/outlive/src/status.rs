@@ -233,6 +233,8 @@ pub struct StatusView {
     pub archives: Vec<ArchiveView>,
     /// For administrators: what is expected of the backup of the whole site.
     pub site_purpose: PurposeView,
+    /// Whether `outlive restore --all` has begun on this site, and has not ended.
+    pub is_restoring: bool,
     /// The active manager's build. A manager of release 0.1.0 reports no builds.
     pub build: Option<BuildView>,
     /// The site's [format level](crate::Session::format_level), for display.
@@ -482,6 +484,10 @@ impl From<v1::StatusResponse> for StatusView {
             }),
             managers: answer.managers.map(ManagersView::from),
             archives: answer.archives.into_iter().map(ArchiveView::from).collect(),
+            is_restoring: answer
+                .site_purpose
+                .as_ref()
+                .is_some_and(|it| it.restore_mark != 0),
             site_purpose: answer.site_purpose.unwrap_or_default().into(),
             certificates: answer.certificates.into_iter().map(ExpiryView::from).collect(),
             trust_faults: answer.trust_faults.into_iter().map(TrustFault::from).collect(),

@@ -14,11 +14,12 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use outlive_directory::FileId;
 
+use crate::contents::now_kept_from_ms;
 use crate::format::{Content, Entry, Image, Part, Set, Span};
 use crate::places::{Chunk, Places};
 use crate::source::journal_bytes;
 use crate::store::{index, stripes};
-use crate::{Catalog, Contents, Error, Progress, Result, Store};
+use crate::{Catalog, Error, Progress, Result, Store};
 
 /// One moment of a backup.
 pub struct Restore {
@@ -183,10 +184,10 @@ impl Restore {
     /// Tells damage from the removal of a span that has expired during the restore.
     fn explain(&self, error: Error) -> Error {
         let Error::Damaged(what) = error else { return error };
-        match Contents::read(&self.store).and_then(|it| it.region(&self.name)) {
-            Ok(now) if now.kept_from_ms > self.at_ms => Error::NoSuchTime {
+        match now_kept_from_ms(&self.store, &self.name) {
+            Ok(Some(from_ms)) if from_ms > self.at_ms => Error::NoSuchTime {
                 before_ms: None,
-                after_ms: Some(now.kept_from_ms),
+                after_ms: Some(from_ms),
             },
             _ => Error::Damaged(format!(
                 "{what}; `outlive backup verify` lists the times that are whole"

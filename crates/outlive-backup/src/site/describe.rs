@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use outlive::{AccessRight, BackupOptions, IdentityView, RegionId, RegionKind, RegionView, Session};
 use outlive_identity::{Party, SigningRequest};
-use outlive_proto::{formats, v1};
+use outlive_proto::v1;
 
 use super::description::{Deputy, Description, Identity, Layout, Settings};
-use crate::{Error, Result, Store, lock};
+use crate::{Result, Store, lock, require_format_2};
 
 /// Describes a site again and again, with equal bytes while it does not change.
 pub struct Describer<'a> {
@@ -32,15 +32,9 @@ impl<'a> Describer<'a> {
     /// For a backup in `store`. `warn` is told once of each region that is not stored whole.
     ///
     /// # Errors
-    /// [`Error::Region`] unless the session is an administrator's; [`Error::Refused`] during an
-    /// upgrade.
+    /// Unless the session is an administrator's, and the site's upgrade is finished.
     pub fn new(session: &'a Session, store: &Store, warn: &'a (dyn Fn(&str) + Sync)) -> Result<Self> {
-        formats::require(
-            session.format_level()?,
-            formats::PURPOSES,
-            "a backup of the whole site",
-        )
-        .map_err(|error| Error::Refused(error.message))?;
+        require_format_2(session, "a backup of the whole site")?;
         session.describe_site(&[])?;
         Ok(Self {
             session,
@@ -54,7 +48,7 @@ impl<'a> Describer<'a> {
     /// Describes the site that has these regions, and makes this identity a reader of each.
     ///
     /// # Errors
-    /// [`Error::Region`].
+    /// Those of the site.
     pub fn site(&self, regions: &[RegionView]) -> Result<Vec<u8>> {
         let (site, mut known) = (self.session.describe_site(&[])?, lock(&self.known));
         let mut description = Description {

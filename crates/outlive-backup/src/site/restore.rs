@@ -11,7 +11,7 @@ use outlive_proto::v1::RegionPurpose;
 
 use super::description::{Description, Settings};
 use crate::restore::Staging;
-use crate::{Contents, Error, Progress, Restore, Restored, Result, family};
+use crate::{Contents, Error, Progress, Restore, Restored, Result, family, require_format_2};
 
 /// Hosts that a mirrored region needs, since a third one votes.
 const MIRROR_HOSTS: usize = 3;
@@ -131,12 +131,7 @@ impl<'a> Target<'a> {
         at_ms: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<BTreeMap<String, Result<Outcome>>> {
-        formats::require(
-            self.format_level,
-            formats::PURPOSES,
-            "the restore of a whole site",
-        )
-        .map_err(|error| Error::Refused(error.message))?;
+        require_format_2(self.session, "the restore of a whole site")?;
         self.session.describe_site(&[])?;
         let regions = self.regions_at(at_ms)?;
         let done = self.done(&regions, at_ms)?;

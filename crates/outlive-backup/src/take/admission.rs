@@ -5,17 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outlive::RegionKind;
-use outlive_proto::formats;
 
 use super::{Plan, Scope, millis, retention, roster};
 use crate::format::Head;
 use crate::format::commit::{Format, Root, State};
 use crate::store::folder;
 use crate::store::heads::MOST_SKEW_MS;
-use crate::{Error, Result, now_ms};
+use crate::{Error, LEVEL_OF_FORMAT_2, Result, now_ms, require_format_2};
 
-/// The format level of a site from which new backups have format 2.
-const LEVEL_OF_FORMAT_2: u32 = 2;
 /// Units by which a commit names its site. The most recently seen ones stay.
 const MOST_UNITS: usize = 32;
 
@@ -70,18 +67,18 @@ impl Plan<'_> {
                 self.store.name()
             )));
         }
-        if self.takes_over && self.session.status()?.site_purpose.restore_mark != 0 {
+        if self.takes_over && self.session.status()?.is_restoring {
             return Err(Error::Refused(
                 "the restore of this site has not ended: repeat `outlive restore --all` before --take-over"
                     .to_owned(),
             ));
         }
         if self.store.is_encrypted() {
-            self.require_format_2("an encrypted backup")?;
+            require_format_2(self.session, "an encrypted backup")?;
         }
         match self.scope {
             Scope::Site(describe) => {
-                self.require_format_2("a backup of the whole site")?;
+                require_format_2(self.session, "a backup of the whole site")?;
                 describe(&roster::regions(self.session)?).map(drop)
             }
             Scope::Region(name) if self.session.describe(name)?.kind == RegionKind::Raw => {
@@ -123,7 +120,7 @@ impl Plan<'_> {
                 return Err(self.other_site());
             }
             if is_used && state.format == Format::Two {
-                self.require_format_2("continuing this backup")?;
+                require_format_2(self.session, "continuing this backup")?;
             }
             self.require_restored(state)?;
             disown(state);
@@ -154,7 +151,7 @@ impl Plan<'_> {
 
     pub(super) fn other_site(&self) -> Error {
         Error::Refused(format!(
-            "the backup in {} belongs to another site: give each site a place of its own or, if this site replaces that one for good, restore the backup here and then run this once with --take-over",
+            "the backup in {} belongs to another site: give each site a place of its own or, if this site permanently replaces that one, restore the backup here and then run this once with --take-over",
             self.store.name()
         ))
     }
@@ -183,11 +180,6 @@ impl Plan<'_> {
                 self.store.name()
             ))),
         }
-    }
-
-    fn require_format_2(&self, feature: &str) -> Result<()> {
-        formats::require(self.session.format_level()?, LEVEL_OF_FORMAT_2, feature)
-            .map_err(|error| Error::Refused(error.message))
     }
 }
 

@@ -64,7 +64,9 @@ fn called(name: &str) -> &str {
 
 pub(super) fn unfinished_restore(status: &StatusView) -> Option<Problem> {
     let text = "`outlive restore --all` has not ended, so regions and identities may be missing";
-    (status.site_purpose.restore_mark != 0).then(|| Problem::new(Kind::Restoring, &[], text.to_owned()))
+    status
+        .is_restoring
+        .then(|| Problem::new(Kind::Restoring, &[], text.to_owned()))
 }
 
 /// The regions that have lost commits, according to their backups.
