@@ -87,7 +87,7 @@ impl Catalog {
         })
     }
 
-    /// If the region of this moment, or else the newest one, was made anew: the last time of the
+    /// If the region of this moment, or else the newest one, was recreated: the last time of the
     /// region that had its name before, and whose data it may lack.
     ///
     /// # Errors

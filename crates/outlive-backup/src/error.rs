@@ -128,7 +128,7 @@ pub enum KeyError {
     Lost,
     /// An envelope holds the data key of another backup.
     #[error(
-        "keys/1 or keys/2 belongs to another backup now: unless this place was begun anew, put the right ones back"
+        "keys/1 or keys/2 belongs to another backup now: unless a new backup was begun in this place, put the right ones back"
     )]
     Replaced,
 }

@@ -95,7 +95,7 @@ pub(crate) fn create(store: &Store) -> Result<()> {
                 )
                 .await?;
         }
-        keys.mend(requests).await.map(drop)
+        keys.repair_envelopes(requests).await.map(drop)
     })
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn create(store: &Store) -> Result<()> {
 pub(crate) fn keep(store: &Store) -> Result<()> {
     let requests = &store.objects().requests;
     if let Some(keys) = store.objects().keys.get() {
-        for path in store.wait(keys.mend(requests))? {
+        for path in store.wait(keys.repair_envelopes(requests))? {
             tracing::error!(
                 "{path} in {} was missing or damaged, and is stored again",
                 store.name()
@@ -163,7 +163,7 @@ impl Keys {
     }
 
     /// Returns the copies that it has written.
-    async fn mend(&self, requests: &Requests) -> Result<Vec<&'static str>> {
+    async fn repair_envelopes(&self, requests: &Requests) -> Result<Vec<&'static str>> {
         let (cipher, seen) = self.unlocked(requests).await?;
         let stored = envelopes(requests).await?;
         if is_replaced(&seen, &stored) {

@@ -79,7 +79,7 @@ impl Uploads {
     }
 
     /// Returns an id that parts the stored objects so far from all later ones.
-    pub(crate) fn begin_anew(&mut self) -> Id {
+    pub(crate) fn begin_new_packs(&mut self) -> Id {
         self.packs = (Id::NONE, Id::NONE);
         self.outbox.next_id()
     }

@@ -43,8 +43,8 @@ impl Clock {
     }
 }
 
-/// Refuses a clock that differs from the manager's: the backup would list states at wrong times for
-/// good. Returns whether the manager has told its time, which one of an earlier release does not.
+/// Refuses a clock that differs from the manager's: the backup would keep states under wrong times.
+/// Returns whether the manager has told its time, which one of an earlier release does not.
 fn check(plan: &Plan<'_>, asked_ms: u64) -> Result<bool> {
     let Ok(told_ms) = plan
         .session

@@ -118,7 +118,7 @@ pub enum Event {
     WentBack,
     /// An older snapshot is left out, since it is damaged as the text says.
     Skipped(String),
-    /// The stored state is damaged as the text says, so all of it is copied anew.
+    /// The stored state is damaged as the text says, so all of it is copied again.
     Renewing(String),
     /// The manager takes no reports, for this reason.
     Unheard(String),

@@ -170,7 +170,7 @@ impl Report {
     pub(super) fn note(&self, name: &str, error: &Error) {
         let mut failure = with_causes(error);
         if let Error::Region(outlive::Error::NoSuchRegion { .. }) = error {
-            failure += "; if it was made anew, this identity needs `outlive region grant` again";
+            failure += "; if it was recreated, this identity needs `outlive region grant` again";
         }
         self.facts().failures.insert(name.to_owned(), failure);
     }

@@ -119,13 +119,13 @@ impl<'a> Writer<'a> {
         self.ledger.publish(&mut self.head, drafts, &mut self.uploads)
     }
 
-    /// If a sweep has found the present state damaged, the next rounds copy all of it anew.
+    /// If a sweep has found the present state damaged, the next rounds copy all of it again.
     fn heed_damage(&mut self) {
         let damage = self.ledger.take_damage(self.name);
         if let Some((_, what)) = damage.filter(|(id, _)| *id >= self.trusted_from) {
             self.teller()(Event::Renewing(what));
             (self.capture, self.images) = Default::default();
-            self.trusted_from = self.uploads.begin_anew();
+            self.trusted_from = self.uploads.begin_new_packs();
             self.tails.iter_mut().for_each(|tail| tail.must_begin = true);
         }
     }

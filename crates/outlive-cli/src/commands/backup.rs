@@ -33,11 +33,8 @@ const SITE: &str = "the site";
 /// Only what has changed is sent, compressed. With --follow, `outlive restore` reaches every
 /// commit. Without it, commits that a region overwrites between two runs cannot be restored.
 ///
-/// If two of these commands have the same target, the one that started later writes. An earlier one
-/// with --follow waits until the later one exits or falls silent.
-///
-/// Missing objects are noticed at the start, regularly and at the end, and all objects are
-/// reread once a week. If the newest stored state is damaged, it is copied again.
+/// Of two commands with the same target, the later one writes, and an earlier one with --follow
+/// stands by. Stored objects are reread once a week, and a damaged newest state is copied again.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
@@ -174,8 +171,7 @@ impl Backup {
     }
 }
 
-/// A reboot or a lost terminal ends a follower as Ctrl-C does, but nobody has decided to do without
-/// the backup. Its next start may fail before it can report anything.
+/// Only Ctrl-C retires a follower. After a reboot or a lost terminal, the status must miss it.
 fn watch_for_accident() -> Result<impl FnOnce() -> Option<String>, Failure> {
     let has_come = Arc::new(AtomicBool::new(false));
     for signal in ending_signals().filter(|signal| *signal != SIGINT) {
@@ -229,7 +225,7 @@ impl Printer<'_> {
             }
             Event::Skipped(why) => format!("an older snapshot{of} is left out: {why}"),
             Event::Renewing(what) => {
-                format!("the backup is damaged ({what}), so all of {name} is copied anew")
+                format!("the backup is damaged ({what}), so all of {name} is copied again")
             }
             Event::Unheard(why) => format!("the manager takes no reports for `outlive status`: {why}"),
             Event::StandingBy => {

@@ -83,7 +83,7 @@ impl RestoreCommand {
         let warn = |text: &str| bar.suspend(|| invocation.output.warn(text));
         self.warn_of_doubts(catalog, warn);
         if self.at.is_none() && contents.was_empty(catalog.name(), None) {
-            warn("the region was made anew and is empty, so this is the last state of the one before");
+            warn("the region was recreated and is empty, so this is the last state of the one before");
         }
         let name = self.name.as_deref().unwrap_or(catalog.name());
         let restored = match &self.into {

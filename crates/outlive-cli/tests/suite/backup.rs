@@ -173,7 +173,7 @@ fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
     writer.signal(Signal::TERM);
     assert_eq!(writer.wait(), 11);
     let renewed = world.run(&["backup", "shop", "--to", place]);
-    assert!(renewed.code == 11 && renewed.stderr.contains("copied anew"));
+    assert!(renewed.code == 11 && renewed.stderr.contains("copied again"));
     world.fails(&["backup", "shop", "--to", place], 11, "is missing");
     assert!(server.scrape().contains("outlive_problem{kind=\"backup_old\""));
 }

@@ -191,7 +191,7 @@ impl Listed {
             catalog
                 .removed_ms()
                 .map(|at_ms| format!("removed at {}", time(at_ms))),
-            replaced.map(|at_ms| format!("made anew after {}", time(at_ms))),
+            replaced.map(|at_ms| format!("recreated after {}", time(at_ms))),
             contents
                 .was_empty(catalog.name(), None)
                 .then(|| "empty since then".to_owned()),

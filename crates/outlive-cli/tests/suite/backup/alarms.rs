@@ -123,7 +123,7 @@ fn a_follower_finds_objects_that_were_cut_and_copies_the_state_anew() {
         fs::write(&object, &fs::read(&object).unwrap()[..30]).unwrap();
     }
     let _follower = following(&world, world.command(["--json"]), place, "backup.log");
-    await_log(&world, "backup.log", "copied anew");
+    await_log(&world, "backup.log", "copied again");
     eventually(|| has_alarm(&world, "is damaged"));
     assert!(world.run(&["backup", "ls", place]).stderr.contains("damaged"));
     eventually(|| world.run(&["restore", place, "--as", "again"]).code == 0);
