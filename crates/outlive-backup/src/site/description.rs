@@ -101,6 +101,19 @@ error => error,
 }
 
 impl Contents {
+    /// Of the regions that held data at this time but have only later states: the one whose states
+    /// begin last, with its first time. The whole site cannot be restored before that.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`]; errors of the store.
+    pub fn beginning_after(&self, at_ms: u64) -> Result<Option<(u64, String)>> {
+        let names = Description::at(self, Some(at_ms))?.regions.into_keys();
+        let beginnings = names
+            .filter(|name| !self.was_empty(name, Some(at_ms)))
+            .filter_map(|name| Some((self.region(&name).ok()?.first_ms(), name)));
+        Ok(beginnings.max().filter(|(first_ms, _)| *first_ms > at_ms))
+    }
+
     /// The names of the regions that the site had last, each with whether it is raw.
     ///
     /// # Errors

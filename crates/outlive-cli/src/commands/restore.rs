@@ -107,6 +107,17 @@ impl RestoreCommand {
     }
 
     fn site(&self, contents: &Contents, invocation: &Invocation) -> Result<(), Failure> {
+        if let Some(at_ms) = self.at_ms()
+            && let Some((first_ms, name)) = contents.beginning_after(at_ms)?
+        {
+            let first = time(first_ms.max(contents.described().map_or(0, |it| it.from_ms)));
+            return Err(Failure::new(
+                Exit::NoSuchSet,
+                format!(
+                    "the backup does not have that time of region {name}, so nothing was restored: use --at {first} or later, or restore the other regions by name"
+                ),
+            ));
+        }
         let (session, output) = (invocation.session()?, invocation.output);
         let bar = progress::bytes("restoring", None);
         let warn = |text: &str| bar.suspend(|| output.warn(text));

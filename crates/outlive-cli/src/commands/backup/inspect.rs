@@ -158,19 +158,23 @@ fn list_site(contents: &Contents, store: &Store, output: Output) -> Result<(), F
             },
         );
     }
+    let mut whole = contents.described();
+    // Damage to the first description must not hide the other times.
+    if let Some(whole) = &mut whole
+        && let Ok(Some((first_ms, _))) = contents.beginning_after(whole.from_ms)
+    {
+        whole.from_ms = first_ms;
+    }
     let value = json!({
         "encrypted": store.is_encrypted(),
-        "times": contents.described().iter().map(times).collect::<Vec<_>>(),
+        "times": whole.iter().map(times).collect::<Vec<_>>(),
         "regions": all.iter().map(|(name, it)| it.value(name)).collect::<Vec<_>>(),
     });
     output.result(&value, || {
         let rows = all.iter().map(|(name, it)| it.row(name));
         let rows = table(["region", "content", "from", "until", "gaps", "remarks"], rows);
         let not = if store.is_encrypted() { "" } else { "not " };
-        let whole = contents
-            .described()
-            .map(|it| line("with --all", &it))
-            .unwrap_or_default();
+        let whole = whole.map(|it| line("with --all", &it)).unwrap_or_default();
         format!(
             "backup of a site in {}, {not}encrypted\n{whole}\n{rows}",
             store.name()

@@ -377,3 +377,25 @@ fn ranks_return_with_their_site_and_the_backup_continues() {
         "{said}"
     );
 }
+
+#[test]
+fn a_time_that_has_expired_for_one_region_is_neither_listed_nor_half_restored() {
+    let (out, lost, new) = (Outside::new(), &World::new(), &World::new());
+    let _servers = [lost.serve(), new.serve()];
+    lost.create_small("shop");
+    for state in ["first", "second"] {
+        lost.ok_with_input(&["save", "shop"], state.as_bytes());
+        out.ok(lost, "backup --all --to ~/site --keep-for 0s");
+    }
+    let listed: Value = serde_json::from_str(&out.ok(new, "--json backup ls ~/site").text()).unwrap();
+    let first_ms = listed["times"][0]["from_unix_ms"].as_u64().unwrap();
+    let restore = |ms: u64| format!("restore ~/site --all --at @{}.{:03}", ms / 1000, ms % 1000);
+    out.fails(
+        new,
+        &restore(first_ms - 1),
+        "of region shop, so nothing was restored",
+    );
+    await_ok(new);
+    out.ok(new, &restore(first_ms));
+    assert_eq!(new.ok(&["load", "shop"]), b"second");
+}
