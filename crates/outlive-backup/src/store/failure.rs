@@ -1,6 +1,7 @@
-//! What a failed request to an object store means, and whether it is worth repeating.
+//! What a failed request to a store means, and whether it is worth repeating.
 
 use std::error::Error as StdError;
+use std::io::ErrorKind;
 
 use object_store::RetryError;
 use outlive_proto::with_causes;
@@ -35,7 +36,17 @@ pub(super) fn of_request(error: &object_store::Error) -> Error {
     }
 }
 
-pub(super) fn text(error: &object_store::Error) -> String {
+pub(super) fn of_folder(error: &object_store::Error) -> Error {
+    let advice = match cause::<std::io::Error>(error).map(std::io::Error::kind) {
+        Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            "; make room on the target's disk, or run this once with a shorter --keep-for and --shorten"
+        }
+        _ => "",
+    };
+    Error::Store(text(error) + advice)
+}
+
+fn text(error: &object_store::Error) -> String {
     match error {
         object_store::Error::Generic { source, .. } => with_causes(&**source),
         error => with_causes(error),

@@ -118,7 +118,7 @@ impl Requests {
 
     pub(super) fn failed(&self, error: &object_store::Error) -> Error {
         match self.is_folder {
-            true => Error::Store(failure::text(error)),
+            true => failure::of_folder(error),
             false => failure::of_request(error),
         }
     }
