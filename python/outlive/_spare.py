@@ -44,7 +44,14 @@ def omission(original: object, restored: object) -> str | None:
 
 def _copy(service: object) -> object:
     locks = {id(it): it for it in _attributes(service).values() if isinstance(it, _LOCKS)}
-    return copy.deepcopy(service, locks)
+    spare = copy.deepcopy(service, locks)
+    # Otherwise a trial could change the containers that the serving object has in its class.
+    for base in type(spare).__mro__:
+        for name, value in vars(base).items():
+            is_state = isinstance(value, list | dict | set | deque) and not name.startswith("__")
+            if is_state and getattr(spare, name) is value:
+                vars(spare)[name] = copy.deepcopy(value)
+    return spare
 
 
 def _attributes(value: object) -> dict[str, Any]:

@@ -83,6 +83,7 @@ impl Member {
             is_stable: flag("stable_snapshots", true)?,
             undoes: flag("undo_exceptions", false)?,
             make_spare: spare_factory(py, &state)?,
+            initial: snapshot_of(py, &state).ok(),
             original: None,
             omission: Arc::default(),
             refused: RefCell::default(),
@@ -259,6 +260,8 @@ struct Service {
     is_alike: bool,
     undoes: bool,
     is_stable: bool,
+    /// The snapshot of the first instance.
+    initial: Option<Vec<u8>>,
     /// The `make` of a spare, if the service can have one.
     make_spare: Option<Py<PyAny>>,
     /// In a spare: the state whose snapshot it tries.
@@ -330,6 +333,7 @@ impl outlive_pair::Service for Service {
             make: make.clone_ref(py),
             state: py.None(),
             make_spare: None,
+            initial: None,
             original: Some(self.state.clone_ref(py)),
             omission: Arc::clone(&self.omission),
             refused: RefCell::default(),
@@ -380,27 +384,22 @@ impl outlive_pair::Service for Service {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        Python::attach(|py| {
-            let snapshot = self.state.call_method0(py, "snapshot");
-            let snapshot =
-                snapshot.and_then(|bytes| Ok(bytes.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
-            match snapshot {
-                // Empty bytes stand for the state before the first request.
-                Ok(snapshot) => [&[REPLY], &snapshot[..]].concat(),
-                Err(error) => fail(&error),
-            }
-        })
+        Python::attach(|py| snapshot_of(py, &self.state).unwrap_or_else(|error| fail(&error)))
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         Python::attach(|py| {
             let state = self.make.call0(py)?;
+            // A factory may return the same object again, or one whose state is in its class.
+            if let Some(initial) = &self.initial
+                && snapshot_of(py, &state).ok().as_ref() != Some(initial)
+            {
+                restore_into(py, &state, initial)?;
+            }
             if self.make_spare.is_some() {
                 self.make_spare = spare_factory(py, &state)?;
             }
-            if let [_, snapshot @ ..] = snapshot {
-                state.call_method1(py, "restore", (PyBytes::new(py, snapshot),))?;
-            }
+            restore_into(py, &state, snapshot)?;
             if let Some(original) = &self.original {
                 let omission = py.import(SPARE)?.call_method1("omission", (original, &state))?;
                 *lock(&self.omission) = omission.extract()?;
@@ -410,6 +409,19 @@ impl outlive_pair::Service for Service {
         })
         .map_err(|error: PyErr| RestoreError::new(error))
     }
+}
+
+/// It begins with a byte of its own, because no bytes stand for the state before the first request.
+fn snapshot_of(py: Python<'_>, state: &Py<PyAny>) -> PyResult<Vec<u8>> {
+    let snapshot = state.call_method0(py, "snapshot")?;
+    Ok([&[REPLY], snapshot.bind(py).cast::<PyBytes>()?.as_bytes()].concat())
+}
+
+fn restore_into(py: Python<'_>, state: &Py<PyAny>, snapshot: &[u8]) -> PyResult<()> {
+    if let [_, snapshot @ ..] = snapshot {
+        state.call_method1(py, "restore", (PyBytes::new(py, snapshot),))?;
+    }
+    Ok(())
 }
 
 fn spare_factory(py: Python<'_>, initial: &Py<PyAny>) -> PyResult<Option<Py<PyAny>>> {

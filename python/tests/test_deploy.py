@@ -352,3 +352,20 @@ def test_a_timestamp_in_snapshots_is_no_difference(join, caplog):
         primary.call(b"5").wait()
     backup.leave().wait()
     assert not caplog.text
+
+
+def test_state_that_instances_share_is_not_changed_twice(join):
+    class Shared(Shop):
+        undo_exceptions = True
+        fields = ("items",)
+        items = []  # noqa: RUF012
+
+        def apply(self, request, at):
+            self.items.append(int(request))
+            return repr(self.items).encode()
+
+    member = join(Shared, "primary")
+    member.call(b"1").wait()
+    with pytest.raises(outlive.ServiceError):
+        member.call(b"one").wait()
+    assert member.call(b"2").wait() == b"[1, 2]"

@@ -24,7 +24,7 @@ impl<S: Service> Node<S> {
         let advice = if replay.is_alike() {
             "The service declares that its editions replay alike, so a switchover would fail too"
         } else if replay.is_foreign() {
-            "`outlive switchover` and a clean stop of the primary still work. Finish the deploy, so that all members run the same code"
+            "It needs the primary's final snapshot, so finish the deploy with `outlive switchover`. Do not stop a primary that cannot write a snapshot"
         } else {
             "Give the members the same settings, change nothing in queries, and make `apply` deterministic (the order of a set or hash map may differ between processes)"
         };

@@ -150,8 +150,9 @@ impl<S: Service> Core<S> {
         let failure = self.node.snapshot_failure();
         let dropped = replica.basis.dropped.as_ref();
         let findings = [
-            failure
-                .map(|why| format!("it cannot write a snapshot, without which the journal fills up: {why}")),
+            failure.map(|why| {
+                format!("it cannot write a snapshot, so the journal fills up and a deploy would fail: {why}")
+            }),
             replica.service().omission(),
             dropped.map(|it| format!("if it takes over, its code drops {} of the state", it.what)),
             (replica.replay().is_in_doubt() && !replica.has_diverged()).then(|| IN_DOUBT.to_owned()),
