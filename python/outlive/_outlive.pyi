@@ -103,6 +103,7 @@ class Session:
         copies: int = 0,
         min_copies: int = 0,
         level: _Level | None = None,
+        suspect_after: float | None = None,
     ) -> Member: ...
     def heap(
         self,

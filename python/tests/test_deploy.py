@@ -273,7 +273,8 @@ class WithNotes(Shop):
 @pytest.fixture
 def join(session, name):
     def join(service, role):
-        members.append(session.join(name, service, address=f"m{len(members)}", size="1MiB"))
+        address = f"m{len(members)}"
+        members.append(session.join(name, service, address=address, size="1MiB", suspect_after=30))
         assert members[-1].settled().wait() == role, members[-1].stopped
         return members[-1]
 

@@ -179,3 +179,8 @@ def test_the_interpreter_waits_for_a_thread_that_wakes_its_loop(server, name):
         check=True,
     )
     assert ended.stdout.count(b")") == ended.stdout.count(b"(") > 0
+
+
+def test_a_timeout_below_three_heartbeats_is_refused(session, name):
+    with pytest.raises(ValueError, match="three heartbeats"):
+        session.join(name, Total, address="only", size="1MiB", suspect_after=0.01)
