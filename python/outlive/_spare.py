@@ -73,7 +73,7 @@ def _differs(before: object, after: object, service: object) -> bool:
     return differs
 
 
-def _parts(old: Any, new: Any) -> Iterable[tuple[object, object]] | None:
+def _parts(old: object, new: Any) -> Iterable[tuple[object, object]] | None:  # noqa: ANN401
     """Pair the parts of two objects. Return None if they differ in their kind or length."""
     if isinstance(old, dict) and isinstance(new, dict):
         lost = old.keys() - new.keys()
@@ -81,7 +81,7 @@ def _parts(old: Any, new: Any) -> Iterable[tuple[object, object]] | None:
             message = "the keys of a dict must be converted back to numbers"
             raise ValueError(message)
     # JSON turns a tuple into a list, which can do as much.
-    if not isinstance(new, tuple | list if type(old) is tuple else type(old)):
+    if not issubclass(type(new), (tuple, list) if type(old) is tuple else type(old)):
         return None
     if isinstance(old, list | tuple | deque):
         return zip(old, new, strict=True) if len(old) == len(new) else None

@@ -340,11 +340,15 @@ def test_a_backup_with_another_setting_will_not_take_over(join, server, name, ca
 def test_a_timestamp_in_snapshots_is_no_difference(join, caplog):
     class Dated(Shop):
         def snapshot(self):
-            takers.add(id(self))
+            if self.total:
+                takers.add(self)
             return json.dumps({"total": self.total, "at": time.time_ns()}).encode()
 
+        def restore(self, snapshot):
+            self.total = json.loads(snapshot)["total"]
+
         def apply(self, request, at):
-            appliers.add(id(self))
+            appliers.add(self)
             return super().apply(request, at)
 
     takers, appliers = set(), set()
