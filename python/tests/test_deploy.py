@@ -138,6 +138,8 @@ def test_after_a_crash_the_old_code_is_the_remedy(start, server, name, tells, wh
     assert warns(server, name, why)
     old.kill()
     assert why in ask(new, "?")
+    assert warns(server, name, "NO PRIMARY")
+    assert re.search(f"NO PRIMARY.*{why}", command(server, "status", name).stdout)
     old = start("primary", TELLS=tells)
     old.terminate()
     old.wait(60)

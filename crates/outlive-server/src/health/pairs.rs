@@ -241,9 +241,16 @@ fn unserved(pair: &PairView) -> Problem {
     });
     let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
     let why = starting.or(last).map(|last| format!(": {}", why_idle(last)));
+    // A successor that has refused to serve says what to do, which the last primary cannot know.
+    let refused = in_state(pair, MemberState::Stopped)
+        .filter(|it| starting.is_none() && !has_left(it))
+        .filter(|it| last.is_some_and(|last| it.id != last.id && it.silent < last.silent + SILENT))
+        .min_by_key(|it| it.silent)
+        .map(|it| format!("; {}", why_idle(it)));
     let text = format!(
-        "nobody serves the clients of pair {name}{}",
-        why.unwrap_or_default()
+        "nobody serves the clients of pair {name}{}{}",
+        why.unwrap_or_default(),
+        refused.unwrap_or_default()
     );
     let problem = Problem::new(Kind::NoPrimary, &[name], text);
     if !pair.others.is_empty() && views::members(pair).all(has_left) {
