@@ -41,6 +41,25 @@ pub(super) enum Asking {
     Stop,
 }
 
+/// How a kind of member ends a switchover.
+struct Manner {
+    /// The successor must have served for so long.
+    settles: Duration,
+    /// The old primary becomes no backup. It stays only while it would take the region back.
+    old_leaves: bool,
+}
+
+impl Manner {
+    fn of(kind: MemberKind) -> Self {
+        let (settles, old_leaves) = match kind {
+            MemberKind::Unspecified | MemberKind::Service | MemberKind::KeyValue => (Duration::ZERO, false),
+            MemberKind::Program => (PROGRAM_SETTLES, false),
+            MemberKind::Heap => (PROGRAM_SETTLES, true),
+        };
+        Self { settles, old_leaves }
+    }
+}
+
 /// Withdraws a request when it is dropped, however the call ends.
 struct Asked<'a> {
     pairs: &'a Pairs,
@@ -121,16 +140,11 @@ impl Pairs {
             ended.extend(earlier.map(|member| member.status.id.clone()));
             pair.hand_over(name, to)
         })?;
-        let settles = if matches!(old.kind(), MemberKind::Program | MemberKind::Heap) {
-            PROGRAM_SETTLES
-        } else {
-            Duration::ZERO
-        };
+        let manner = Manner::of(old.kind());
         // The member that serves, and since when.
         let mut serving: Option<(String, Instant)> = None;
         let arrives = self.until(name, left, |pair| {
-            // A heap's former owner stays for as long as it would take the heap back.
-            let may_return = old.kind() == MemberKind::Heap
+            let may_return = manner.old_leaves
                 && pair.is_some_and(|it| it.living().any(|member| member.status.id == old.id));
             if serving.is_some()
                 && !may_return
@@ -147,7 +161,7 @@ impl Pairs {
                 .filter(|(it, _)| *it == new)
                 .map_or_else(Instant::now, |(_, since)| since);
             serving = Some((new, since));
-            (since.elapsed() >= settles && !may_return).then_some(Ok(()))
+            (since.elapsed() >= manner.settles && !may_return).then_some(Ok(()))
         });
         arrives.await.transpose()?;
         let Some((new_primary, since)) = serving else {
@@ -465,8 +479,8 @@ fn successor(
     old: &MemberStatus,
     ended: &[Vec<u8>],
 ) -> Option<Result<String, ControlError>> {
-    // A heap's former owner leaves once its successor has changed the heap.
-    let may_serve = |it: &Member| !it.has_stopped && (old.kind() != MemberKind::Heap || it.is_present());
+    let manner = Manner::of(old.kind());
+    let may_serve = |it: &Member| !it.has_stopped && (!manner.old_leaves || it.is_present());
     let Some(pair) = pair.filter(|pair| pair.members.iter().any(may_serve)) else {
         let causes = pair.map(|pair| causes(pair, old, ended)).unwrap_or_default();
         let message = format!("every member of pair {name:?} left during the switchover{causes}");
