@@ -106,7 +106,7 @@ impl Stored {
             lines.join("\n")
         });
         if !is_whole {
-            let advice = "the backup is damaged: keep it for the verified times, and back up to a new place";
+            let advice = "the backup is damaged: keep it for the verified times, and back up to a new place; if objects are only missing, a new run of `outlive backup` stores the present state again";
             return Err(Failure::new(Exit::Found, advice));
         }
         described.map_err(found).and(printed)
