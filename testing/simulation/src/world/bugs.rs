@@ -29,7 +29,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "tickets-outlive-fence",
         what: "a ticket of a fenced generation lets in",
-        seed: 736,
+        seed: 950,
     },
     Bug {
         name: "catalog-reply-before-persist",

@@ -19,6 +19,7 @@ use outlive_layout::view::{VIEW_OFFSETS, View};
 use outlive_layout::{RegionId, SetHeader};
 
 use super::actor::Actor;
+use super::delays::Handshake;
 use super::judge::violation;
 use super::networks::Networks;
 use crate::machine;
@@ -248,6 +249,8 @@ impl Interpose<SimEndpoint> for Watched {
     }
 
     fn redeem(&mut self, inner: &mut SimEndpoint, ticket: &Ticket) -> Result<(), FabricError> {
+        let handshake = Handshake::Redeem(self.of, self.unit);
+        self.networks.ticket_delays.await_arrival(handshake, ticket);
         self.await_unit(inner)?;
         machine::uninterrupted(|| {
             inner.redeem(ticket)?;

@@ -46,6 +46,7 @@ mod bugs;
 mod changes;
 mod client;
 mod copies;
+mod delays;
 mod drills;
 mod election;
 mod follower;

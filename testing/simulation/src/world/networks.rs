@@ -14,6 +14,7 @@ use outlive_identity::ConnectError;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::actor::Actor;
+use super::delays::{Handshake, TicketDelays};
 use super::judge::Judge;
 use super::link::Watched;
 use super::pipe::{Pipe, PipeEnd, pipe, travel};
@@ -46,6 +47,7 @@ pub(super) struct Networks {
     pub(super) largest_takeover: AtomicU64,
     /// Views that were written with a single mirror in sync.
     pub(super) views_of_one: AtomicU64,
+    pub(super) ticket_delays: TicketDelays,
     state: Mutex<State>,
 }
 
@@ -92,6 +94,7 @@ impl Networks {
             has_hosts,
             largest_takeover: AtomicU64::new(0),
             views_of_one: AtomicU64::new(0),
+            ticket_delays: TicketDelays::default(),
             state: Mutex::default(),
         })
     }
@@ -268,8 +271,9 @@ impl Networks {
         }
     }
 
-    /// Ends every partition.
+    /// Ends every partition and delay.
     pub(super) fn heal(&self) {
+        self.ticket_delays.clear();
         let blocked: Vec<_> = machine::uninterrupted(|| self.state().blocked.iter().copied().collect());
         for (from, to) in blocked {
             self.block(from, to, false);
@@ -306,6 +310,8 @@ impl Networks {
         };
         let number = number_of(address);
         let unit = Actor::Unit(number);
+        self.ticket_delays
+            .await_arrival(Handshake::Connect(from, number), ticket);
         self.await_passage(from, unit, options.connect_timeout);
         let found = machine::uninterrupted(|| {
             let passes = self.passes(from, unit);

@@ -2,6 +2,7 @@
 
 mod chance;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use outlive::Level;
@@ -48,6 +49,13 @@ const REVERT_EVERY: u64 = 4;
 const QUIET_CUT_EVERY: u64 = 4;
 /// Of the runs whose commits are placed, one of this many loses power again and again.
 const MANY_CUTS_EVERY: u64 = 11;
+/// Some seeds in each block of this many have a fixed plan. They are neighbours, so that the search
+/// for a deliberate bug soon reaches the next one.
+const SEED_BLOCK: u64 = 1000;
+/// These have slow snapshots, if their commits are placed.
+const SLOW_SNAPSHOT_SEEDS: Range<u64> = 900..950;
+/// These have a writer whose tickets arrive late.
+const LATE_TICKET_SEEDS: Range<u64> = 950..960;
 /// A unit flushes placed commits within two seconds.
 pub(super) const FLUSHED_WITHIN_US: u64 = 2_100_000;
 /// The number for which [`survival`] keeps no word that was only placed.
@@ -199,6 +207,18 @@ pub enum Fault {
         /// How long the disk is slow.
         for_us: u64,
     },
+    /// From now on, the new connections of an owner reach the first unit late.
+    LateTickets {
+        /// The affected actor.
+        place: Actor,
+        /// How long each ticket takes.
+        delay_us: u64,
+    },
+    /// A further writer takes the plain region over, commits at a slow pace, and is killed.
+    SteadyWriter {
+        /// How long it lives.
+        for_us: u64,
+    },
     /// A host's wall clock jumps.
     JumpClock {
         /// The affected actor.
@@ -218,17 +238,22 @@ pub enum Fault {
 impl Plan {
     /// The plan that this seed gives.
     pub fn draw(seed: u64) -> Self {
+        let (level, medium) = level_and_medium(seed);
+        if level == Level::Placed && SLOW_SNAPSHOT_SEEDS.contains(&(seed % SEED_BLOCK)) {
+            return Self::slow_snapshots();
+        }
+        if LATE_TICKET_SEEDS.contains(&(seed % SEED_BLOCK)) {
+            return Self::late_tickets();
+        }
         let mut chance = Chance(Random::new(seed ^ 0x706c_616e));
         if chance.below(IN_TURN_EVERY) == 0 {
             return Self::cut_off_in_turn();
         }
-        if level_and_medium(seed).0 == Level::Placed && seed % MANY_CUTS_EVERY == MANY_CUTS_EVERY / 2 {
+        if level == Level::Placed && seed % MANY_CUTS_EVERY == MANY_CUTS_EVERY / 2 {
             return Self::many_cuts();
         }
         let mut quiet = Chance(Random::new(seed ^ 0x7175_6965));
-        if level_and_medium(seed) == (Level::Placed, Persistence::AfterFlush)
-            && quiet.below(QUIET_CUT_EVERY) == 0
-        {
+        if (level, medium) == (Level::Placed, Persistence::AfterFlush) && quiet.below(QUIET_CUT_EVERY) == 0 {
             return Self::quiet_cut(&mut quiet);
         }
         let (work_us, most_faults) = if chance.below(LONG_EVERY) == 0 {
@@ -382,38 +407,54 @@ impl Plan {
         }
     }
 
-    /// All users end, so that only the unit can flush what they have placed.
+    /// All users end, so that only the unit can flush what they have placed. A steady writer makes
+    /// the last commits, because the others flush the whole medium every few milliseconds: with
+    /// each snapshot, takeover, change of the catalog and commit of the pair.
     fn quiet_cut(chance: &mut Chance) -> Self {
+        const STEADY_US: u64 = 150_000;
         let at_us = SHORT_WORK_US + chance.below(SHORT_WORK_SPREAD_US);
-        let down_us = FLUSHED_WITHIN_US + BETWEEN_US;
-        let kill = |place| {
-            // The writers end last, because each commit of the pair flushes the whole medium.
-            let earlier_us = if matches!(place, Actor::Writer(_)) {
-                0
-            } else {
-                BETWEEN_US
-            };
-            Planned {
-                at_us: at_us - earlier_us,
-                fault: Fault::Kill {
-                    place,
-                    down_us: down_us + earlier_us,
-                },
-            }
-        };
+        let down_us = STEADY_US + FLUSHED_WITHIN_US + BETWEEN_US;
+        let kills = Actor::users().map(|place| Fault::Kill { place, down_us });
+        let faults = kills.chain([Fault::SteadyWriter { for_us: STEADY_US }]);
         let cut = Planned {
-            at_us: at_us + FLUSHED_WITHIN_US,
+            at_us: at_us + STEADY_US + FLUSHED_WITHIN_US,
             fault: Fault::CutPower {
                 survival: NOTHING_SURVIVES,
                 down_us: 1,
             },
         };
-        let mut events: Vec<_> = Actor::users().map(kill).chain([cut]).collect();
-        events.sort_by_key(|planned| planned.at_us);
         Self {
             units: 1,
             work_us: at_us + down_us,
-            events,
+            events: faults
+                .map(|fault| Planned { at_us, fault })
+                .chain([cut])
+                .collect(),
+        }
+    }
+
+    /// Placed commits do not wait for a slow disk, but snapshots do. So readers and new owners
+    /// often meet an unfinished snapshot.
+    fn slow_snapshots() -> Self {
+        Self::throughout(Fault::SlowDisk {
+            flush_us: 30_000,
+            for_us: LONG_WORK_US,
+        })
+    }
+
+    /// The other writer has time to take over between the grant of a ticket and its use.
+    fn late_tickets() -> Self {
+        Self::throughout(Fault::LateTickets {
+            place: Actor::Writer(0),
+            delay_us: CUT_OFF_US,
+        })
+    }
+
+    fn throughout(fault: Fault) -> Self {
+        Self {
+            units: 1,
+            work_us: LONG_WORK_US,
+            events: vec![Planned { at_us: 0, fault }],
         }
     }
 

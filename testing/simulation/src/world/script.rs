@@ -13,6 +13,7 @@ use super::actor::{Actor, MEMBERS, WRITERS};
 use super::breaker::Breaker;
 use super::client::Clients;
 use super::copies;
+use super::delays::Handshake;
 use super::follower::Follower;
 use super::history;
 use super::judge::{Judge, violation};
@@ -57,6 +58,8 @@ pub(super) struct World {
     copies: bool,
     looks: Arc<AtomicU64>,
     writers: Vec<WriterHost>,
+    /// Runs only during a [`Fault::SteadyWriter`].
+    steady_writer: WriterHost,
     follower: Option<Process>,
     faults: u64,
 }
@@ -109,9 +112,10 @@ impl Fault {
             | Self::OlderMedium { down_us }
             | Self::Revert { down_us, .. }
             | Self::Kill { down_us, .. } => Some(*down_us),
-            Self::Pause { for_us, .. } | Self::Block { for_us, .. } | Self::SlowDisk { for_us, .. } => {
-                Some(*for_us)
-            }
+            Self::Pause { for_us, .. }
+            | Self::Block { for_us, .. }
+            | Self::SlowDisk { for_us, .. }
+            | Self::SteadyWriter { for_us } => Some(*for_us),
             _ => None,
         }
     }
@@ -125,6 +129,8 @@ impl World {
         let plain = Plain::new(level);
         let breaker = Arc::new(Breaker::default());
         let pair = Pair::new(Arc::clone(&networks));
+        let writer =
+            |number, manner| WriterHost::new(number, manner, Arc::clone(&networks), Arc::clone(&plain));
         let mut world = Self {
             units: (0..units)
                 .map(|number| UnitHost::new(number, Arc::clone(&networks), Arc::clone(&breaker), persistence))
@@ -133,15 +139,9 @@ impl World {
             clients: Clients::new(pair.handles(), CLIENTS),
             fates: Fates::default(),
             writers: (0..WRITERS)
-                .map(|number| {
-                    WriterHost::new(
-                        number,
-                        Manner::Restless,
-                        Arc::clone(&networks),
-                        Arc::clone(&plain),
-                    )
-                })
+                .map(|number| writer(number, Manner::Restless))
                 .collect(),
+            steady_writer: writer(WRITERS, Manner::Steady),
             copies: false,
             pair,
             networks,
@@ -287,6 +287,11 @@ impl World {
             Fault::SlowDisk { flush_us, .. } => self.networks.slow_flushes(micros(*flush_us)),
             Fault::LoseLinks { place, after_bytes } => self.networks.lose_links(*place, *after_bytes),
             Fault::CutCalls { from, to } => self.networks.cut_calls(*from, *to),
+            Fault::LateTickets { place, delay_us } => {
+                let handshake = Handshake::Connect(*place, 0);
+                self.networks.ticket_delays.set(handshake, micros(*delay_us));
+            }
+            Fault::SteadyWriter { .. } => self.steady_writer.start(),
             Fault::JumpClock { place, offset_ms } => {
                 if let Some(process) = self.process(*place) {
                     machine::set_wall_clock(process, *offset_ms);
@@ -319,6 +324,7 @@ impl World {
             | Fault::LostMedium { .. }
             | Fault::OlderMedium { .. } => self.units[0].start(),
             Fault::Revert { .. } => self.units.iter_mut().for_each(UnitHost::start),
+            Fault::SteadyWriter { .. } => self.steady_writer.kill(),
             Fault::SlowDisk { .. } => self.networks.slow_flushes(Duration::ZERO),
             Fault::Kill { place, .. } => self.start(*place),
             Fault::Pause { place, .. } => {
@@ -339,6 +345,7 @@ impl World {
     /// Ends all faults.
     fn rest(&mut self) {
         machine::trace(|| "all faults have ended".to_owned());
+        self.steady_writer.kill();
         self.networks.heal();
         self.networks.slow_flushes(Duration::ZERO);
         self.units.iter_mut().for_each(UnitHost::start);

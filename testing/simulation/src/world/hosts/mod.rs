@@ -31,6 +31,9 @@ const UNUSED_ONE_IN: u64 = 16;
 
 /// Seeds that are multiples of this have only a [`HostFault::Election`], with its longer suspicion.
 const ELECTION_EVERY: u64 = 16;
+/// One seed of this many, from [`FIRST_RACE`] on, has only a [`HostFault::Race`].
+const RACE_EVERY: u64 = 64;
+const FIRST_RACE: u64 = 13;
 /// So rarely a run ends with [`HostFault::OneMirror`].
 const ONE_MIRROR_ONE_IN: u64 = 8;
 
@@ -87,6 +90,8 @@ pub enum HostFault {
     Hiccup { flush_ms: u64, for_ms: u64 },
     /// The primary hands over. As soon as its successor serves, this host dies.
     Handover { victim: Victim },
+    /// The primary hands over, and the tickets of each backup reach another mirror first.
+    Race,
     /// All managers are killed. Then the primary is, and then its successor.
     Unmanaged,
     /// Each host is shut down and booted, from this one on, as soon as the site is whole.
@@ -140,6 +145,11 @@ impl Subject for Hosts {
             plan.suspect_after_ms = Some(2500 + chance.below(1500));
             let hidden = chance.below(2) == 0;
             plan.events = vec![HostFault::Election { hidden }];
+        }
+        if seed % RACE_EVERY == FIRST_RACE {
+            // Of three mirrors, the winner always gets two.
+            plan.copies = 2;
+            plan.events = vec![HostFault::Race];
         }
         plan
     }

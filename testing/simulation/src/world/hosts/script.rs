@@ -13,6 +13,7 @@ use super::{AfterRot, HostFault, HostPlan, Victim};
 use crate::machine;
 use crate::world::actor::{Actor, UNITS};
 use crate::world::client::Clients;
+use crate::world::delays::Handshake;
 use crate::world::judge::violation;
 use crate::world::manager::ManagerHost;
 use crate::world::networks::Networks;
@@ -38,6 +39,10 @@ const MEASURED_FOR: Duration = Duration::from_secs(3);
 const DOWN: Duration = Duration::from_millis(600);
 /// After this time the standby managers are ready to replace a new manager.
 const MANAGERS_READY: Duration = Duration::from_secs(1);
+/// How long a ticket takes to the nearest mirror in a race. Both backups start within this time.
+const NEAR: Duration = Duration::from_millis(30);
+/// The same for the other units. It is too short for a backup to consider them silent.
+const FAR: Duration = Duration::from_millis(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const CLIENTS: usize = 3;
 /// A region that is opened while a host is dead.
@@ -150,6 +155,7 @@ impl Script {
             HostFault::Mute { victim, for_ms } => self.one_way(victim, true, ms(for_ms)),
             HostFault::Hiccup { flush_ms, for_ms } => self.hiccup(region, ms(flush_ms), ms(for_ms)),
             HostFault::Handover { victim } => self.handover(victim),
+            HostFault::Race => self.race(region),
             HostFault::RollingReboot { first } => {
                 for host in (first..first + UNITS).map(|host| host % UNITS) {
                     self.await_whole();
@@ -288,6 +294,27 @@ impl Script {
     }
 
     fn handover(&mut self, victim: Victim) {
+        self.switch_over();
+        self.watch(SILENT_HOST);
+        self.death(self.site.host_of(victim), DOWN);
+    }
+
+    fn race(&self, region: &RegionView) {
+        let primary = self.site.host_of(Victim::Primary);
+        let backups = (0..UNITS).filter(|host| *host != primary).map(Actor::Member);
+        let delays = &self.site.networks.ticket_delays;
+        for (backup, nearest) in backups.zip(Site::mirrors(region)) {
+            for unit in 0..UNITS {
+                let delay = if unit == nearest { NEAR } else { FAR };
+                delays.set(Handshake::Redeem(backup, unit), delay);
+            }
+        }
+        self.switch_over();
+        delays.clear();
+    }
+
+    /// Has the primary hand over, and waits until its successor serves.
+    fn switch_over(&self) {
         let former = self.site.host_of(Victim::Primary);
         self.on_two_copies(|script| {
             if let Some(member) = script.site.pair.member(former) {
@@ -299,8 +326,6 @@ impl Script {
                 serves.then_some(()).ok_or_else(String::new)
             });
         });
-        self.watch(SILENT_HOST);
-        self.death(self.site.host_of(victim), DOWN);
     }
 
     fn rot(&mut self, region: &RegionView, mirror: u8, first: AfterRot) {
