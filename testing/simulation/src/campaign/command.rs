@@ -406,18 +406,23 @@ fn teeth<S: Subject>(subject: &S, asked: &Teeth) -> io::Result<ExitCode> {
         if asked.bug.as_deref().is_some_and(|only| only != *name) {
             continue;
         }
-        let runs = Runs {
-            bug: Some((*name).to_owned()),
-            limit: Duration::from_secs(asked.limit_s),
-        };
-        let fleet = Fleet {
-            seeds: asked.seeds.clone().unwrap_or(*seed..seed + SEEDS_FOR_A_BUG),
+        let mut fleet = Fleet {
+            // The recorded seed runs alone, because a run that misses the bug takes the longest.
+            seeds: asked.seeds.clone().unwrap_or(*seed..seed + 1),
             jobs: jobs(asked.jobs),
             keep_going: false,
             twice_every: 0,
-            runs,
+            runs: Runs {
+                bug: Some((*name).to_owned()),
+                limit: Duration::from_secs(asked.limit_s),
+            },
         };
-        let tally = fleet.run(&stop)?;
+        let mut tally = fleet.run(&stop)?;
+        if asked.seeds.is_none() && tally.failures.is_empty() && !tally.interrupted {
+            eprintln!("{name}: its recorded seed {seed} misses it, so the next ones are tried");
+            fleet.seeds = seed + 1..seed + 1 + SEEDS_FOR_A_BUG;
+            tally = fleet.run(&stop)?;
+        }
         if tally.interrupted {
             return Ok(ExitCode::from(INTERRUPTED));
         }

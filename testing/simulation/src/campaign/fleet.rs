@@ -80,7 +80,14 @@ impl Fleet {
                     stay_on(processor);
                     while !enough.load(Ordering::Relaxed) && !stop.load(Ordering::Relaxed) {
                         let seed = next.fetch_add(1, Ordering::Relaxed);
-                        if seed >= self.seeds.end || sender.send((seed, self.one(seed))).is_err() {
+                        if seed >= self.seeds.end {
+                            break;
+                        }
+                        let ran = self.one(seed);
+                        if !self.keep_going && ran.as_ref().is_ok_and(|(report, _)| report.broken.is_some()) {
+                            enough.store(true, Ordering::Relaxed);
+                        }
+                        if sender.send((seed, ran)).is_err() {
                             break;
                         }
                     }
@@ -96,9 +103,6 @@ impl Fleet {
                 let (report, twice) = ran.inspect_err(|_| enough.store(true, Ordering::Relaxed))?;
                 tally.twice += u64::from(twice);
                 tally.add(seed, report);
-                if !tally.failures.is_empty() && !self.keep_going {
-                    enough.store(true, Ordering::Relaxed);
-                }
                 tally.real_ms = super::subject::ms(begun.elapsed());
                 if told.elapsed() >= PROGRESS {
                     told = Instant::now();
