@@ -9,13 +9,14 @@ const CHART: &str = "packaging/helm/outlive";
 const VALUES: &str = "testing/kube/values.yaml";
 
 /// Values that the test cluster leaves at their defaults, each with a text that it must cause.
-const ACCEPTED: [(&str, &str); 9] = [
+const ACCEPTED: [(&str, &str); 10] = [
+    ("programs=null,kv=null", "kind: StatefulSet"),
     (
-        "backup.to=s3://bucket/site,backup.keySecret=key",
+        "authoritySecret=ca,backup.to=s3://bucket/site,backup.keySecret=key",
         "--to=s3://bucket/site",
     ),
     (
-        "backup.to=/nas/site,backup.keySecret=key,backup.volumeMounts[0].mountPath=/nas",
+        "authoritySecret=ca,backup.to=/nas/site,backup.keySecret=key,backup.volumeMounts[0].mountPath=/nas",
         "--to=/nas/site",
     ),
     ("site.storageClassName=fast", "storageClassName: \"fast\""),
@@ -31,9 +32,19 @@ const ACCEPTED: [(&str, &str); 9] = [
 ];
 
 /// Mistakes, each with a text of its error.
-const REFUSED: [(&str, &str); 9] = [
-    ("backup.to=s3://bucket/site", "set backup.keySecret"),
-    ("backup.to=/tmp/site,backup.keySecret=key", "vanish with the pod"),
+const REFUSED: [(&str, &str); 10] = [
+    (
+        "backup.to=s3://bucket/site,backup.keySecret=key",
+        "needs authoritySecret",
+    ),
+    (
+        "authoritySecret=ca,backup.to=s3://bucket/site",
+        "set backup.keySecret",
+    ),
+    (
+        "authoritySecret=ca,backup.to=/tmp/site,backup.keySecret=key",
+        "vanish with the pod",
+    ),
     ("backup.keepFor=1m", "keepFor"),
     ("image=", "set `image`"),
     ("programs.redis.comand=x", "comand"),

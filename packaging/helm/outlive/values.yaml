@@ -5,8 +5,9 @@ image: ""
 # For all pods, as in a pod's spec.
 imagePullSecrets: []
 
-# How long certificates last. Each `helm upgrade` issues new ones, which take effect without a
-# restart; nothing else renews them. The authority ends 3,650 days after the installation.
+# A TLS Secret with the authority that signs all certificates. Default: the chart generates one.
+authoritySecret: ""
+# How long certificates last. Only `helm upgrade` renews them.
 certificateDays: 3650
 
 # Three pods on three nodes, each with a unit, a manager and a volume.
@@ -31,10 +32,9 @@ site:
 
 # One pod that keeps an encrypted backup of the whole site.
 backup:
-  # The place, such as s3://BUCKET/PATH. Setting it turns the backup on.
+  # The target, such as s3://BUCKET/PATH. It turns the backup on, which needs authoritySecret.
   to: ""
-  # Required then: a Secret with the key `key`. The chart makes none, because a key that exists only
-  # in the cluster is lost with it. The pod reads it at its start.
+  # Required: a Secret with the key `key`. Keep a copy of both Secrets outside the cluster.
   keySecret: ""
   # How far back a restore must reach, such as 30d. Default: keep everything.
   keepFor: ""

@@ -71,6 +71,11 @@ impl Cluster {
         self.script(&["start", node]).map(drop)
     }
 
+    /// Backs the installed chart up, destroys it, and checks its restore.
+    pub(super) fn rehearse_restore(&self) -> Result<(), Failure> {
+        shown(Command::new(script("restore.sh")).arg(&self.folder))
+    }
+
     /// Opens the node's network namespace.
     pub(super) fn network(&self, node: &str) -> Result<File, Failure> {
         let path = format!("/proc/{}/ns/net", self.script(&["init", node])?.trim());

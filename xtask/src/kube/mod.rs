@@ -18,6 +18,7 @@ use crate::step::{Failure, captured, cargo, root};
 const HELP: &str = "\
 Installs the Helm chart on a Kubernetes cluster of three nodes, with Redis and a kv pair. Clients write through
 the Services while nodes are lost and pods are replaced. It reports the gaps, and fails if a write is missing.
+Then it backs the site up, destroys it, and restores it onto a new installation.
 
 Usage: cargo xtask kube [OPTIONS]
 
@@ -76,7 +77,7 @@ pub(crate) fn command(arguments: &[&str]) -> ExitCode {
 fn run(options: &Options, folder: &Path) -> Result<(), Failure> {
     let binary = options.binary.clone().map_or_else(build, Ok)?;
     let cluster = Cluster::up(folder, &binary)?;
-    let played = events::play(&cluster, options.rounds);
+    let played = events::play(&cluster, options.rounds).and_then(|()| cluster.rehearse_restore());
     if played.is_err() {
         release::show(&cluster);
     }

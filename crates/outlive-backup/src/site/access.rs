@@ -44,7 +44,7 @@ impl Target<'_> {
         stored.identities.iter().try_for_each(|it| self.identity(it))?;
         if stored.has_own_authority {
             (self.warn)(
-                "the lost site trusted an authority that the backup does not have: its clients need that authority here too, with its revocation lists",
+                "no backup holds your own authority or its revocation lists: context files work if this site was set up with the same authority (in Helm: authoritySecret); otherwise sign new certificates with the same names, which keep their rights",
             );
         }
         let (admits_old_clients, why) = match stored.deputy {

@@ -4,7 +4,7 @@ issues the certificates again, so old and new ones are accepted side by side.
 */}}
 {{- $site := .Release.Name }}
 {{- $hosts := include "outlive.hosts" . | splitList " " | concat list }}
-{{- $pairs := concat (keys .Values.programs) (keys .Values.kv) | sortAlpha }}
+{{- $pairs := concat (keys (.Values.programs | default dict)) (keys (.Values.kv | default dict)) | sortAlpha }}
 {{- $names := concat $pairs $hosts (list $site) }}
 {{- if (.Values.backup).to }}
 {{- $names = append $names (print $site "-backup") }}
@@ -13,8 +13,24 @@ issues the certificates again, so old and new ones are accepted side by side.
 {{- fail (printf "programs, kv pairs, the release and its pods each need a name of their own: %s" (join ", " $names)) }}
 {{- end }}
 
+{{- $stored := lookup "v1" "Secret" .Release.Namespace (print $site "-authority") }}
+{{- if .Values.authoritySecret }}
+{{- $given := lookup "v1" "Secret" .Release.Namespace .Values.authoritySecret }}
+{{- if ne ($given.type | default "") "kubernetes.io/tls" }}
+{{- /* Without a cluster, as under `helm template`, even the list of Secrets is missing. */}}
+{{- if lookup "v1" "Secret" .Release.Namespace "" }}
+{{- fail (printf "authoritySecret: there is no TLS Secret %s: create it with `kubectl create secret tls`" .Values.authoritySecret) }}
+{{- end }}
+{{- else if and $stored (ne (index $stored.data "tls.key") (index $given.data "tls.key")) }}
+{{- fail (printf "authoritySecret: the site runs with another authority: copy the one in the Secret %s-authority, or uninstall first, which keeps the data" $site) }}
+{{- end }}
+{{- $stored = $given }}
+{{- else if (.Values.backup).to }}
+{{- fail "a backup needs authoritySecret, since an authority that exists only in this cluster is lost with it: see docs/guides/kubernetes.md" }}
+{{- end }}
+
 {{- $authority := dict }}
-{{- with lookup "v1" "Secret" .Release.Namespace (print $site "-authority") }}
+{{- with $stored }}
 {{- $authority = buildCustomCert (index .data "tls.crt") (index .data "tls.key") }}
 {{- else }}
 {{- $authority = genCA (print "Outlive " $site) 3650 }}

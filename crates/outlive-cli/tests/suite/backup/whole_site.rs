@@ -399,3 +399,28 @@ fn a_time_that_has_expired_for_one_region_is_neither_listed_nor_half_restored() 
     out.ok(new, &restore(first_ms));
     assert_eq!(new.ok(&["load", "shop"]), b"second");
 }
+
+#[test]
+fn clients_of_an_own_authority_use_a_site_that_is_restored_with_it() {
+    let (out, site, other) = (Outside::new(), &World::new(), &World::new());
+    let server = site.serve();
+    for line in [
+        "access issue shop --output ~/shop",
+        "region create shop --size 1MiB --owner shop",
+        "--context ~/shop save shop -- echo paid",
+    ] {
+        out.ok(site, line);
+    }
+    let before = server.stop();
+    fs::remove_file(site.trust().join("authority.key.pem")).unwrap();
+    let server = site.serve_again(&before);
+    out.ok(site, BACK_UP);
+    server.kill();
+    fs::remove_file(site.medium()).unwrap();
+
+    let _servers = [site.serve_again_with(&before, &["--new-medium"]), other.serve()];
+    assert!(out.ok(other, RESTORE).stderr.contains("with the same authority"));
+    assert!(!out.is_admitted("shop", other));
+    out.ok(site, RESTORE);
+    assert_eq!(out.ok(site, "--context ~/shop load shop").text(), "paid\n");
+}
