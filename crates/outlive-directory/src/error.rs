@@ -53,6 +53,15 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// Another region has taken the name while this host could not log in.
+    #[error(
+        "the region was replaced, as by a restore, and {0} may be newer; nothing was touched. To keep its files, remove {0}/{MARKER} on the host that ran the program last, and start that host first, once with --adopt. To use the region's files, start once with --replace",
+        dir.display()
+    )]
+    Replaced {
+        /// This host's directory.
+        dir: PathBuf,
+    },
     /// The region has lost committed changes, which the host has that owned it then.
     #[error(
         "the region has lost committed changes, as after an older medium: start the host that ran the program last with --adopt, or any host with --replace to do without them"

@@ -9,6 +9,7 @@ mod host_faults;
 mod lockout;
 mod mistakes;
 mod one_host;
+mod other_site;
 mod supervision;
 mod switchover;
 mod workdir;

@@ -292,7 +292,13 @@ impl Supervisor<'_> {
         // No marker is open yet, so nothing is written.
         drop(self.instructions.keep_pause_count(pauses));
         self.state.set(Doing::Starting { why: String::new() });
-        Ok(self.persist(|| self.take_part())?.unwrap_or(Outcome::Stopped))
+        let outcome = self.persist(|| match self.take_part() {
+            Err(error) if self.is_joined.get() && retry::is_refused_login(&error) => {
+                self.await_login(region, error).map(|()| None)
+            }
+            outcome => outcome,
+        })?;
+        Ok(outcome.unwrap_or(Outcome::Stopped))
     }
 
     /// Repeats an attempt until it has a result, or fails permanently. `None` if

@@ -1,0 +1,56 @@
+//! A program's hosts outlast another site that answers at the address of theirs.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use super::{Hosts, IDLES};
+use crate::support::World;
+use crate::support::site::eventually;
+
+const SMALL: [&str; 2] = ["--size", "16MiB"];
+const WAITS: &str = r#""problem":"no access: the server"#;
+
+#[test]
+fn the_program_runs_again_when_its_own_site_returns() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let script = format!(r#"echo start >> log; sync log; cp log "$OUT/seen"; {IDLES}"#);
+    let (first, second) = hosts.pair(&SMALL, &script);
+    eventually(|| hosts.read("seen") == "start\n");
+    let other = World::new();
+    let intruder = other.serve_again(&hosts.serve.kill());
+    first.await_words(WAITS);
+    second.await_words(WAITS);
+
+    hosts.serve = hosts.world.serve_again(&intruder.kill());
+    eventually(|| hosts.read("seen").starts_with("start\nstart\n"));
+    hosts.await_backups(1);
+}
+
+#[test]
+fn a_host_waits_for_the_restore_and_keeps_its_newer_files() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let [place, key] = ["backup", "key"].map(|name| hosts.world.path(name).display().to_string());
+    hosts.write("key", "r2mYc0Vw7kq1Zb8Ht5Jx3Ln6Pd9Sf4Ga+Ue/Oi0CyA8=");
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
+    assert_eq!(
+        hosts.host_with("a", &SMALL, "echo early > orders").process.wait(),
+        0
+    );
+    hosts
+        .world
+        .ok(&["backup", "--all", "--to", &place, "--key-file", &key]);
+    let script = format!("echo late > orders; sync orders; echo synced; {IDLES}");
+    let mut host = hosts.host_with("a", &SMALL, &script);
+    assert_eq!(host.process.line(), "synced");
+
+    let new = World::new();
+    hosts.serve = new.serve_again(&hosts.serve.kill());
+    host.await_words(WAITS);
+    new.ok(&["restore", &place, "--all", "--key-file", &key]);
+    host.await_words("the region was replaced");
+    assert_eq!(host.process.wait(), 1);
+
+    fs::remove_file(host.dir.join(".outlive-run")).unwrap();
+    let mut host = hosts.host_with("a", &["--adopt", "--size", "16MiB"], "grep late orders");
+    assert_eq!(host.process.wait(), 0, "{}", host.said());
+}
