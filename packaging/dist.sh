@@ -1,10 +1,6 @@
 #!/usr/bin/env bash
-# Makes what people install: a static binary in a tar archive and in an OCI image, and a Debian
-# package. Only the package has RDMA, because a static binary cannot load its libraries. The package
-# and the archive have the C library, which needs glibc.
-# `cargo xtask dist` runs it.
-# Needs the Rust target for musl, a C compiler for it, dpkg-dev, ca-certificates and Python. With the
-# same versions of these, the same commit gives the same files.
+# `cargo xtask dist` runs this to build a tar archive, a Debian package and an OCI image, all
+# reproducibly. Only the package has RDMA, whose libraries a static binary cannot load.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

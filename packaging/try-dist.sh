@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Tries what dist.sh made, each in a root folder that holds only what it needs: a server starts, a state
-# is saved, the server is killed and started again, and the state is there. Needs root, for chroot.
+# Checks that each package, alone in a root folder, keeps a state across a server's crash.
 set -euo pipefail
 dist=$(realpath "${1:-$(dirname "$0")/../target/dist}")
 [[ $(id --user) == 0 ]] || { echo "try-dist: chroot needs root" >&2; exit 1; }

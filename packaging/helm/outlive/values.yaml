@@ -52,15 +52,15 @@ backup:
   nodeSelector: {}
   tolerations: []
 
-# Unmodified programs under `outlive run`. Each gets a region, two privileged pods and a Service, all
-# with its name. Removing an entry leaves its region.
+# Unmodified programs under `outlive run`. Each gets a region, two privileged pods and a Service,
+# all with its name. Removing an entry leaves its region.
 programs: {}
 #  shop:
 #    # Required: your image, which needs nothing of Outlive.
 #    image: redis:7
 #    # Required: the whole command. The image's entrypoint is not used.
 #    command: [redis-server, --appendonly, "yes", --appendfsync, always]
-#    # Required: the Service's port. The program must listen there on all addresses. Outlive uses 7784.
+#    # Required: the port at which the program listens on all addresses. Outlive uses 7784.
 #    port: 6379
 #    # The image's account that runs the program. Default: root, whatever the image says.
 #    user: redis

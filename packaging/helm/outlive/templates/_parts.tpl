@@ -5,8 +5,8 @@
 {{- end }}
 
 {{/*
-The names of the site's three pods and of their Services, separated by spaces. They have no domain,
-so in its own pod a name resolves to the pod's address. That is how a manager finds itself in the list.
+The names of the site's pods and of their Services. Without a domain, a pod's own name resolves
+to its address, by which a manager finds itself in the list.
 */}}
 {{- define "outlive.hosts" -}}
 {{ .Release.Name }}-0 {{ .Release.Name }}-1 {{ .Release.Name }}-2
