@@ -128,8 +128,8 @@ impl Heap {
         })
     }
 
-    /// If the heap has a layout of `migrates_from`, calls `convert(heap, layout)`, commits once
-    /// with the program's layout, and waits. An exception ends the heap without a commit.
+    /// If the heap has a layout of `migrates_from`, calls `convert(heap, layout)`. The next
+    /// commit stores the result. Until then the old build can return. An exception ends the heap.
     fn migrate(slf: &Bound<'_, Self>, convert: &Bound<'_, PyAny>) -> PyResult<()> {
         let (py, this) = (slf.py(), slf.get());
         let Some(layout) = this.with(py, outlive_heap::Heap::begin_migration)? else {

@@ -160,13 +160,22 @@ def test_a_changed_array_is_refused_before_the_fence_or_migrated(session, name):
         old = heap.take_array("rows", 3, "int64")
         heap.array("rows", 3)[:] = old / 2
 
+    def fail_later(heap):
+        heap.migrate(convert)
+        raise KeyError
+
     def fail(heap, layout):
         convert(heap, layout)
         raise KeyError
 
     with pytest.raises(KeyError), session.heap(name, layout=1, migrates_from=[0]) as heap:
         heap.migrate(fail)
+    with pytest.raises(KeyError), session.heap(name, layout=1, migrates_from=[0]) as heap:
+        fail_later(heap)
+    with session.heap(name) as heap:
+        assert heap.array("rows", 3, "int64").tolist() == [7] * 3
     for _ in range(2):
         with session.heap(name, layout=1, migrates_from=[0], arrays=arrays) as heap:
             heap.migrate(convert)
+            heap.commit()
             assert heap.array("rows", 3).tolist() == [3.5] * 3

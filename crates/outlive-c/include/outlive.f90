@@ -361,7 +361,7 @@ contains
     for_c%form = c_loc(root%form)
   end function
 
-  ! If the heap has a layout of `migrates_from`, calls `convert`, commits once, and waits.
+  ! If the heap has a layout of `migrates_from`, calls `convert`. The next commit stores that.
   subroutine heap_migrate(heap, convert, stat)
     class(outlive_heap), intent(inout) :: heap
     procedure(converter) :: convert

@@ -261,7 +261,8 @@ int outlive_heap_check(outlive_heap *heap);
  * becomes that of the migration. */
 typedef int outlive_convert(void *user, outlive_heap *heap, uint64_t layout);
 /* Call this directly after outlive_heap_own. If the heap has a layout of `migrates_from`, it calls
- * `convert`, commits once with the program's layout, and waits. An error ends the heap. */
+ * `convert`. The next commit or confirm stores the result with the program's layout. Until then the
+ * old build can own the heap again. A rollback keeps the result. An error ends the heap. */
 int outlive_heap_migrate(outlive_heap *heap, outlive_convert *convert, void *user);
 /* In a conversion: finds a root and frees its name. Its block is freed when `convert` returns. */
 int outlive_heap_take_root(outlive_heap *heap, const outlive_root *wanted, void **root);

@@ -211,8 +211,8 @@ public:
         return *std::launder(static_cast<T *>(place));
     }
 
-    // If the heap has a layout of `migrates_from`, calls convert(layout), commits once with the
-    // program's layout, and waits. An exception ends the heap, which then keeps its old layout.
+    // If the heap has a layout of `migrates_from`, calls convert(layout). The next commit or
+    // confirm stores the result. An exception ends the heap, which then keeps its old layout.
     template <class Convert> void migrate(Convert &&convert) {
         std::exception_ptr thrown;
         auto attempt = [&](uint64_t layout) -> int {

@@ -40,8 +40,7 @@ pub(crate) fn watch(recorder: &mut Recorder, board: &Board) -> Result<()> {
         && began.elapsed() < LONGEST_WATCH
     {
         let region = describe()?;
-        // A migration begins with an announcement, and its program serves only after it.
-        if region.generation != generation || trail.announced > trail.commit {
+        if region.generation != generation || trail.is_converting(generation) {
             (generation, since) = (region.generation, Instant::now());
         }
         if !region.owner_alive {
@@ -62,12 +61,14 @@ pub(crate) fn watch(recorder: &mut Recorder, board: &Board) -> Result<()> {
 /// What the successors have written.
 struct Trail {
     backup: Backup,
-    /// The former owner's last commit.
+    /// The former owner's image, with the number of its last stored commit.
     own: Header,
     /// The highest commit that was read.
     commit: u64,
     /// The highest commit whose snapshot was announced or found.
     announced: u64,
+    /// The generation that has written the last announcement.
+    announcer: u64,
     /// Sequence of the last snapshot that was compared.
     compared: u64,
 }
@@ -76,14 +77,21 @@ impl Trail {
     fn new(recorder: &Recorder) -> Result<Self> {
         let mut backup = recorder.rescue.session.backup(&recorder.rescue.name)?;
         backup.rewind()?;
-        let own = recorder.image().header;
+        let mut own = recorder.image().header;
+        own.commit = own.commit.wrapping_sub(recorder.is_staged.into());
         Ok(Self {
             backup,
             own,
             commit: own.commit,
             announced: 0,
+            announcer: 0,
             compared: 0,
         })
+    }
+
+    /// A migration announces the next commit when it begins, and the one after that when it ends.
+    fn is_converting(&self, generation: u64) -> bool {
+        (self.announcer, self.announced) == (generation, self.commit.wrapping_add(1))
     }
 
     fn take_back(&mut self, recorder: &mut Recorder, region: &RegionView) -> Result<()> {
@@ -115,7 +123,9 @@ impl Trail {
             for set in &fresh.sets {
                 match Header::decode(&set.bytes) {
                     Ok((_, header, _)) if header.commit <= self.own.commit => {}
-                    Ok((Kind::Announcement, header, _)) => self.announced = header.commit,
+                    Ok((Kind::Announcement, header, _)) => {
+                        (self.announced, self.announcer) = (header.commit, set.generation);
+                    }
                     Ok((Kind::Changes, header, [])) => self.commit = self.commit.max(header.commit),
                     _ => return Ok(false),
                 }

@@ -242,6 +242,7 @@ impl Heap {
 
     /// Undoes all changes since the last commit, including allocations. With [`Finder::Touch`] it
     /// compares the whole heap, since a program that gives up may not have touched its last writes.
+    /// A [migration](Self::migrate) stays.
     ///
     /// # Errors
     /// [`outlive::Error::Invalid`] if a root was created since. Programs keep their references to
@@ -253,11 +254,6 @@ impl Heap {
             return Err(Error::invalid(format!(
                 "a rollback would remove the new root {name:?}: commit after creating roots"
             )));
-        }
-        if matches!(&self.home, Home::Group(shards) if shards.owes_migration) {
-            return Err(Error::invalid(
-                "a rollback would undo the migration: commit first",
-            ));
         }
         self.home.with_image(|image| self.view.revert_to(image))?;
         self.seat.board.post_used(Arena(&mut self.view).used());
@@ -323,13 +319,17 @@ impl Heap {
         self.view.shape.layout = layout;
     }
 
-    /// Confirms that this process still owns the heap, as a reply to a read needs.
+    /// Confirms that this process still owns the heap, as a reply to a read needs. It first stores
+    /// a [migration](Self::migrate) that no commit has stored, because the reply may show it.
     ///
     /// # Errors
     /// As for [`outlive::Primary::confirm`].
     pub fn confirm(&self) -> Result<Confirm> {
         self.ensure_alive()?;
-        Ok(self.home.owner()?.obey()?.primary.confirm()?)
+        let mut owner = self.home.owner()?;
+        let recorder = owner.obey()?;
+        recorder.store_staged()?;
+        Ok(recorder.primary.confirm()?)
     }
 
     /// How commits find changes.
@@ -337,12 +337,15 @@ impl Heap {
         self.view.open.finder()
     }
 
-    /// Whether the finder knows of uncommitted changes.
+    /// Whether the finder knows of uncommitted changes, or a migration is not stored yet.
     ///
     /// # Errors
     /// The error that has ended the heap; [`Error::System`].
     pub fn has_changes(&mut self) -> Result<bool> {
         self.ensure_alive()?;
+        if self.home.is_staged() {
+            return Ok(true);
+        }
         let view = &mut self.view;
         let mut pages = view.open.find(&view.mapping, view.top)?;
         Ok(self

@@ -50,7 +50,7 @@ pub(crate) struct Notes {
     pub(crate) may_grow: bool,
     /// Nothing is known that would keep its region from growing.
     pub(crate) has_room: bool,
-    /// Names the migration that the owner must commit before it serves.
+    /// Names the migration that the owner must finish before it serves.
     pub(crate) migration: Option<String>,
     /// Why a root or a commit was refused. A program that ends before its next commit has failed.
     pub(crate) mistake: Option<String>,

@@ -35,6 +35,8 @@ pub(crate) struct Recorder {
     owes_snapshot: bool,
     /// A commit has begun and not succeeded, so the image must not be saved.
     is_committing: bool,
+    /// The image has a [staged](Self::stage) commit, which the region may lack.
+    pub(crate) is_staged: bool,
 }
 
 impl Recorder {
@@ -47,6 +49,7 @@ impl Recorder {
             fold: None,
             owes_snapshot,
             is_committing: false,
+            is_staged: false,
         };
         recorder.prepare_rescue();
         recorder
@@ -68,12 +71,7 @@ impl Recorder {
 
     /// Records the view as the next commit. After an error, image and region may differ.
     pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
-        let last = self.image().header;
-        let header = Header {
-            shape: view.shape,
-            commit: last.commit.wrapping_add(1),
-            top: view.top,
-        };
+        let (header, last) = (self.next_header(view), self.image().header);
         self.owes_snapshot |= header.shape != last.shape;
         let pages = view.open.find(&view.mapping, view.top)?;
         let update = self.changes(&header, view.mapping.bytes(), pages);
@@ -92,9 +90,35 @@ impl Recorder {
                 (self.save()?, changed)
             }
         };
-        (self.owes_snapshot, self.is_committing) = (false, false);
+        (self.owes_snapshot, self.is_committing, self.is_staged) = (false, false, false);
         view.open.committed(changed);
         Ok(commit)
+    }
+
+    /// Makes the view the next commit in the image alone. The commit after it stores both. It must
+    /// be [announced](Self::announce_ahead), because a repair may save the image sooner.
+    pub(crate) fn stage(&mut self, view: &mut View) -> Result<()> {
+        if let Some(guard) = &mut self.guard {
+            guard.check_pages(view, lock(&self.image).bytes())?;
+        }
+        let header = self.next_header(view);
+        let pages = view.open.find(&view.mapping, view.top)?;
+        let changed = self.copy_to_image(header, view.mapping.bytes(), pages);
+        view.open.committed(changed);
+        self.is_staged = true;
+        // The next number tells a former owner that the program now runs.
+        self.announce_ahead()
+    }
+
+    /// Stores a staged commit, if there is one.
+    pub(crate) fn store_staged(&mut self) -> Result<()> {
+        if self.is_staged {
+            let header = self.image().header;
+            self.announce(&header)?;
+            drop(self.save()?);
+            (self.owes_snapshot, self.is_staged) = (false, false);
+        }
+        Ok(())
     }
 
     /// Tells a former owner that the next commit is a snapshot, which may take long to prepare.
@@ -131,7 +155,7 @@ impl Recorder {
     /// Continues after other owners, whose commits up to this one have changed no byte.
     pub(crate) fn resume(&mut self, primary: Primary, commit: u64, owes_snapshot: bool) {
         self.primary = primary;
-        self.image().header.commit = commit;
+        self.image().header.commit = commit.wrapping_add(self.is_staged.into());
         self.owes_snapshot |= owes_snapshot;
         self.prepare_rescue();
     }
@@ -147,6 +171,14 @@ impl Recorder {
         );
         if let Err(error) = self.begin_fold() {
             tracing::warn!(heap = self.primary.name(), %error, "cannot save the heap");
+        }
+    }
+
+    fn next_header(&self, view: &View) -> Header {
+        Header {
+            shape: view.shape,
+            commit: self.image().header.commit.wrapping_add(1),
+            top: view.top,
         }
     }
 

@@ -18,8 +18,8 @@ pub(crate) struct Shards {
     pub(crate) name: String,
     pub(crate) image: Image,
     pub(crate) guard: Option<Guard>,
-    /// The view was migrated, and the image was not.
-    pub(crate) owes_migration: bool,
+    /// The image has changes that no shard has.
+    pub(crate) is_staged: bool,
     /// The shard that has the image.
     committed: Option<Shard>,
     /// `None` until this process has saved one.
@@ -40,13 +40,13 @@ impl Shards {
             name: rank.name(),
             image,
             guard: None,
-            owes_migration: false,
+            is_staged: false,
             committed: rank.committed().cloned(),
             base: None,
         }
     }
 
-    /// Copies the view to the image, for [`save`](Self::save). An error leaves the image as it was.
+    /// Stages the view for a [`save`](Self::save) by this rank.
     pub(crate) fn take(&mut self, view: &mut View, rank: &Rank) -> Result<()> {
         if rank.name() != self.name || rank.committed() != self.committed.as_ref() {
             return Err(Error::invalid(format!(
@@ -55,6 +55,12 @@ impl Shards {
                 rank.name()
             )));
         }
+        self.base.take_if(|_| rank.has_found_loss());
+        self.stage(view)
+    }
+
+    /// Copies the view to the image. An error leaves the image as it was.
+    pub(crate) fn stage(&mut self, view: &mut View) -> Result<()> {
         if let Some(guard) = &mut self.guard {
             guard.check_pages(view, self.image.bytes())?;
         }
@@ -62,8 +68,8 @@ impl Shards {
         let changed = self.image.copy_from(view.mapping.bytes(), pages);
         view.open.committed(changed.len());
         (self.image.header.shape, self.image.header.top) = (view.shape, view.top);
-        self.base
-            .take_if(|base| !base.add(&self.image.header, &changed) || rank.has_found_loss());
+        self.base.take_if(|base| !base.add(&self.image.header, &changed));
+        self.is_staged = true;
         Ok(())
     }
 
@@ -87,7 +93,7 @@ impl Shards {
                 resent: 0,
             });
         }
-        (self.committed, self.owes_migration) = (rank.committed().cloned(), false);
+        (self.committed, self.is_staged) = (rank.committed().cloned(), false);
         Ok(())
     }
 }

@@ -30,6 +30,7 @@ program migrates
   call heap%own('h', mib, layout=1, roots=[outlive_array('u', 0.0, [3, 2])], stat=code)
   call heap%own('h', mib, layout=2, migrates_from=[1], roots=[outlive_array('u', 0d0, [2, 3])])
   call heap%migrate(widen)
+  call heap%commit()
   call heap%close()
   call heap%own('h', mib, layout=2)
   call c_f_pointer(heap%root('u', 48_c_size_t), u, [6])

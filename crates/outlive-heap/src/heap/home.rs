@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::guard::Guard;
 use crate::image::Image;
+use crate::memory::View;
 use crate::owner::Owner;
 use crate::recorder::lock;
 use crate::shards::Shards;
@@ -49,6 +50,21 @@ impl Home {
         match self {
             Self::Region(owner) => read(&lock(owner).recorder.image()),
             Self::Group(shards) => read(&shards.image),
+        }
+    }
+
+    /// Makes the view the state to which a rollback returns. The next commit stores it.
+    pub(super) fn stage(&mut self, view: &mut View) -> Result<()> {
+        match self {
+            Self::Region(owner) => lock(owner).obey()?.stage(view),
+            Self::Group(shards) => shards.stage(view),
+        }
+    }
+
+    pub(super) fn is_staged(&self) -> bool {
+        match self {
+            Self::Region(owner) => lock(owner).recorder.is_staged,
+            Self::Group(shards) => shards.is_staged,
         }
     }
 

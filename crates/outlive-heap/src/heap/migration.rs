@@ -1,15 +1,15 @@
-//! Converts a heap to the program's layout, in one commit.
+//! Converts a heap to the program's layout. The program's first commit stores the result.
 
 use std::fmt;
 use std::ptr::NonNull;
 
 use zerocopy::FromBytes;
 
-use super::{Heap, Home};
+use super::Heap;
 use crate::arena::Arena;
 use crate::{Error, Result, RootType};
 
-/// A conversion that is not committed yet.
+/// A conversion that is not finished yet.
 pub(super) struct Migration {
     from: u64,
     to: u64,
@@ -39,9 +39,10 @@ impl fmt::Display for Migration {
 
 impl Heap {
     /// If the heap has one of the layouts in [`migrates_from`](crate::Options::migrates_from),
-    /// calls `convert` with that number, commits its changes with the program's own number, and
-    /// waits. After a crash the heap has all of the migration or none of it. The migration of a
-    /// [rank's heap](Self::of_rank) is part of its group's next commit instead.
+    /// calls `convert` with that number, and gives the heap the program's own number.
+    ///
+    /// The next [commit](Self::commit) or [confirmation](Self::confirm) stores the result
+    /// atomically. If the program ends before that, the old build can own the heap again.
     ///
     /// ```
     /// # fn main() -> Result<(), outlive_heap::Error> {
@@ -58,6 +59,7 @@ impl Heap {
     ///     }
     ///     Ok::<_, Error>(())
     /// })?;
+    /// heap.commit()?.wait()?;
     /// # Ok(())
     /// # }
     /// ```
@@ -110,7 +112,7 @@ impl Heap {
 
     pub(super) fn ensure_migrated(&self) -> Result<()> {
         let advice = match self.is_converting() {
-            true => "it commits by itself when the conversion returns",
+            true => "let the conversion return first",
             false => "call `migrate` first",
         };
         match &self.migration {
@@ -141,14 +143,14 @@ impl Heap {
         Ok(Some(migration.from))
     }
 
-    /// Commits the conversion, and waits.
+    /// Checks the converted heap, and lets the program use it.
     ///
     /// # Errors
     /// As for [`migrate`](Self::migrate).
     pub fn finish_migration(&mut self) -> Result<()> {
         let migration = self.migration.take_if(|it| it.taken.is_some());
         let migration = migration.ok_or_else(|| Error::invalid("no migration has begun"))?;
-        self.commit_migration(migration)
+        self.stage_migration(migration)
             .inspect_err(|error| self.fail_migration(error))?;
         self.seat.board.notes().migration = None;
         if let Ok(owner) = self.home.owner() {
@@ -166,7 +168,7 @@ impl Heap {
         self.failure.get_or_insert(error);
     }
 
-    fn commit_migration(&mut self, migration: Migration) -> Result<()> {
+    fn stage_migration(&mut self, migration: Migration) -> Result<()> {
         for block in migration.taken.into_iter().flatten() {
             self.free(self.view.mapping.pointer(block))?;
         }
@@ -176,11 +178,9 @@ impl Heap {
         self.set_layout(migration.to);
         // A conversion need not touch what it writes.
         self.view.open.touch(0..self.view.top);
-        if let Home::Group(shards) = &mut self.home {
-            shards.owes_migration = true;
-        } else {
-            self.commit()?.wait()?;
-        }
+        let has_types = self.prepare_commit()?;
+        self.home.stage(&mut self.view)?;
+        (self.new_root, self.types.is_committed) = (None, has_types);
         Ok(())
     }
 }

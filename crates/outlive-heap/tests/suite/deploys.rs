@@ -90,7 +90,10 @@ fn standbys_of_the_new_build_follow_a_migration_and_a_rollback_keeps_later_commi
         assert_eq!(heap.take_slice::<f64>("count", 1)?, [7.5]);
         heap.value::<u32>("count").map(|count| *count = 9)
     };
-    own(&session, &back).migrate(narrow).unwrap();
+    let mut heap = own(&session, &back);
+    heap.migrate(narrow).unwrap();
+    commit(&mut heap);
+    heap.close().unwrap();
     let mut heap = own(&session, &options("old"));
     assert_eq!(*heap.value::<u32>("count").unwrap(), 9);
     assert_eq!(*heap.value::<u64>("kept").unwrap(), 8);
@@ -109,5 +112,39 @@ fn a_migration_that_fails_or_leaves_a_root_out_commits_nothing() {
         });
         assert!(migrated.is_err() && heap.commit().is_err());
         assert_eq!(*own(&session, &options("old")).value::<u32>("count").unwrap(), 7);
+    }
+}
+
+#[test]
+fn the_old_build_can_return_until_a_commit_or_a_confirmation_stores_the_migration() {
+    let confirm = |heap: &mut Heap| heap.confirm().unwrap().wait().unwrap();
+    for acknowledge in [commit as fn(&mut Heap), confirm] {
+        let server = Server::in_memory("16MiB");
+        let session = server.session();
+        old_build(&session).close().unwrap();
+        let migrated = || {
+            let mut heap = own(&session, &new_build());
+            heap.migrate(widen).unwrap();
+            *heap.value::<f64>("count").unwrap() = -1.0;
+            heap.rollback().unwrap();
+            assert!(heap.has_changes().unwrap());
+            heap
+        };
+        migrated().close().unwrap();
+        let mut old = own(&session, &options("old"));
+        *old.value::<u32>("count").unwrap() += 1;
+        commit(&mut old);
+        old.close().unwrap();
+
+        let (mut heap, standby) = (migrated(), Heap::open(&session, "h", &new_build()).unwrap());
+        acknowledge(&mut heap);
+        assert!(matches!(
+            Heap::open(&session, "h", &options("old")),
+            Err(Error::Layout { .. })
+        ));
+        *heap.value::<f64>("count").unwrap() += 0.5;
+        commit(&mut heap);
+        heap.close().unwrap();
+        assert_eq!(standby.own().unwrap().slice::<f64>("count", 1).unwrap(), [8.5]);
     }
 }

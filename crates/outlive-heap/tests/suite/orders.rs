@@ -231,6 +231,49 @@ fn the_former_owner_comes_back_after_a_crash_late_in_a_migration() {
     assert_eq!(*count(&mut own(&server.session(), &options("old"))), 1);
 }
 
+fn migrate_to_seven(heap: &mut Heap) {
+    heap.migrate(|heap, _| heap.value::<u64>("count").map(|count| *count = 7))
+        .unwrap();
+}
+
+#[test]
+fn the_former_owner_comes_back_after_a_crash_that_follows_a_migration() {
+    let (server, mut newer) = (Server::in_memory("16MiB"), options("new"));
+    (newer.layout, newer.migrates_from) = (1, vec![0]);
+    let mut heap = deploy_badly(&server, &newer, migrate_to_seven);
+    commit(&mut heap);
+    heap.close().unwrap();
+    assert_eq!(*count(&mut own(&server.session(), &options("old"))), 1);
+}
+
+#[test]
+fn a_switchover_ends_before_a_migration_is_stored_and_another_one_takes_it_back() {
+    let (server, mut newer) = (Server::in_memory("16MiB"), options("new"));
+    (newer.layout, newer.migrates_from) = (1, vec![0]);
+    let session = server.session();
+    let switch = |from: &mut Heap, to: &Options, work: fn(&mut Heap)| {
+        let standby = Heap::open(&session, "h", to).unwrap();
+        eventually(|| from.status().unwrap().standbys == Some(1));
+        thread::scope(|scope| {
+            let operator = scope.spawn(|| session.switchover("h", PATIENCE));
+            let mut successor = standby.own().unwrap();
+            work(&mut successor);
+            (operator.join().unwrap(), successor)
+        })
+    };
+    let (outcome, mut new) = switch(&mut own(&session, &options("old")), &newer, migrate_to_seven);
+    outcome.unwrap();
+    // This commit has the number of the migration, and must not be mistaken for it.
+    let (outcome, _failed) = switch(&mut new, &options("old"), |old| {
+        *count(old) += 1;
+        commit(old);
+        old.fail_migration(&"any failure");
+    });
+    assert!(outcome.is_err());
+    assert_eq!(new.status().unwrap_err().exit_code(), 8);
+    assert_eq!(*count(&mut own(&session, &options("old"))), 1);
+}
+
 #[test]
 fn a_failed_switchover_names_the_cause_of_its_own_candidate() {
     let server = Server::in_memory("16MiB");
@@ -249,6 +292,7 @@ fn a_failed_switchover_names_the_cause_of_its_own_candidate() {
     attempt(&|mut heap| heap.fail_migration(&"an earlier mistake"));
     let error = attempt(&|mut heap| {
         heap.migrate(|_, _| Ok::<_, Error>(())).unwrap();
+        commit(&mut heap);
         heap.abandon().unwrap();
     });
     assert!(
