@@ -23,8 +23,8 @@ program heat_mpi
   right = modulo(rank + 1, ranks)
 
   call get_command_argument(1, name)
-  call group%join(name, outlive_mpi_peers(MPI_COMM_WORLD))
-  call group%heap(heap, size=2_c_size_t**20)
+  call group%join_heap(name, outlive_mpi_peers(MPI_COMM_WORLD), heap, size=2_c_size_t**20, &
+                       roots=[outlive_array('u', 0d0, [n, n]), outlive_array('material', 0d0, [n - 2, n - 2])])
   call c_f_pointer(heap%root('u', 8_c_size_t*n*n), u, [n, n])
   call c_f_pointer(heap%root('material', 8_c_size_t*(n - 2)**2), material, [n - 2, n - 2])
   if (group%saved_ranks() == 0) then

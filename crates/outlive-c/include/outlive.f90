@@ -74,7 +74,7 @@ module outlive
   contains
     procedure :: join => group_join, step => group_step, saved_ranks => group_saved_ranks
     procedure :: save => group_save, load => group_load, size => group_size, read => group_read
-    procedure :: heap => group_heap, commit => group_commit, close => group_close
+    procedure :: join_heap => group_join_heap, commit => group_commit, close => group_close
   end type
 
   ! outlive_mpi.f90 makes this from a communicator.
@@ -227,11 +227,14 @@ module outlive
       integer(c_int64_t), value :: offset
       integer(c_size_t), value :: size
     end function
-    integer(c_int) function outlive_group_heap(group, options, heap) bind(c)
+    integer(c_int) function outlive_group_join_heap(session, name, peers, joining, options, group, heap) bind(c)
       import
-      type(c_ptr), value :: group
+      type(c_ptr), value :: session
+      character(kind=c_char), intent(in) :: name(*)
+      type(outlive_peers), value :: peers
+      type(group_options), intent(in) :: joining
       type(heap_options), intent(in) :: options
-      type(c_ptr), intent(out) :: heap
+      type(c_ptr), intent(out) :: group, heap
     end function
     integer(c_int) function outlive_group_commit(group, step, heap) bind(c)
       import
@@ -263,17 +266,20 @@ contains
                    migrates_from, roots)
   end subroutine
 
-  ! Opens the heap of this `name`, or that of this process in its `group`.
+  ! Opens the heap of this `name`, or joins the `group` of this name with its `peers`.
   subroutine open_heap(heap, name, size, layout, copies, stat, owner, max_size, retry_for_ms, &
-                       migrates_from, roots, group)
+                       migrates_from, roots, group, peers, joining)
     class(outlive_heap), intent(inout) :: heap
-    character(*), intent(in), optional :: name, owner
+    character(*), intent(in) :: name
+    character(*), intent(in), optional :: owner
     integer(c_size_t), intent(in) :: size
     integer, intent(in), optional :: layout, copies, retry_for_ms, migrates_from(:)
     integer, intent(out), optional :: stat
     integer(c_size_t), intent(in), optional :: max_size
     type(outlive_root), intent(in), optional, target :: roots(:)
-    type(c_ptr), intent(in), optional :: group
+    type(c_ptr), intent(inout), optional :: group
+    type(outlive_peers), intent(in), optional :: peers
+    type(group_options), intent(in), optional :: joining
     integer(c_int64_t), allocatable, target :: layouts(:)
     type(c_root), allocatable, target :: declared(:)
     character(:, c_char), allocatable, target :: label
@@ -308,7 +314,8 @@ contains
       options%roots = c_loc(declared)
     end if
     if (present(group)) then
-      code = outlive_group_heap(group, options, heap%handle)
+      code = outlive_group_join_heap(c_null_ptr, trim(name)//c_null_char, peers, joining, options, &
+                                     group, heap%handle)
     else
       code = outlive_connect(c_null_ptr, session)
       if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
@@ -460,13 +467,20 @@ contains
     integer, intent(out), optional :: stat
     type(group_options) :: options
     call group%close()
+    options = join_options(reshards, copies, min_copies, retry_for_ms)
+    call conclude(outlive_group_join(c_null_ptr, trim(name)//c_null_char, peers, options, group%handle), stat)
+  end subroutine
+
+  type(group_options) function join_options(reshards, copies, min_copies, retry_for_ms) result(options)
+    logical, intent(in), optional :: reshards
+    integer, intent(in), optional :: copies, min_copies, retry_for_ms
+    options = group_options()
     options%struct_size = c_sizeof(options)
     if (present(reshards)) options%flags = merge(1, 0, reshards)
     if (present(copies)) options%copies = copies
     if (present(min_copies)) options%min_copies = min_copies
     if (present(retry_for_ms)) options%retry_for_ms = retry_for_ms
-    call conclude(outlive_group_join(c_null_ptr, trim(name)//c_null_char, peers, options, group%handle), stat)
-  end subroutine
+  end function
 
   ! The step of the last commit; 0 if there was none.
   integer(c_int64_t) function group_step(group) result(step)
@@ -516,17 +530,22 @@ contains
     call conclude(outlive_group_read(group%handle, int(rank, c_int), offset, part%bytes, part%size), stat)
   end subroutine
 
-  ! Takes the place of the heap's `own`.
-  subroutine group_heap(group, heap, size, layout, max_size, migrates_from, roots, stat)
-    class(outlive_group), intent(in) :: group
+  ! Takes the place of `join`, and of the heap's `own`.
+  subroutine group_join_heap(group, name, peers, heap, size, layout, max_size, migrates_from, roots, &
+                             copies, min_copies, retry_for_ms, stat)
+    class(outlive_group), intent(inout) :: group
+    character(*), intent(in) :: name
+    type(outlive_peers), intent(in) :: peers
     class(outlive_heap), intent(inout) :: heap
     integer(c_size_t), intent(in) :: size
-    integer, intent(in), optional :: layout, migrates_from(:)
+    integer, intent(in), optional :: layout, migrates_from(:), copies, min_copies, retry_for_ms
     integer(c_size_t), intent(in), optional :: max_size
     type(outlive_root), intent(in), optional, target :: roots(:)
     integer, intent(out), optional :: stat
-    call open_heap(heap, size=size, layout=layout, max_size=max_size, migrates_from=migrates_from, &
-                   roots=roots, group=group%handle, stat=stat)
+    call group%close()
+    call open_heap(heap, name, size, layout, max_size=max_size, migrates_from=migrates_from, &
+                   roots=roots, group=group%handle, peers=peers, stat=stat, &
+                   joining=join_options(.false., copies, min_copies, retry_for_ms))
   end subroutine
 
   ! Takes the place of the heap's `commit` and `wait`.

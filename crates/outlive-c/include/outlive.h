@@ -324,11 +324,14 @@ int outlive_group_load(outlive_group *group, const struct iovec *parts, size_t c
 /* The size of any rank's shard in the last commit, and a range of it. */
 int outlive_group_size(outlive_group *group, int rank, uint64_t *size);
 int outlive_group_read(outlive_group *group, int rank, uint64_t offset, void *bytes, size_t size);
-/* Maps this rank's heap as of the last commit, or an empty one. It needs no outlive_heap_own, and
- * has no standbys, owner, level, copies or retry_for_ms. Its default finder is comparing, which
- * also sees what MPI writes. A migration becomes part of the next commit. */
-int outlive_group_heap(outlive_group *group, const outlive_heap_options *options,
-                       outlive_heap **heap);
+/* As outlive_group_join, and maps this rank's heap as of the last commit, or an empty one. Another
+ * layout or type is refused before the fence. The heap needs no outlive_heap_own, and has no
+ * standbys, owner, level, copies or retry_for_ms. Its default finder is comparing, which also sees
+ * what MPI writes. */
+int outlive_group_join_heap(outlive_session *session, const char *name, outlive_peers peers,
+                            const outlive_group_options *options,
+                            const outlive_heap_options *heap_options, outlive_group **group,
+                            outlive_heap **heap);
 /* As outlive_group_save, for that heap. It replaces outlive_heap_commit and outlive_heap_wait.
  * An error ends the heap. */
 int outlive_group_commit(outlive_group *group, uint64_t step, outlive_heap *heap);

@@ -268,12 +268,9 @@ public:
     outlive_heap *get() const noexcept { return heap_.get(); }
 
 private:
-    friend class Group;
+    friend class HeapGroup;
 
-    Heap(outlive_group *group, const HeapOptions &with) {
-        open(with, [&](auto *options, auto *heap) { return outlive_group_heap(group, options, heap); });
-        construct_resource();
-    }
+    Heap() = default;
 
     template <class Call> void open(const HeapOptions &with, Call call) {
         is_guarded_ = !(with.flags & OUTLIVE_HEAP_NO_GUARD);
@@ -305,7 +302,7 @@ struct GroupOptions {
     uint32_t copies = 0, min_copies = 0, retry_for_ms = 0, flags = 0;
 };
 
-// One rank of a job. The constructors, save and commit are collective.
+// One rank of a job that saves shards. The constructors and save are collective.
 class Group {
 public:
     // Connects as Session() does.
@@ -320,9 +317,6 @@ public:
     // Of the last commit. Both are 0 if there was none.
     uint64_t step() const { return status().step; }
     int saved_ranks() const { return status().saved_ranks; }
-
-    Heap heap(const HeapOptions &with = {}) { return Heap(get(), with); }
-    void commit(uint64_t step, Heap &heap) { throw_if(outlive_group_commit(get(), step, heap.get())); }
 
     void save(uint64_t step, const std::vector<iovec> &parts) {
         throw_if(outlive_group_save(get(), step, parts.data(), parts.size()));
@@ -342,10 +336,17 @@ public:
     outlive_group *get() const noexcept { return group_.get(); }
 
 private:
+    friend class HeapGroup;
+
+    Group() = default;
+
+    static outlive_group_options for_c(const GroupOptions &with) {
+        return {sizeof(outlive_group_options), with.copies, with.min_copies, with.retry_for_ms, with.flags};
+    }
+
     void join(outlive_session *session, const std::string &name, outlive_peers peers,
               const GroupOptions &with) {
-        outlive_group_options options = {sizeof options, with.copies, with.min_copies,
-                                         with.retry_for_ms, with.flags};
+        outlive_group_options options = for_c(with);
         outlive_group *group;
         throw_if(outlive_group_join(session, name.c_str(), peers, &options, &group));
         group_.reset(group);
@@ -358,6 +359,44 @@ private:
     }
 
     std::unique_ptr<outlive_group, detail::Close> group_;
+};
+
+// One rank of a job whose ranks have a heap each. The constructors and commit are collective.
+class HeapGroup {
+public:
+    // Connects as Session() does. It fences no job if the type of a root has changed.
+    HeapGroup(const std::string &name, outlive_peers peers, const HeapOptions &heap_with = {},
+              const GroupOptions &with = {}) {
+        join(nullptr, name, peers, heap_with, with);
+    }
+    HeapGroup(const Session &session, const std::string &name, outlive_peers peers,
+              const HeapOptions &heap_with = {}, const GroupOptions &with = {}) {
+        join(session.get(), name, peers, heap_with, with);
+    }
+
+    // Of the last commit. Both are 0 if there was none.
+    uint64_t step() const { return group_.step(); }
+    int saved_ranks() const { return group_.saved_ranks(); }
+
+    Heap &heap() noexcept { return heap_; }
+    void commit(uint64_t step) { throw_if(outlive_group_commit(get(), step, heap_.get())); }
+
+    outlive_group *get() const noexcept { return group_.get(); }
+
+private:
+    void join(outlive_session *session, const std::string &name, outlive_peers peers,
+              const HeapOptions &heap_with, const GroupOptions &with) {
+        outlive_group_options options = Group::for_c(with);
+        outlive_group *group = nullptr;
+        heap_.open(heap_with, [&](auto *heap_options, auto *heap) {
+            return outlive_group_join_heap(session, name.c_str(), peers, &options, heap_options, &group, heap);
+        });
+        group_.group_.reset(group);
+        heap_.construct_resource();
+    }
+
+    Group group_;
+    Heap heap_;
 };
 
 } // namespace outlive

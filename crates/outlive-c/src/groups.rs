@@ -60,16 +60,39 @@ extern "C" fn outlive_group_join(
     code_of(|| {
         let place = group.required("group");
         let mut peers = peers.convert()?;
-        let prepared = place.and_then(|place| {
-            let session = match session {
-                Some(_) => handle::value(session)?.clone(),
-                None => connect(None)?,
-            };
-            Ok((place, options.read()?.convert(&session, name.name()?)?))
-        });
+        let prepared = place.and_then(|place| Ok((place, options.read()?.convert(session, name.name()?)?)));
         let (place, (group, options)) =
             prepared.inspect_err(|failure| peers.refuse(failure.exit_code(), &failure.message))?;
         *place = handle::new(Mutex::new(group.join(peers, &options)?));
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_group_join_heap(
+    session: Borrowed<'_, Session>,
+    name: Text,
+    peers: Peers,
+    options: Growing<Options>,
+    heap_options: Growing<heaps::Options>,
+    group: Out<'_, Owned<Group>>,
+    heap: Out<'_, Owned<Heap>>,
+) -> c_int {
+    code_of(|| {
+        let places = (group.required("group"), heap.required("heap"));
+        let mut peers = peers.convert()?;
+        let prepared = heaps::Options::read(&heap_options).and_then(|heap_options| {
+            Ok((
+                (places.0?, places.1?),
+                options.read()?.convert(session, name.name()?)?,
+                heap_options,
+            ))
+        });
+        let (places, (group, options), heap_options) =
+            prepared.inspect_err(|failure| peers.refuse(failure.exit_code(), &failure.message))?;
+        let (rank, heap) = outlive_heap::Heap::join(&group, peers, &options, &heap_options)?;
+        *places.0 = handle::new(Mutex::new(rank));
+        *places.1 = handle::new(heap.into());
         Ok(())
     })
 }
@@ -158,19 +181,6 @@ unsafe extern "C" fn outlive_group_read(
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn outlive_group_heap(
-    group: Borrowed<'_, Group>,
-    options: Growing<heaps::Options>,
-    heap: Out<'_, Owned<Heap>>,
-) -> c_int {
-    with_rank(group, |rank| {
-        let heap = heap.required("heap")?;
-        *heap = handle::new(outlive_heap::Heap::of_rank(rank, &heaps::Options::read(&options)?)?.into());
-        Ok(())
-    })
-}
-
-#[unsafe(no_mangle)]
 extern "C" fn outlive_group_commit(group: Borrowed<'_, Group>, step: u64, heap: Borrowed<'_, Heap>) -> c_int {
     with_rank(group, |rank| {
         or_refuse(rank, heaps::as_owner(heap, |_| Ok(())))?;
@@ -204,14 +214,17 @@ impl Peers {
 }
 
 impl Options {
-    fn convert(&self, session: &Session, name: &str) -> Result<(group::Group, JoinOptions)> {
+    fn convert(&self, session: Borrowed<'_, Session>, name: &str) -> Result<(group::Group, JoinOptions)> {
         if self.flags & !RESHARDS != 0 {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
         }
         let mut options = JoinOptions::default();
         options.reshards = self.flags & RESHARDS != 0;
         options.retry_for = duration(self.retry_for_ms);
-        let group = group::Group::new(session, name);
+        let group = match session {
+            Some(_) => group::Group::new(handle::value(session)?, name),
+            None => group::Group::new(&connect(None)?, name),
+        };
         Ok((group.copies(self.copies).min_copies(self.min_copies), options))
     }
 }
@@ -230,7 +243,7 @@ fn shard_of(rank: &Rank, of_rank: c_int) -> Result<StoredShard> {
         Ok([shard]) => Ok(shard),
         Err(_) => Err(Failure::new(
             USAGE,
-            "this group holds heaps: open them with outlive_group_heap",
+            "this group holds heaps: open them with outlive_group_join_heap",
         )),
     }
 }

@@ -134,15 +134,10 @@ impl Follower {
         Ok(is_at_end)
     }
 
-    /// Fails if the image has a root that the program would misread. A migration checks its result.
+    /// Fails if the image has a root that the program would misread.
     pub(crate) fn check_types(&mut self) -> Result<()> {
-        let Options { layout, roots, .. } = &self.options;
-        match self.memory.as_mut().map(Memory::view) {
-            Some(view) if view.shape.layout == *layout && !roots.is_empty() => {
-                Types::load(view).check_all(view, roots)
-            }
-            _ => Ok(()),
-        }
+        let view = self.memory.as_mut().map(Memory::view);
+        view.map_or(Ok(()), |view| Types::check_stored(view, &self.options))
     }
 
     /// Why the image may lack acknowledged commits.

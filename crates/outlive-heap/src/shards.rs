@@ -11,6 +11,7 @@ use crate::format::{Changes, Fault, HEADER_BYTES, Header, Kind, PAGE_BYTES};
 use crate::guard::Guard;
 use crate::image::Image;
 use crate::memory::{Memory, View};
+use crate::types::Types;
 use crate::{Error, Options, Result};
 
 /// See the module.
@@ -117,22 +118,31 @@ impl Base {
     }
 }
 
-/// Maps what the rank has in its group's last commit.
-pub(crate) fn load(rank: &Rank, options: &Options, method: &Method) -> Result<Memory> {
-    let (name, mut shards) = (rank.name(), rank.shards(rank.number())?);
+/// Maps a base and the changes to it, if the program can use the result.
+pub(crate) fn load(
+    name: &str,
+    mut shards: Vec<StoredShard>,
+    options: &Options,
+    method: &Method,
+) -> Result<Memory> {
     let (base, later) = shards
         .split_first_mut()
         .expect("a rank without a shard is an error");
-    let mut memory = Memory::map(&name, header_of(&name, base)?, options, method)?;
+    // First, because a running job overwrites changes sooner than their base.
+    let payloads: Vec<_> = later
+        .iter_mut()
+        .map(StoredShard::read_all)
+        .collect::<outlive::Result<_>>()?;
+    let mut memory = Memory::map(name, header_of(name, base)?, options, method)?;
     base.read(HEADER_BYTES as u64, [memory.content()])?;
-    for changes in later {
-        let bytes = changes.read_all()?;
+    for (changes, bytes) in later.iter().zip(payloads) {
         let applied = Header::decode(&bytes).and_then(|(kind, header, runs)| match kind {
             Kind::Changes => memory.image.apply(header, runs),
             _ => Err(Fault::Malformed),
         });
-        applied.map_err(|fault| Error::of_set(&name, changes.sequence(), fault))?;
+        applied.map_err(|fault| Error::of_set(name, changes.sequence(), fault))?;
     }
+    Types::check_stored(memory.view(), options)?;
     Ok(memory)
 }
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::Result;
 use crate::arena::{Arena, TYPES};
 use crate::memory::View;
 use crate::root_type::{Entry, Expected, RootType};
+use crate::{Options, Result};
 
 /// The magic and the version.
 const MAGIC: [u8; 7] = *b"OLTYPE\x01";
@@ -34,6 +34,14 @@ impl Types {
             table: stored.map(|(_, _, table)| table).unwrap_or_default(),
             accepted: HashSet::new(),
             is_committed: true,
+        }
+    }
+
+    /// Checks a heap that was just read. One of another layout is checked after its migration.
+    pub(crate) fn check_stored(view: &mut View, options: &Options) -> Result<()> {
+        match view.shape.layout == options.layout && !options.roots.is_empty() {
+            true => Self::load(view).check_all(view, &options.roots),
+            false => Ok(()),
         }
     }
 

@@ -30,7 +30,7 @@ static void shards(outlive_peers peers) {
     assert(code_of([&] { group.save(1, {{rank ? nullptr : &saved, sizeof saved}}); }) == OUTLIVE_USAGE);
     group.save(1, {{&saved, sizeof saved}});
     assert(code_of([&] { group.load({{&loaded, 2}}); }) == OUTLIVE_USAGE);
-    assert(code_of([&] { group.heap(); }) == OUTLIVE_EXISTS);
+    assert(code_of([&] { outlive::HeapGroup("s", peers); }) == OUTLIVE_EXISTS);
     group.load({{&loaded, sizeof loaded}});
     assert(loaded == saved);
     group.read(!rank, 0, &loaded, group.size(!rank));
@@ -42,19 +42,20 @@ struct Careless {
 };
 
 static void heaps(outlive_peers peers, uint64_t resumed) {
-    outlive::Group group("h", peers);
-    auto heap = group.heap({.size = 1 << 20});
+    outlive::HeapGroup group("h", peers, {.size = 1 << 20});
+    auto &heap = group.heap();
     auto &steps = heap.root<std::pmr::vector<uint64_t>>("steps");
     auto &texts = heap.root<std::pmr::vector<Careless>>("texts");
     assert(group.step() == resumed && steps.size() == resumed && texts.empty());
     assert(code_of([&] { heap.commit(); }) == OUTLIVE_USAGE);
     for (uint64_t step = resumed + 1; step <= resumed + 3; step++) {
         steps.push_back(step);
-        group.commit(step, heap);
+        group.commit(step);
+        assert(code_of([&] { outlive::HeapGroup("h", peers, {.layout = 1}); }) == OUTLIVE_USAGE);
     }
     steps.clear();
     if (rank) texts.emplace_back().text.resize(100);
-    assert(code_of([&] { group.commit(99, heap); }) == OUTLIVE_FOUND);
+    assert(code_of([&] { group.commit(99); }) == OUTLIVE_FOUND);
 }
 
 int main() {

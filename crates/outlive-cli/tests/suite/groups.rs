@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use outlive::group::Group;
+use outlive::group::{Group, JoinOptions};
 use outlive::{Context, Session};
 use outlive_heap::{Heap, Options};
-use outlive_testing::job::{join, on_each};
+use outlive_testing::job::{join, on_each, peers};
 
 use crate::support::site::{Site, eventually};
 use crate::support::{Process, World};
@@ -17,8 +17,9 @@ fn group(world: &World, name: &str) -> Group {
 
 /// Runs a job that must resume just before these steps. It leaves an uncommitted shard behind.
 fn run(world: &World, name: &str, steps: Range<u64>) {
-    on_each(join(&group(world, name), 2), |mut rank| {
-        let mut heap = Heap::of_rank(&rank, &Options::new(1 << 20)).unwrap();
+    let (group, options) = (group(world, name), Options::new(1 << 20));
+    on_each(peers(2, None), |peers| {
+        let (mut rank, mut heap) = Heap::join(&group, peers, &JoinOptions::default(), &options).unwrap();
         let own = 1 + u64::from(rank.number());
         for step in steps.clone() {
             let sum = heap.value::<u64>("sum").unwrap();

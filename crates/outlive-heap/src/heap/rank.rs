@@ -1,6 +1,6 @@
 //! The heap of one rank of a group.
 
-use outlive::group::Rank;
+use outlive::group::{Group, JoinOptions, Peers, Rank, Shard};
 use zerocopy::IntoBytes;
 
 use super::{Heap, Home};
@@ -12,51 +12,45 @@ use crate::memory::Memory;
 use crate::shards::{self, Shards};
 use crate::{Error, Finder, Options, Result};
 
+/// How often a rank turns to a later step, because a running job has overwritten the one before.
+const PREVIEW_ATTEMPTS: u32 = 16;
+
 impl Heap {
-    /// Maps this rank's heap as of its group's last commit, or an empty one. It writes nothing.
+    /// [Joins](Group::join) a group, and maps this rank's heap as of the last commit, or an empty
+    /// one. All ranks must call it. If one of them cannot use its heap, nothing is fenced.
     ///
     /// Such a heap has no standbys, and only [`commit_with`](Self::commit_with) stores it. Its
     /// default finder is [`Finder::Compare`], because MPI delivers messages by RDMA or from another
     /// process, and the kernel tracks neither.
     ///
     /// # Errors
-    /// [`outlive::Error::Invalid`] if another number of ranks has saved the group, or for options
-    /// that concern a region; as for [`open`](Self::open).
-    pub fn of_rank(rank: &Rank, options: &Options) -> Result<Self> {
-        let Options {
-            owner,
-            level,
-            copies,
-            retry_for,
-            ..
-        } = options;
-        if !owner.is_empty() || level.is_some() || *copies > 0 || retry_for.is_some() {
-            return Err(Error::invalid(
-                "a rank's heap has no owner and no level, and its copies and retry time are options of its group",
-            ));
-        }
+    /// [`outlive::Error::Invalid`] for options that concern a region or shards; as for
+    /// [`Group::join`] and [`open`](Self::open).
+    pub fn join(
+        group: &Group,
+        mut peers: Peers,
+        joining: &JoinOptions,
+        options: &Options,
+    ) -> Result<(Rank, Self)> {
         let options = &Options {
             starts_keeper: false,
             ..options.clone()
         };
-        let method = Method::choose(options.finder.or(Some(Finder::Compare)))?;
-        let memory = match rank.saved_ranks() {
-            0 => empty(&rank.name(), options, &method)?,
-            saved if saved == rank.ranks() => shards::load(rank, options, &method)?,
-            saved => {
-                return Err(Error::invalid(format!(
-                    "heaps cannot be divided among {} ranks: start the {saved} that have saved them",
-                    rank.ranks()
-                )));
-            }
+        let (seen, method) = method_for(joining, options)
+            .and_then(|method| Ok((preview(group, peers.rank(), options, &method)?, method)))
+            .inspect_err(|error| peers.refuse(error.exit_code(), &error.to_string()))?;
+        let rank = group.join(peers, joining)?;
+        // The former job may have committed again before the fence.
+        let seen = seen.filter(|(shard, _)| rank.committed() == Some(shard));
+        let memory = match seen {
+            Some((_, memory)) => memory,
+            None if rank.saved_ranks() == 0 => empty(&rank.name(), options, &method)?,
+            None => shards::load(&rank.name(), rank.shards(rank.number())?, options, &method)?,
         };
         let (image, view) = memory.hand_over()?;
-        let home = Home::Group(Shards::new(rank, image).into());
-        let mut heap = Self::at_home(view, Seat::unreported().into(), options, |_| Ok(home))?;
-        if heap.migration.is_none() {
-            heap.types.check_all(&mut heap.view, &options.roots)?;
-        }
-        Ok(heap)
+        let home = Home::Group(Shards::new(&rank, image).into());
+        let heap = Self::at_home(view, Seat::unreported().into(), options, |_| Ok(home))?;
+        Ok((rank, heap))
     }
 
     /// Commits the heaps of all ranks as this step, atomically, and waits. All ranks must call it.
@@ -74,6 +68,55 @@ impl Heap {
         let saved = taken.and_then(|()| shards.save(rank, step));
         saved.inspect_err(|error| self.failure = Some(error.clone()))
     }
+}
+
+/// Refuses options that a rank's heap cannot have.
+fn method_for(joining: &JoinOptions, options: &Options) -> Result<Method> {
+    if !options.owner.is_empty()
+        || options.level.is_some()
+        || options.copies > 0
+        || options.retry_for.is_some()
+    {
+        return Err(Error::invalid(
+            "a rank's heap has no owner and no level, and its copies and retry time are options of its group",
+        ));
+    }
+    if joining.reshards {
+        return Err(Error::invalid(
+            "heaps cannot be divided among another number of ranks: save shards instead",
+        ));
+    }
+    Method::choose(options.finder.or(Some(Finder::Compare)))
+}
+
+/// Loads a rank's heap while the former job may still run. Also returns its newest shard.
+fn preview(group: &Group, rank: u32, options: &Options, method: &Method) -> Result<Option<(Shard, Memory)>> {
+    let own_shards = || -> Result<Vec<Shard>> {
+        let mut shards = group.manifest()?.unwrap_or_default().shards;
+        shards.retain(|shard| group.rank_of(shard) == Some(rank));
+        Ok(shards)
+    };
+    let mut own = own_shards()?;
+    for _ in 0..PREVIEW_ATTEMPTS {
+        let Some(newest) = own.first().cloned() else {
+            return Ok(None);
+        };
+        let stored: Result<Vec<_>> = own.iter().rev().map(|shard| Ok(group.open(shard)?)).collect();
+        match stored.and_then(|stored| shards::load(&newest.region, stored, options, method)) {
+            Err(
+                gone @ Error::Region(outlive::Error::NoSuchSet { .. } | outlive::Error::NoSuchRegion { .. }),
+            ) => {
+                own = own_shards()?;
+                if own.first() == Some(&newest) {
+                    return Err(gone);
+                }
+            }
+            loaded => return Ok(Some((newest, loaded?))),
+        }
+    }
+    Err(Error::invalid(
+        "a running job commits faster than this one can read and check its heaps: end that job first",
+    ))
 }
 
 fn empty(name: &str, options: &Options, method: &Method) -> Result<Memory> {

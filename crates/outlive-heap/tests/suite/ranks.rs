@@ -1,14 +1,19 @@
 //! The heaps of a group's ranks resume at the same step, whichever rank dies when.
 
-use outlive::group::{Group, JoinOptions, Rank};
+use outlive::group::{Group, JoinOptions, Peers, Rank};
 use outlive_heap::{Error, Heap, Options};
 use outlive_testing::Server;
-use outlive_testing::job::{join, on_each, peers};
+use outlive_testing::job::{on_each, peers};
 
 use crate::{DATA, data, each_finder};
 
-fn heap_of(rank: &Rank) -> Heap {
-    Heap::of_rank(rank, &Options::new(512 << 10)).unwrap()
+/// Starts a job of one rank.
+fn start(group: &Group) -> (Rank, Heap) {
+    start_with(group, &Options::new(512 << 10))
+}
+
+fn start_with(group: &Group, options: &Options) -> (Rank, Heap) {
+    Heap::join(group, peers(1, None).remove(0), &JoinOptions::default(), options).unwrap()
 }
 
 /// Most steps change little. The ranks need their new bases at different steps.
@@ -29,8 +34,8 @@ fn a_rank_may_die_at_each_exchange_of_a_resume_and_of_its_commits() {
         let mut options = Options::new(512 << 10);
         options.finder = *finder;
         let steps = on_each(peers(2, Some((survived / 2 % 2, survived))), |peers| {
-            let mut rank = group.join(peers, &JoinOptions::default()).ok()?;
-            let (mut heap, resumed) = (Heap::of_rank(&rank, &options).unwrap(), rank.step().unwrap_or(0));
+            let (mut rank, mut heap) = Heap::join(&group, peers, &JoinOptions::default(), &options).ok()?;
+            let resumed = rank.step().unwrap_or(0);
             let mut expected = vec![0; DATA];
             (1..=resumed).for_each(|step| advance(&mut expected, rank.number(), step));
             assert!(
@@ -58,8 +63,7 @@ fn a_rank_may_die_at_each_exchange_of_a_resume_and_of_its_commits() {
 #[test]
 fn a_commit_sends_the_changed_pages_until_a_new_base_is_cheaper() {
     let server = Server::in_memory("16MiB");
-    let mut rank = join(&Group::new(&server.session(), "g"), 1).remove(0);
-    let mut heap = heap_of(&rank);
+    let (mut rank, mut heap) = start(&Group::new(&server.session(), "g"));
     let mut pages_sent = |step: u8, page: u8| {
         data(&mut heap)[usize::from(page) * 4096] = step;
         heap.commit_with(&mut rank, step.into()).unwrap();
@@ -75,8 +79,7 @@ fn a_commit_sends_the_changed_pages_until_a_new_base_is_cheaper() {
 fn a_heap_grows_beyond_its_region_and_rolls_back() {
     let server = Server::in_memory("32MiB");
     let group = Group::new(&server.session(), "g");
-    let mut rank = join(&group, 1).remove(0);
-    let mut heap = heap_of(&rank);
+    let (mut rank, mut heap) = start(&group);
     data(&mut heap)[0] = 1;
     heap.commit_with(&mut rank, 1).unwrap();
     for step in [2, 3] {
@@ -85,7 +88,7 @@ fn a_heap_grows_beyond_its_region_and_rolls_back() {
         data(&mut heap)[0] = 9;
         heap.rollback().unwrap();
     }
-    let mut next = heap_of(&join(&group, 1)[0]);
+    let mut next = start(&group).1;
     assert_eq!(
         (
             data(&mut next)[0],
@@ -97,32 +100,74 @@ fn a_heap_grows_beyond_its_region_and_rolls_back() {
 }
 
 #[test]
-fn a_changed_type_is_refused_and_a_migration_counts_with_the_next_commit() {
+fn a_changed_type_or_layout_on_one_rank_fails_all_before_the_fence() {
+    let server = Server::in_memory("32MiB");
+    let (group, same) = (Group::new(&server.session(), "g"), Options::new(512 << 10));
+    let job = |second: &Options| {
+        on_each(
+            peers(2, None).into_iter().zip([&same, second]),
+            |(peers, options)| Heap::join(&group, peers, &JoinOptions::default(), options),
+        )
+    };
+    let mut running: Vec<_> = job(&same).into_iter().map(Result::unwrap).collect();
+    let mut commit = |step: u32| {
+        on_each(&mut running, |(rank, heap)| {
+            *heap.value::<u32>("count").unwrap() = step;
+            heap.commit_with(rank, step.into()).unwrap();
+        });
+    };
+    commit(1);
+    let (retyped, mut renumbered) = (same.clone().expect::<f32>("count", 1), same.clone());
+    renumbered.layout = 1;
+    for (step, changed, cause) in [(2, retyped, "holds u32"), (3, renumbered, "has layout 0")] {
+        for refused in job(&changed) {
+            assert!(refused.err().unwrap().to_string().contains(cause));
+        }
+        commit(step);
+    }
+}
+
+#[test]
+fn a_commit_between_the_check_and_the_fence_is_resumed() {
     let server = Server::in_memory("16MiB");
-    let mut rank = join(&Group::new(&server.session(), "g"), 1).remove(0);
-    let mut old = heap_of(&rank);
+    let group = Group::new(&server.session(), "g");
+    let (mut rank, mut heap) = start(&group);
+    heap.commit_with(&mut rank, 1).unwrap();
+    let mut former = Some((rank, heap));
+    let alone = Peers::new(0, 1, move |own, all| {
+        if let Some((mut rank, mut heap)) = former.take() {
+            data(&mut heap)[0] = 2;
+            heap.commit_with(&mut rank, 2).unwrap();
+        }
+        all.copy_from_slice(own);
+        Ok(())
+    });
+    let (rank, mut heap) = Heap::join(&group, alone, &JoinOptions::default(), &Options::new(0)).unwrap();
+    assert_eq!((rank.step(), data(&mut heap)[0]), (Some(2), 2));
+}
+
+#[test]
+fn a_migration_counts_with_the_next_commit() {
+    let server = Server::in_memory("16MiB");
+    let group = Group::new(&server.session(), "g");
+    let (mut rank, mut old) = start(&group);
     *old.value::<u32>("count").unwrap() = 7;
     old.commit_with(&mut rank, 1).unwrap();
     let mut options = Options::new(0).expect::<u64>("count", 1);
-    assert!(Heap::of_rank(&rank, &options).is_err());
     (options.layout, options.migrates_from) = (1, vec![0]);
-    let mut new = Heap::of_rank(&rank, &options).unwrap();
     let convert = |heap: &mut Heap, _| {
         *heap.value::<u64>("count")? = heap.take_slice::<u32>("count", 1)?[0].into();
         Ok::<_, Error>(())
     };
+    start_with(&group, &options).1.migrate(convert).unwrap();
+    assert_eq!(*start(&group).1.value::<u32>("count").unwrap(), 7);
+    let (mut rank, mut new) = start_with(&group, &options);
     new.migrate(convert).unwrap();
-    assert_eq!(*heap_of(&rank).value::<u32>("count").unwrap(), 7);
+    new.rollback().unwrap();
     new.commit_with(&mut rank, 2).unwrap();
     assert!(
         old.commit_with(&mut rank, 3).is_err(),
         "a second heap replaces the first"
     );
-    assert_eq!(
-        *Heap::of_rank(&rank, &options)
-            .unwrap()
-            .value::<u64>("count")
-            .unwrap(),
-        7
-    );
+    assert_eq!(*start_with(&group, &options).1.value::<u64>("count").unwrap(), 7);
 }

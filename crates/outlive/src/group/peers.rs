@@ -61,6 +61,11 @@ impl Peers {
         }
     }
 
+    /// The rank of this process.
+    pub fn rank(&self) -> u32 {
+        self.rank
+    }
+
     /// The reports of all ranks, if each has succeeded in the same `call`. That text continues the
     /// words "rank N".
     pub(super) fn agree(&mut self, call: &str, outcome: Result<Report>) -> Result<Vec<Report>> {
