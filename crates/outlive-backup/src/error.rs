@@ -71,7 +71,7 @@ pub enum Error {
     Empty(String),
     /// No whole state of the region could be read.
     #[error(
-        "region {0} overwrites its state faster than it can be copied: give it more slots or a larger size, or use a faster target"
+        "region {0} overwrites its state faster than it can be copied: give it more slots or a larger size, save less often, or use a faster target"
     )]
     Outpaced(String),
     /// A checkpoint of several ranks lacks a part.

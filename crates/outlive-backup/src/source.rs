@@ -1,5 +1,6 @@
 //! Reads a region in bounded pieces: its seals, its sets, and the bytes of its snapshots.
 
+use bytes::Bytes;
 use outlive::{Backup, DirectRead, Lineage, RawRegion};
 use outlive_directory::continued_from;
 use outlive_layout::lineage::Records;
@@ -26,6 +27,8 @@ type Read<T, S> = std::result::Result<T, ReadError<<S as Source>::Error>>;
 pub(crate) struct Kept {
     sealed: (Seal, Annex),
     pub(crate) is_pinned: bool,
+    /// Set once it was [read ahead](Self::read_ahead).
+    payload: Option<Bytes>,
 }
 
 /// What a region's head says.
@@ -126,9 +129,19 @@ impl Kept {
         index_of(self.length()).div_ceil(STRIPE_BYTES)
     }
 
+    /// Takes the payload into memory, where later reads find it. `None` if it was overwritten.
+    pub(crate) fn read_ahead(&mut self, region: &mut Backup) -> Result<Option<&[u8]>> {
+        self.payload = self.read(region, 0, usize::MAX)?.map(Bytes::from);
+        Ok(self.payload.as_deref())
+    }
+
     /// Up to `most` verified bytes of the payload. `None` if the snapshot was overwritten.
     pub(crate) fn read(&self, region: &mut Backup, offset: usize, most: usize) -> Result<Option<Vec<u8>>> {
-        let mut bytes = vec![0; most.min(index_of(self.length()) - offset)];
+        let length = most.min(index_of(self.length()) - offset);
+        if let Some(payload) = &self.payload {
+            return Ok(Some(payload[offset..][..length].to_vec()));
+        }
+        let mut bytes = vec![0; length];
         if bytes.is_empty() {
             return Ok(Some(bytes));
         }
@@ -147,6 +160,7 @@ impl Look {
         let (sealed, pinned) = reader.snapshots_and_pins(source)?;
         let kept = sealed.into_iter().rev().map(|sealed| Kept {
             is_pinned: pinned.contains(&sealed.0.sequence),
+            payload: None,
             sealed,
         });
         Ok(Self {

@@ -13,6 +13,9 @@ use crate::store::stripes;
 use crate::store::uploads::Uploads;
 use crate::{Error, Progress, Result};
 
+/// The most memory that one capture takes for snapshots which it reads ahead.
+const AHEAD_BYTES: u64 = 256 << 20;
+
 /// The latest image of each region by its suffix, whole or not.
 pub(super) type Images = HashMap<String, Image>;
 
@@ -98,6 +101,25 @@ impl Capture {
             trusted_from,
             behind: tails.iter().map(|tail| tail.track.chain).collect(),
         }
+    }
+
+    /// Takes the needed snapshots into memory, so that none is overwritten while another one is
+    /// sent to the store. Returns false if one is gone already.
+    pub(super) fn read_ahead(&mut self, tails: &mut [Tail]) -> Result<bool> {
+        let mut needed: Vec<_> = self.wanted.iter_mut().filter(|it| it.is_needed).collect();
+        // A rank keeps a large base for longer than the changes to it.
+        needed.sort_by_key(|it| (it.kept.length(), it.kept.mark().time_ns));
+        let mut bytes = 0;
+        for Wanted { chain, kept, .. } in needed {
+            bytes += kept.length();
+            if bytes <= AHEAD_BYTES
+                && let Some(tail) = tails.iter_mut().find(|tail| tail.track.chain == *chain)
+                && kept.read_ahead(tail.region()?)?.is_none()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Call this after each read of a journal.

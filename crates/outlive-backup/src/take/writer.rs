@@ -40,6 +40,8 @@ pub(super) struct Writer<'a> {
     capture: Option<Capture>,
     images: Images,
     failures: u32,
+    /// A step of several regions was overwritten during its copy, so later ones are read ahead.
+    reads_ahead: bool,
     /// Damage was found below this id, so no new span builds on those objects.
     trusted_from: Id,
 }
@@ -73,6 +75,7 @@ impl<'a> Writer<'a> {
             capture: None,
             images: Images::new(),
             failures: 0,
+            reads_ahead: false,
             trusted_from: Id::NONE,
         })
     }
@@ -316,13 +319,17 @@ impl<'a> Writer<'a> {
             return self.fail(Error::Incomplete).map(|()| None);
         };
 
-        Ok(Some(Capture::new(
+        let mut capture = Capture::new(
             &self.tails,
             content,
             &needed,
             self.head.current.as_ref(),
             self.trusted_from,
-        )))
+        );
+        if self.reads_ahead && !capture.read_ahead(&mut self.tails)? {
+            return self.fail(Error::Outpaced).map(|()| None);
+        }
+        Ok(Some(capture))
     }
 
     /// Follows just the regions that belong to the named one, and reads them after it.
@@ -370,7 +377,10 @@ impl<'a> Writer<'a> {
                 Ok(State::Copying) if began.elapsed() < TURNS.1 => {}
                 Ok(State::Copying | State::AwaitsJournal) => break,
                 Ok(State::Complete) => return self.complete().map(|()| Round::Captured),
-                Ok(State::Failed) => self.fail(Error::Outpaced)?,
+                Ok(State::Failed) => {
+                    self.reads_ahead = self.tails.len() > 1;
+                    self.fail(Error::Outpaced)?;
+                }
                 Err(Error::Region(error @ outlive::Error::Corrupt { .. })) if capture.skip() => {
                     tell(Event::Skipped(error.to_string()));
                 }
@@ -437,7 +447,7 @@ fn file_list(tail: &mut Tail) -> Result<Option<Vec<u8>>> {
 
 /// How a region is stored, and a group's manifest. `None` if its snapshot was just overwritten.
 fn stored_as(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
-    let Some(newest) = tail.look.kept.last().cloned() else {
+    let Some(mut newest) = tail.look.kept.last().cloned() else {
         return Ok(tail.track.began.map(|content| (content, None)));
     };
     if tail.shape.raw_bytes > 0 {
@@ -449,9 +459,10 @@ fn stored_as(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
     // Without the label, because a part of a group is stored as plain sets.
     Ok(match recognise::snapshot(&head, newest.length(), "") {
         outlive::Content::Group if !head.starts_with(FILE_LIST) => {
-            let decoded = newest
-                .read(tail.region()?, 0, usize::MAX)?
-                .map(|bytes| Manifest::decode(&bytes));
+            // The manifest stays in memory, because it is overwritten sooner than its shards.
+            let decoded = newest.read_ahead(tail.region()?)?.map(Manifest::decode);
+            tail.look.kept.pop();
+            tail.look.kept.push(newest);
             let unknown = |error| {
                 Error::Refused(format!(
                     "region {} holds a group that this release cannot read ({error}): upgrade",

@@ -1,10 +1,14 @@
 //! Checkpoints of several regions are backed up and restored as one.
 
+use std::sync::Mutex;
+use std::time::Duration;
+
 use outlive::SaveOptions;
 use outlive::group::Group;
 use outlive_backup::Error;
+use outlive_testing::job::{join, on_each};
 
-use crate::support::{NAME, Site, moment, site, small};
+use crate::support::{NAME, Site, moment, noise, site, small};
 
 #[test]
 fn a_group_returns_under_another_name_and_can_go_on() {
@@ -36,6 +40,29 @@ fn a_group_returns_under_another_name_and_can_go_on() {
     assert_eq!(load("third"), [[3, 0], [3, 1]]);
     step("third", 9);
     assert_eq!((load("third"), load(NAME)), ([[9, 0], [9, 1]], [[4, 0], [4, 1]]));
+}
+
+#[test]
+fn a_job_is_stored_though_it_overwrites_all_slots_during_each_request_to_the_store() {
+    let (_server, site) = site();
+    // Too large for a pack, so each shard needs a request.
+    let shard = |step: u64, rank: u32| noise(2 * step + u64::from(rank), 3000).repeat(100);
+    let job = Mutex::new(join(&Group::new(&site.session, NAME), 2));
+    let overwrite = move |_| {
+        on_each(job.lock().unwrap().iter_mut(), |rank| {
+            let last = rank.step().unwrap_or(0);
+            for step in last + 1..=last + 4 {
+                rank.save(step, &[&shard(step, rank.number())]).unwrap();
+            }
+        });
+        true
+    };
+    site.hooked(Duration::ZERO, overwrite).back_up().unwrap();
+    site.restore(None, "again").unwrap();
+    for rank in join(&Group::new(&site.session, "again"), 2) {
+        let stored = rank.shards(rank.number()).unwrap()[0].read_all().unwrap();
+        assert!(stored == shard(rank.step().unwrap(), rank.number()));
+    }
 }
 
 fn save_rank(site: &Site, rank: u8) {

@@ -1,6 +1,8 @@
 //! The commands treat the regions of a job's ranks as one group, at one step.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use outlive::group::{Group, JoinOptions};
 use outlive::{Context, Session};
@@ -54,6 +56,61 @@ fn a_group_of_heaps_is_restored_copied_and_deleted_as_one() {
     world.fails(&["copy", "copied", "torn"], 3, "group copied needs it");
     world.ok(&["copy", "restored", "copied", "--replace", "--overwrite", "copied"]);
     run(&world, "copied", 9..10);
+}
+
+/// Like [`run`], with shards. They outgrow their first regions at step 3.
+fn run_with_shards(world: &World, name: &str, steps: Range<u64>) {
+    on_each(join(&group(world, name), 2), |mut rank| {
+        let own = rank.number();
+        let shard = |step: u64| {
+            format!("{step:9}{own}")
+                .repeat(if step < 3 { 1 } else { 120_000 })
+                .into_bytes()
+        };
+        if steps.start > 1 {
+            assert!(rank.shards(own).unwrap()[0].read_all().unwrap() == shard(steps.start - 1));
+        }
+        for step in steps.clone() {
+            rank.save(step, &[&shard(step)]).unwrap();
+        }
+    });
+}
+
+#[test]
+fn jobs_resume_at_one_step_on_a_site_restored_from_a_backup_that_followed_them() {
+    let (lost, new) = (World::with_media("128MiB"), World::with_media("128MiB"));
+    let _servers = (lost.serve(), new.serve());
+    let jobs = [
+        ("heaps", run as fn(&World, &str, Range<u64>)),
+        ("shards", run_with_shards),
+    ];
+    let mut next = 1;
+    let mut advance = || {
+        jobs.iter()
+            .for_each(|(name, run)| run(&lost, name, next..next + 2));
+        next += 2;
+    };
+    advance();
+    let place = &lost.path("backup").display().to_string();
+    lost.ok(&["backup", "--all", "--to", place]);
+    let follower = Process::start(lost.command(["backup", "--all", "--follow", "--to", place]));
+    advance();
+    let after_step_4_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let store = outlive_backup::Store::open(place, Duration::ZERO, Arc::default()).unwrap();
+    eventually(|| {
+        advance();
+        let contents = outlive_backup::Contents::read(&store).unwrap();
+        contents.catalogs().all(|it| it.until_ms() > after_step_4_ms)
+    });
+    follower.kill();
+
+    new.ok(&["restore", place, "--all"]);
+    for (name, run) in jobs {
+        let step = join(&group(&new, name), 2)[0].step().unwrap();
+        assert!(step >= 4, "{name} is at step {step}");
+        run(&new, name, step + 1..step + 6);
+        run(&new, name, step + 6..step + 7);
+    }
 }
 
 #[test]
