@@ -174,6 +174,14 @@ template <class T> [[gnu::cold]] std::string extent_of() {
     return std::to_string(sizeof(T)) + '/' + std::to_string(alignof(T));
 }
 
+template <class T> [[gnu::cold]] bool is_standard() { return name_of<T>().rfind("std::", 0) == 0; }
+
+// With another comparison or hash function, a container does not find its stored keys.
+template <class T> inline constexpr const char *arrangement = "custom ";
+template <class T> inline constexpr const char *arrangement<std::less<T>> = "";
+template <class T> inline constexpr const char *arrangement<std::hash<T>> = "";
+template <class T> inline constexpr const char *arrangement<std::greater<T>> = "descending ";
+
 template <class T> [[gnu::cold]] void describe_container(Type &type) {
     using Element = typename T::value_type;
     using Allocator = typename T::allocator_type;
@@ -187,6 +195,10 @@ template <class T> [[gnu::cold]] void describe_container(Type &type) {
         else
             type.refuse(name_of<T>() + " allocates outside the heap: use its std::pmr version");
     }
+    // A class that derives from a container can have members of its own.
+    if (!is_standard<T>()) type.form += extent_of<T>() + ' ', type.needs_guard = true;
+    if constexpr (has<Hasher, T>) type.form += arrangement<Hasher<T>>;
+    if constexpr (has<Order, T>) type.form += arrangement<Order<T>>;
     type.form += has<Characters, T> ? "string"
                  : has<Hasher, T>   ? "hash table"
                  : has<Order, T>    ? "tree"
@@ -214,7 +226,7 @@ template <class T> [[gnu::cold]] void describe_class(Type &type) {
         describe_all(type, static_cast<std::tuple<Adapted<T>> *>(nullptr));
     else if constexpr (shows_members<T>())
         describe_members<T>(type);
-    else if (may_own_memory && name_of<T>().rfind("std::", 0) == 0)
+    else if (may_own_memory && is_standard<T>())
         type.warn(name_of<T>() + " may point outside the heap, and no commit checks that");
     else if (may_own_memory)
         type.warn("only the size of " + name_of<T>() +

@@ -308,6 +308,8 @@ fn an_added_member_is_refused_before_the_fence() {
         assert_eq!(bench.run(&format!("{build}; ./a.out; ./a.out")), "");
         let refusal = bench.run(&format!("{build} -DMORE; ./a.out"));
         assert!(refusal.contains("(int64,int32,int32)"), "{refusal}");
+        let refusal = bench.run(&format!("{build} -DRATE=double; ./a.out"));
+        assert!(refusal.contains("vector(float64)"), "{refusal}");
         assert_eq!(bench.server.session().describe("bank").unwrap().generation, 2);
     }
 }

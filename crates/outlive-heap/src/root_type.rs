@@ -54,8 +54,9 @@ impl RootType {
         self.language != *language || forms_agree(&self.form, form, DEEPEST_PART)
     }
 
+    /// The arguments of a template do not count, so `vector<int>` has the name of `vector<long>`.
     pub(crate) fn is_named(&self, [language, name, _]: &Entry) -> bool {
-        (&self.language, &self.name) == (language, name)
+        self.language == *language && self.name.split('<').next() == name.split('<').next()
     }
 
     pub(crate) fn refusal(&self, root: &str, [_, name, form]: &Entry) -> Error {

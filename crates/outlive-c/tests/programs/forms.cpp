@@ -5,6 +5,7 @@
 #include <map>
 #include <memory>
 #include <outlive_types.hpp>
+#include <unordered_set>
 #include <vector>
 
 struct Account { long id; double balance = 1; };
@@ -22,6 +23,8 @@ struct Explicit { explicit Explicit() {} };
 struct Unusual { Explicit first; int &second; };
 struct [[gnu::packed]] Packed { char kind; long value; };
 __extension__ struct Flexible { int length; char text[]; };
+struct Tagged : std::pmr::vector<int> { int tag; };
+struct Spread { size_t operator()(int key) const { return 31 * key; } };
 class Hidden { std::pmr::string mail; };
 class Shown {
     std::string mail;
@@ -51,6 +54,10 @@ int main() {
     expect<Unusual>("16/8", false);
     expect<Packed>("9/1(int8,int64)", false);
     expect<Flexible>("4/4", false);
+    expect<std::pmr::vector<Tagged>>("vector(40/8 vector(int32))", true);
+    expect<std::pmr::set<int, std::less<>>>("tree(int32)", false);
+    expect<std::pmr::set<int, std::greater<int>>>("descending tree(int32)", false);
+    expect<std::pmr::unordered_set<int, Spread>>("custom hash table(int32)", false);
     expect<Hidden>("40/8", true);
     expect<Shown>("32/8(plain string(int8))", true);
     return failures;
