@@ -2,6 +2,7 @@
 //! list of units and identities, with a revision; the highest one counts.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outlive_layout::UnitId;
@@ -397,14 +398,10 @@ impl Membership {
             ));
         }
         if !request.accept_loss && (may_hold_more || !single.is_empty()) {
-            let what = match single.first() {
-                Some(region) => format!("{} regions, such as {:?}", single.len(), region.name),
-                None => "regions without mirrors, since this manager has never read its list".to_owned(),
-            };
-            return Err(invalid(format!(
-                "the unit cannot be reached, and may have the only copy of {what}: start it, or give them up with \
-                 --accept-loss"
-            )));
+            return Err(needs_consent(match may_hold_more {
+                true => self.units.listed_only_on(id),
+                false => Some(single.iter().map(|region| region.name.clone()).collect()),
+            }));
         }
         let removed = self.change_directory(Vec::new(), |units| units.retain(|unit| unit.unit != id));
         removed.await?;
@@ -535,4 +532,22 @@ fn by_name(identity: IdentityEntry) -> (String, IdentityEntry) {
 
 fn check(text: &str, what: &str) -> Result<(), ControlError> {
     crate::label::check(&format!("a unit's {what}"), text)
+}
+
+/// The refusal to remove an unreachable unit. `only_there` names the regions that it alone has.
+fn needs_consent(only_there: Option<BTreeSet<String>>) -> ControlError {
+    let what = match only_there.as_ref().map(|names| (names.len(), names.first())) {
+        Some((count, Some(name))) => format!("{count} regions, such as {name:?}"),
+        Some((_, None)) => {
+            return invalid(
+                "the unit cannot be reached. The other units know of no region that is only there, but this \
+                 manager has never read the unit itself: start it, or confirm with --accept-loss",
+            );
+        }
+        None => "regions without mirrors, since this manager has never read its list".to_owned(),
+    };
+    invalid(format!(
+        "the unit cannot be reached, and may have the only copy of {what}: start it, or give them up with \
+         --accept-loss"
+    ))
 }

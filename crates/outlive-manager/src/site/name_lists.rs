@@ -9,6 +9,7 @@
 //!   Until then, as after an upgrade or with another set of units, a manager must reach every unit.
 //! - A region of which all units are members is not listed: most of them hold it anyway.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -36,6 +37,22 @@ impl Units {
             |holder: &Arc<ManagedUnit>| holder.catalog.name_list(|list| list.names().contains(&entry));
         let complete = self.complete_lists(self.newest().revision());
         complete.is_some_and(|holders| !holders.iter().any(lists))
+    }
+
+    /// The names that are listed for a unit, and that no known region has. `None` without lists.
+    /// This includes lists from before a change of the units, so it informs and decides nothing.
+    pub(crate) fn listed_only_on(&self, unit: UnitId) -> Option<BTreeSet<String>> {
+        let mut holders = self.all().to_vec();
+        holders.retain(|holder| holder.has_been_read() && complete_at(holder) > 0);
+        let mut names = BTreeSet::new();
+        for holder in &holders {
+            holder.catalog.name_list(|list| {
+                let listed = list.names().iter().filter(|(of, _)| *of == unit);
+                names.extend(listed.map(|(_, name)| name.clone()));
+            });
+        }
+        names.retain(|name| self.named(name).is_none());
+        (!holders.is_empty()).then_some(names)
     }
 
     /// Lists a region, on most units or in etcd, before a unit gets it under this name. See

@@ -96,6 +96,22 @@ async fn the_name_of_a_deleted_region_is_free_again() {
     create_single(&site, "r").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removal_of_an_absent_unit_says_what_was_only_there() {
+    let mut site = Site::new().await;
+    if !await_complete(&site, &[A, B, C]).await {
+        return;
+    }
+    let holder = create_single(&site, "r").await;
+    for (away, expected) in [(holder, "such as \"r\""), ((holder + 1) % 3, "know of no region")] {
+        restart_without(&mut site, away).await;
+        let refusal = site.remove(away).await.unwrap_err();
+        assert!(refusal.message.contains(expected), "{refusal}");
+        site.reopen(away).await;
+        site.agreed().await;
+    }
+}
+
 /// As with media of an earlier build, which have no lists.
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_count_only_after_all_units_were_reached_together() {
