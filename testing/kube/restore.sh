@@ -1,6 +1,6 @@
 #!/bin/bash
-# restore.sh FOLDER: backs the installed chart up to a folder of n1, destroys it with its volumes and
-# Secrets, and restores it as docs/guides/kubernetes.md says.
+# restore.sh FOLDER: backs the installed chart up to a folder of n1, destroys it with its volumes
+# and Secrets, and restores it as docs/guides/kubernetes.md says.
 set -euo pipefail
 cluster=("$(dirname "$0")/cluster.sh" "$1")
 

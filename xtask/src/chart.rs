@@ -9,7 +9,11 @@ const CHART: &str = "packaging/helm/outlive";
 const VALUES: &str = "testing/kube/values.yaml";
 
 /// Values that the test cluster leaves at their defaults, each with a text that it must cause.
-const ACCEPTED: [(&str, &str); 10] = [
+const ACCEPTED: [(&str, &str); 11] = [
+    (
+        "authoritySecret=ca,backup.to=s3://bucket/site,backup.keySecret=key",
+        "hostname: \"outlive-backup\"",
+    ),
     ("programs=null,kv=null", "kind: StatefulSet"),
     (
         "authoritySecret=ca,backup.to=s3://bucket/site,backup.keySecret=key",

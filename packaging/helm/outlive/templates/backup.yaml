@@ -32,6 +32,8 @@ spec:
       {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # The status knows a backup in a folder by its host's name, which must outlast the pod.
+      hostname: {{ quote $backup.name }}
       securityContext: {{- include "outlive.account" . | nindent 8 }}
       containers:
         - name: backup
