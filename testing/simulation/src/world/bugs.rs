@@ -69,7 +69,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "reclaim-at-once",
         what: "the journal is reused before the snapshot that covers it is there",
-        seed: 182,
+        seed: 924,
     },
     Bug {
         name: "no-second-look",
@@ -128,7 +128,7 @@ pub(super) const OF_MIRRORS: &[Bug] = &[
     Bug {
         name: "mirror-not-awaited",
         what: "a commit is acknowledged before all mirrors in sync have it",
-        seed: 10,
+        seed: 953,
     },
     Bug {
         name: "mended-without-comparing",

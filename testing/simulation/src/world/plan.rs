@@ -11,7 +11,7 @@ use outlive_media::{Authority, Persistence};
 use serde::{Deserialize, Serialize};
 
 use self::chance::Chance;
-use super::actor::{Actor, MEMBERS, UNITS};
+use super::actor::{Actor, MEMBERS, UNITS, WRITERS};
 
 /// Working time of a long run, in microseconds of virtual time. It is enough for many takeovers.
 const LONG_WORK_US: u64 = 1_500_000;
@@ -56,6 +56,8 @@ const SEED_BLOCK: u64 = 1000;
 const SLOW_SNAPSHOT_SEEDS: Range<u64> = 900..950;
 /// These have a writer whose tickets arrive late.
 const LATE_TICKET_SEEDS: Range<u64> = 950..960;
+/// With several units, these lose the only unit that the writers reach.
+const LAST_UNIT_SEEDS: Range<u64> = 950..960;
 /// A unit flushes placed commits within two seconds.
 pub(super) const FLUSHED_WITHIN_US: u64 = 2_100_000;
 /// The number for which [`survival`] keeps no word that was only placed.
@@ -305,6 +307,9 @@ impl Plan {
     /// The plan that this seed gives to several units. Each run begins with the end of a unit,
     /// since that is what it is about.
     pub fn draw_mirrored(seed: u64) -> Self {
+        if LAST_UNIT_SEEDS.contains(&(seed % SEED_BLOCK)) {
+            return Self::last_unit_in_turn();
+        }
         let mut older = Chance(Random::new(seed ^ 0x6f6c_6465));
         if older.below(REVERT_EVERY) == 0 {
             return Self::revert(&mut older);
@@ -335,6 +340,45 @@ impl Plan {
         Self {
             units: UNITS,
             work_us,
+            events,
+        }
+    }
+
+    /// The writers reach only one unit for a moment, and then end with it. Their successors must
+    /// find every commit on the other mirror.
+    fn last_unit_in_turn() -> Self {
+        const TURN_US: u64 = 400_000;
+        const TURNS: u8 = 2 * UNITS;
+        let writers = || (0..WRITERS).map(Actor::Writer);
+        let mut events = Vec::new();
+        for turn in 0..TURNS {
+            let (at_us, unit) = (TURN_US * u64::from(turn), turn % UNITS);
+            for from in writers() {
+                for to in (0..UNITS).filter(|other| *other != unit).map(Actor::Unit) {
+                    let fault = Fault::Block {
+                        from,
+                        to,
+                        both: false,
+                        for_us: 2 * BETWEEN_US,
+                    };
+                    events.push(Planned { at_us, fault });
+                }
+            }
+            let kills = writers().map(|place| Fault::Kill {
+                place,
+                down_us: BETWEEN_US,
+            });
+            let end = Fault::EndUnit {
+                unit,
+                how: UnitEnd::Killed,
+                down_us: CUT_OFF_US,
+            };
+            let at_us = at_us + BETWEEN_US;
+            events.extend(kills.chain([end]).map(|fault| Planned { at_us, fault }));
+        }
+        Self {
+            units: UNITS,
+            work_us: TURN_US * u64::from(TURNS),
             events,
         }
     }

@@ -85,6 +85,21 @@ fn nothing_is_lost_in_further_seeds() {
     }
 }
 
+/// These seeds have plans that are made for a deliberate bug. A failure with that bug proves
+/// something only if they pass without it.
+#[test]
+fn the_staged_situations_break_no_rule() {
+    for output in [
+        simulation(&["run", "--seed", "54"]),
+        simulation(&["run", "--seed", "924"]),
+        simulation(&["run", "--seed", "950"]),
+        mirrored(&["run", "--seed", "953"]),
+        hosts(&["run", "--seed", "13"]),
+    ] {
+        assert!(output.status.success(), "{}", text(&output));
+    }
+}
+
 #[test]
 fn the_service_returns_in_time_whichever_host_fails() {
     let output = hosts(&["campaign", "--seeds", OF_HOSTS.quick]);
