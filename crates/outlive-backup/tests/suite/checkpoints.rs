@@ -99,12 +99,15 @@ fn only_changed_blocks_travel_and_they_are_compressed() {
     let mut state = [noise(1, 4_500_000), vec![7; 4_500_001]].concat();
     save(&primary, &state);
     site.back_up().unwrap();
-    let first = site.store.sent_bytes();
+    let stored = || site.data().iter().map(|it| it.size).sum::<u64>();
+    let (first, stored_first) = (site.store.sent_bytes(), stored());
     assert!(first < 4_700_000, "{first}");
     state.iter_mut().step_by(100 * 4096).for_each(|byte| *byte ^= 1);
     save(&primary, &state);
     site.back_up().unwrap();
-    assert!(site.store.sent_bytes() - first < first / 50);
+    assert!(stored() - stored_first < first / 50);
+    // A run that outlasts its interval commits midway, and that commit carries its packs, too.
+    assert!(site.store.sent_bytes() - first < 2 * first / 50);
     assert!(site.state(None).unwrap() == state);
 }
 
