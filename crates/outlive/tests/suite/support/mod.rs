@@ -51,22 +51,27 @@ pub(crate) fn eventually<T>(mut done: impl FnMut() -> Option<T>) -> T {
 /// Offset of the only occurrence of `needle` in the medium's file.
 pub(crate) fn find_in(path: &Path, needle: &[u8]) -> u64 {
     let bytes = std::fs::read(path).expect("a medium");
-    let mut found = bytes
-        .windows(needle.len())
-        .enumerate()
-        .filter(|(_, window)| *window == needle);
-    let (at, _) = found.next().expect("the bytes are on the medium");
+    let mut found = offsets_of(needle, &bytes);
+    let at = found.next().expect("the bytes are on the medium");
     assert!(found.next().is_none(), "the bytes are there once");
     at as u64
+}
+
+/// Skips the blocks that lack the first byte, because an unoptimised search of a medium is slow.
+fn offsets_of(needle: &[u8], bytes: &[u8]) -> impl Iterator<Item = usize> {
+    const BLOCK: usize = 4096;
+    let blocks = bytes.chunks(BLOCK).enumerate();
+    blocks
+        .filter(move |(_, block)| block.contains(&needle[0]))
+        .flat_map(|(index, block)| index * BLOCK..index * BLOCK + block.len())
+        .filter(move |at| bytes[*at..].starts_with(needle))
 }
 
 /// Zeroes every floor record on the server's medium, as if none had reached the device.
 pub(crate) fn forget_floors(server: &Server) {
     let path = server.medium();
     let mut bytes = std::fs::read(&path).expect("a medium");
-    let found: Vec<_> = (0..bytes.len() - 48)
-        .filter(|at| bytes[*at..].starts_with(b"OutlvFLR"))
-        .collect();
+    let found: Vec<_> = offsets_of(b"OutlvFLR", &bytes).collect();
     for at in found {
         bytes[at..at + 48].fill(0);
     }
