@@ -1,4 +1,7 @@
-"""The oldest versions of frameworks that work. The extras in `pyproject.toml` repeat them."""
+"""The oldest versions of frameworks that are not refused.
+
+The extras in `pyproject.toml` ask for later ones: the oldest that pass the tests.
+"""
 
 from __future__ import annotations
 

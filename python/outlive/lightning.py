@@ -443,7 +443,20 @@ def _warn_if_asynchronous() -> None:
 
 def _read_list(session: outlive.Session, name: str) -> _List:
     payload = _shelf.last_payload(session, name, _LIST, "outlive.lightning")
-    return _List(None, {}) if payload is None else _List(*json.loads(payload[len(_LIST) :]))
+    job, labels = (None, {}) if payload is None else json.loads(payload[len(_LIST) :])
+    return _List(job, {key: labels[key] for key in labels if not _links_to_later(key, labels)})
+
+
+def _links_to_later(key: str, labels: dict[str, str]) -> bool:
+    """Tell whether `save_last="link"` has replaced this save. Lightning tells no plugin of that."""
+    try:
+        target = _follow(key)
+    except OSError:
+        return False
+    if target == key or target not in labels:
+        return False
+    order = list(labels)
+    return order.index(target) > order.index(key)
 
 
 def _last_job(session: outlive.Session, name: str) -> str | None:

@@ -23,9 +23,8 @@ import outlive
 import outlive.torch
 from outlive import _versions
 from outlive._run import _parts
-from outlive._trainer import _base, _folder
+from outlive._trainer import _base, _folder, _order
 from outlive._trainer._adapters import Adapters
-from outlive._trainer._order import Order, refuse_places, warn_of_lost_place
 from outlive._trainer._parts import TrainerParts
 
 if TYPE_CHECKING:
@@ -94,7 +93,8 @@ def resume(
     _check_is_replicated(trainer)
     _check_parts_stay(trainer, options)
     if _skips_data(trainer):
-        refuse_places(options)
+        _order.refuse_places(options)
+        _order.keep_epoch_when_skipping()
     _warn_of_additions(trainer, name)
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
@@ -129,7 +129,7 @@ class _Trained:
 
     def __init__(self, trainer: Any) -> None:  # noqa: ANN401
         self._trainer = trainer
-        self.order = Order()
+        self.order = _order.Order()
         self.adapters = Adapters(trainer)
         self.base = _base.Base({})
         # The optimizer is made for these. A callback may freeze some later.
@@ -316,7 +316,7 @@ class _Callback(TrainerCallback):
             state.num_train_epochs = self._finish.skipped_epochs
             self._trainer._load_rng_state(self.folder.name)  # noqa: SLF001
         elif step:
-            warn_of_lost_place(self._trainer, self._run.name)
+            _order.warn_of_lost_place(self._trainer, self._run.name)
 
     def before_epoch(self) -> None:
         self._epoch_has_steps = False

@@ -19,7 +19,7 @@ from lightning.pytorch.callbacks import ModelCheckpoint  # noqa: E402
 from lightning.pytorch.tuner import Tuner  # noqa: E402
 
 import outlive.lightning  # noqa: E402
-from outlive import _room  # noqa: E402
+from outlive import _room, _versions  # noqa: E402
 from outlive._checkpoint import _claim, _shelf  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
@@ -89,7 +89,10 @@ def test_top_k_last_and_resuming_are_as_with_files(make, session, name, tmp_path
         assert names(ours.iterdir()) == names(theirs.iterdir())
     stored = [path for path in ours.iterdir() if not path.is_symlink()]
     assert names(checkpoints.paths()) == names(stored)
-    assert len([at for at in session.regions() if at.name.startswith(name)]) == len(stored) + 1
+    # Such a version saves `last.ckpt` before it links it. That region stays until the next removal.
+    replaced = save_last == "link" and _versions.is_before(lightning, "2.6")
+    regions = [at for at in session.regions() if at.name.startswith(name)]
+    assert len(regions) == len(stored) + 1 + replaced
     for file in theirs.iterdir():
         found, wanted = checkpoints.load_checkpoint(ours / file.name), torch.load(file)
         assert found["loops"] == wanted["loops"]
@@ -411,6 +414,7 @@ def test_an_asynchronous_save_warns_and_makes_its_folder_first(make, tmp_path, m
     assert wrapper.load_checkpoint(tmp_path / "new/a.ckpt") == {"step": 2}
 
 
+@pytest.mark.skipif(_versions.is_before(lightning, "2.3"), reason="it lacks this strategy")
 def test_a_strategy_that_bypasses_the_plugin_is_refused(session, name):
     io = outlive.lightning.CheckpointIO(name, session=session)
     strategy = lightning.pytorch.strategies.ModelParallelStrategy()
@@ -537,6 +541,22 @@ def test_a_link_that_the_run_has_left_behind_is_named(make, tmp_path):
     link.symlink_to("1.ckpt")
     with pytest.warns(UserWarning, match="does not lead to the last save"):
         assert checkpoints.load_checkpoint(link) == {"step": 1}
+
+
+def test_a_save_gives_way_only_to_a_link_to_a_later_one(make, session, name, tmp_path):
+    checkpoints = make()
+    earlier, last, later = paths = [tmp_path / f"{it}.ckpt" for it in ("1", "last", "3")]
+    for step, path in enumerate(paths, 1):
+        checkpoints.save_checkpoint({"step": step}, path)
+    for target, step in ((earlier, 2), (later, 3)):
+        last.unlink()
+        last.symlink_to(target.name)
+        assert checkpoints.latest() == str(later)
+        assert checkpoints.load_checkpoint(last) == {"step": step}
+    checkpoints.remove_checkpoint(earlier)
+    last.unlink()
+    assert checkpoints.paths() == [str(later)]
+    assert len([at for at in session.regions() if at.name.startswith(name)]) == 2
 
 
 def test_a_process_that_only_removes_stops_no_job(make, tmp_path, become):

@@ -69,7 +69,7 @@ pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
     if_installed(Tools::with_torch(), |tools| {
         shown(&mut tools.run(&["mypy", "outlive"]))?;
         let server = build()?;
-        for tests in ["tests", "tests/killed_examples.py"] {
+        for tests in ["tests", "tests/killed_examples.py", "tests/oldest_frameworks.py"] {
             shown(tools.run(&["pytest", tests]).env("OUTLIVE_COMMAND", &server))?;
         }
         Ok(())

@@ -6,6 +6,8 @@ the sampler draws from must be as it was when the epoch began, and not as it was
 
 from __future__ import annotations
 
+import functools
+import importlib
 import sys
 import warnings
 from typing import TYPE_CHECKING, Any
@@ -34,6 +36,27 @@ def refuse_places(parts: dict[str, object]) -> None:
             raise outlive.Invalid(message)
 
 
+@functools.cache
+def keep_epoch_when_skipping() -> None:
+    """Make the Trainers of this process shuffle the rest of a resumed epoch like its beginning.
+
+    Transformers 4 gives the epoch's number to its loader, and then makes another loader that skips.
+    Before accelerate 1.15, that one begins at epoch 0. No event or method of the Trainer gets it.
+    """
+    if not _versions.is_before(transformers, "5.0"):
+        return
+    module: Any = importlib.import_module("transformers.trainer")
+    original = module.skip_first_batches
+
+    def skip_first_batches(dataloader: object, num_batches: int = 0) -> object:
+        rest = original(dataloader, num_batches)
+        if hasattr(dataloader, "iteration"):
+            rest.iteration = dataloader.iteration
+        return rest
+
+    module.skip_first_batches = skip_first_batches
+
+
 def warn_of_lost_place(trainer: Any, name: str) -> None:  # noqa: ANN401
     """Warn if a Trainer that resumes cannot go on with the same batches."""
     if why := _why_place_is_lost(trainer):
@@ -46,20 +69,11 @@ def _why_place_is_lost(trainer: Any) -> str | None:  # noqa: ANN401
     if trainer.state.num_train_epochs == sys.maxsize:
         why = "the Trainer finds its place in a later epoch only if the dataset has a `__len__`"
         return why if epoch > 1 else None
-    if not _versions.is_before(transformers, "5.0"):
-        return None
-    batches = len(trainer.callback_handler.train_dataloader)
-    if batches % args.gradient_accumulation_steps and _versions.is_before(transformers, "4.57"):
+    loader, per_step = trainer.callback_handler.train_dataloader, args.gradient_accumulation_steps
+    if _versions.is_before(transformers, "4.57") and len(loader) % per_step:
         return (
             "before transformers 4.57, the Trainer resumes exactly only if "
             "`gradient_accumulation_steps` divides the number of batches in an epoch"
-        )
-    accelerate = sys.modules["accelerate"]
-    forgets = _versions.is_before(accelerate, "1.15") and not _versions.is_before(accelerate, "1.7")
-    if forgets and epoch > 1 and epoch % 1 and args.world_size == 1:
-        return (
-            "under transformers 4, accelerate 1.7 to 1.14 shuffle the rest of this epoch like the "
-            "first one, so upgrade accelerate"
         )
     return None
 

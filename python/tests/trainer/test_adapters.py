@@ -147,7 +147,7 @@ def test_added_tokens_need_no_seed(tune, train, session, name, tmp_path):
     assert described["base_model_name_or_path"] == str(tmp_path / "base")
 
 
-def test_a_new_head_needs_no_seed(tune, train, session, name, tmp_path):
+def test_a_new_head_needs_no_seed(tune, train, session, name, tmp_path, monkeypatch):  # noqa: PLR0913, PLR0917
     def job(seed):
         torch.manual_seed(seed)
         # Its pooler is new too, but PEFT trains and saves only the classifier.
@@ -156,6 +156,8 @@ def test_a_new_head_needs_no_seed(tune, train, session, name, tmp_path):
         trainer.train_dataset = [{**row, "labels": 1} for row in trainer.train_dataset]
         return train(trainer)
 
+    # The DeBERTa of transformers 4 uses TorchScript, which recent versions of torch lack.
+    monkeypatch.setattr(torch.jit, "script", lambda function: function, raising=False)
     backbone = transformers.DebertaV2Config(num_attention_heads=2, **SIZES)
     transformers.DebertaV2Model(backbone).save_pretrained(tmp_path / "base")
     assert_same(job(1), job(2), STEPS)

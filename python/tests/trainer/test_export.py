@@ -13,6 +13,7 @@ import transformers
 import outlive
 import outlive.torch
 import outlive.transformers
+from outlive import _versions
 
 from .support import STEPS, Average, Model, assert_same
 
@@ -35,7 +36,7 @@ def test_an_exported_model_has_its_type_and_its_generation_config(make, session,
     with outlive.torch.Run(name, session=session, trainer=part) as run:
         run.save(1)
         outlive.transformers.export(name, tmp_path / "step", session=session)
-    found = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "step")
+    found = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "step", dtype="auto")
     assert found.generation_config.max_new_tokens == 77
     assert found.config.architectures == ["GPT2LMHeadModel"]
     torch.testing.assert_close(found.state_dict(), model.state_dict(), rtol=0, atol=0)
@@ -83,9 +84,12 @@ def test_weights_with_other_names_in_files_are_exported_both_ways(
     with outlive.torch.Run(name, session=session, trainer=part) as run:
         run.save(1)
         outlive.transformers.export(name, tmp_path / "ours", session=session)
-    ours, theirs = map(safetensors.torch.load_file, sorted(tmp_path.glob("*/*.safetensors")))
+    # Transformers 4 renames no weights, so the export needs no second file.
+    renames = not _versions.is_before(transformers, "5.0")
+    *shards, theirs = map(safetensors.torch.load_file, sorted(tmp_path.glob("*/*.safetensors")))
+    (ours,) = shards if renames else [*shards, torch.load(tmp_path / "ours/pytorch_model.bin")]
     torch.testing.assert_close(ours, theirs, rtol=0, atol=0)
     resumed = make(model=kind(model.config))
     resumed._load_from_checkpoint(tmp_path / "ours")  # noqa: SLF001
-    for found in (resumed.model, kind.from_pretrained(tmp_path / "ours", use_safetensors=True)):
+    for found in (resumed.model, kind.from_pretrained(tmp_path / "ours", use_safetensors=renames)):
         torch.testing.assert_close(found.state_dict(), model.state_dict(), rtol=0, atol=0)

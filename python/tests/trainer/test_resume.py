@@ -228,8 +228,10 @@ def test_the_events_that_a_restart_repeats_reset_no_part(make, session, name, is
         fetch = trainer.get_batch_samples
 
         def counting(*arguments):
-            average.values["batches"] += 1
-            return fetch(*arguments)
+            # Not the calls: transformers 4 makes some more at the end of a resumed epoch.
+            batches, items = fetch(*arguments)
+            average.values["batches"] += len(batches)
+            return batches, items
 
         trainer.get_batch_samples, folder = counting, None
         if saves:
@@ -367,7 +369,3 @@ def test_old_versions_of_transformers_are_refused_or_named(make, train, monkeypa
         monkeypatch.setattr(f"{module}.transformers.__version__", "4.50.0.dev0")
     with pytest.warns(UserWarning, match=r"before transformers 4\.57"):
         train(make())
-    monkeypatch.setattr("outlive._trainer._order.transformers.__version__", "4.57.1")
-    monkeypatch.setattr("accelerate.__version__", "1.10.1")
-    with pytest.warns(UserWarning, match="upgrade accelerate"):
-        train(make(), step=STEPS - 1)
