@@ -6,20 +6,18 @@ use std::time::{Duration, Instant};
 
 use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 use outlive_directory::{
-    Chooser, History, Keeping, Owned, OwnerOptions, RunError, clock, lacks_mirror, note_loss, refuse_partial,
+    Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, note_loss, refuse_partial,
     regions_for, was_owner,
 };
 
 use super::state::Doing;
-use super::{Held, Notice, Supervisor, SupervisorError, lease, retry};
+use super::{Held, Notice, Supervisor, SupervisorError, lease};
 use crate::program::find_command;
 
 /// How long another host may take to create the region, once its name is taken.
 const CREATION: Duration = Duration::from_secs(600);
 /// Pause before the region is looked at again while another host creates or may own it.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Pause after a refused login. The server logs each one.
-const LOGIN_PAUSE: Duration = Duration::from_secs(1);
 /// A manager that has just begun takes a dead owner for alive, but not for this long.
 pub(super) const OWNER_MAY_COME: Duration = Duration::from_secs(8);
 
@@ -51,31 +49,6 @@ impl Supervisor<'_> {
         self.was_expected
             .set(region.purpose.members > 0 || !region.owner.is_empty());
         Ok(Some(region.id))
-    }
-
-    /// Returns when this host can log in again, or is told to stop. Another site may have the
-    /// address by then, so the name must still be that of `region`.
-    pub(super) fn await_login(
-        &self,
-        region: RegionId,
-        mut error: SupervisorError,
-    ) -> Result<(), SupervisorError> {
-        while retry::is_refused_login(&error) || error.may_pass() {
-            self.say_retrying(&error);
-            self.state.hinder(error.to_string());
-            if self.orders.stop_within(LOGIN_PAUSE).is_some() {
-                return Ok(());
-            }
-            error = match self.session.describe(&self.options.name) {
-                Ok(found) if found.id == region => return Ok(()),
-                Ok(_) => {
-                    let dir = self.options.program.directory.clone();
-                    return Err(RunError::Replaced { dir }.into());
-                }
-                Err(error) => error.into(),
-            };
-        }
-        Err(error)
     }
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {

@@ -33,6 +33,7 @@ mod notice;
 mod observer;
 mod options;
 mod orders;
+mod other_site;
 mod outside;
 mod peers;
 mod ports;
@@ -293,8 +294,8 @@ impl Supervisor<'_> {
         drop(self.instructions.keep_pause_count(pauses));
         self.state.set(Doing::Starting { why: String::new() });
         let outcome = self.persist(|| match self.take_part() {
-            Err(error) if self.is_joined.get() && retry::is_refused_login(&error) => {
-                self.await_login(region, error).map(|()| None)
+            Err(error) if self.is_joined.get() && self.has_met_other_site(&error) => {
+                self.await_own_site(region, &error).map(|()| None)
             }
             outcome => outcome,
         })?;

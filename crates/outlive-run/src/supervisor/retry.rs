@@ -102,18 +102,6 @@ pub(super) fn is_damage(error: &SupervisorError) -> bool {
     )
 }
 
-/// Whether the server and this host do not accept each other, whatever the call.
-pub(super) fn is_refused_login(error: &SupervisorError) -> bool {
-    match error {
-        SupervisorError::Region(error)
-        | SupervisorError::Directory(RunError::Region(error))
-        | SupervisorError::Lost { source: error, .. } => {
-            matches!(error, Error::NoAccess { missing: None, .. })
-        }
-        _ => false,
-    }
-}
-
 fn is_about_others(error: &Error) -> bool {
     error.is_fenced()
         || matches!(

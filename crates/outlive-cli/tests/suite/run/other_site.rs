@@ -54,3 +54,16 @@ fn a_host_waits_for_the_restore_and_keeps_its_newer_files() {
     let mut host = hosts.host_with("a", &["--adopt", "--size", "16MiB"], "grep late orders");
     assert_eq!(host.process.wait(), 0, "{}", host.said());
 }
+
+#[test]
+fn a_revoked_host_does_not_wait() {
+    let Some(hosts) = Hosts::new() else { return };
+    let context = hosts.world.path("shop.json").display().to_string();
+    hosts
+        .world
+        .ok(&["access", "issue", "shop", "--administrator", "--output", &context]);
+    let mut host = hosts.host_with("a", &["--size", "16MiB", "--context", &context], IDLES);
+    host.await_event("running", 1);
+    hosts.world.ok(&["access", "revoke", "shop", "--yes"]);
+    assert_ne!(host.process.wait(), 0, "{}", host.said());
+}
