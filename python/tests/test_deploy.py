@@ -260,7 +260,8 @@ class Shop(outlive.Service):
         return json.dumps({field: getattr(self, field) for field in self.fields}).encode()
 
     def restore(self, snapshot):
-        vars(self).update(json.loads(snapshot))
+        state = json.loads(snapshot)
+        vars(self).update({field: state[field] for field in self.fields if field in state})
 
 
 class WithNotes(Shop):
@@ -376,3 +377,30 @@ def test_state_that_instances_share_is_not_changed_twice(join):
     with pytest.raises(outlive.ServiceError):
         member.call(b"one").wait()
     assert member.call(b"2").wait() == b"[1, 2]"
+
+
+TOTAL = 0
+
+
+def test_a_trial_costs_a_global_state_no_request(join):
+    class Global(outlive.Service):
+        def apply(self, request, at):
+            globals()["TOTAL"] += 1
+            return self.snapshot()
+
+        def snapshot(self):
+            return b"%d" % TOTAL
+
+        def restore(self, snapshot):
+            restored.append(int(snapshot))
+            time.sleep(0.05)  # Requests arrive meanwhile.
+            globals()["TOTAL"] = int(snapshot)
+
+    restored, count = [0], 0
+    member = join(Global, "primary")
+    while not 0 < restored[-1] < count - 500:
+        count += 1
+        assert int(member.call(b"").wait()) == count
+    member.leave().wait()
+    globals()["TOTAL"] = 0
+    assert int(join(Global, "primary").call(b"").wait()) == count + 1
