@@ -340,7 +340,12 @@ fn ranks_return_with_their_site_and_the_backup_continues() {
     step(&before, 7);
     for (rank, name) in ["run", "run+rank1"].into_iter().enumerate() {
         lost.create_small(name);
-        let primary = before.primary(name, &outlive::OpenOptions::default()).unwrap();
+        let declaration =
+            outlive::Declaration::replacing(Some(outlive::Content::Checkpoints)).part_of(["", "run"][rank]);
+        let primary = before
+            .declaring(declaration)
+            .primary(name, &outlive::OpenOptions::default())
+            .unwrap();
         let options = SaveOptions::default().label(format!("step 1, rank {rank} of 2, save 0-ab"));
         primary
             .save_with([name.into()], &options)
