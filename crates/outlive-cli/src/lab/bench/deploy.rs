@@ -13,8 +13,9 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::size;
 
-/// Copies of the state in memory: one in each member, the snapshot that is read, and the unit's.
-const COPIES: u64 = 4;
+/// Copies of the state in memory: one in each member, the snapshot that is read, the one that the
+/// successor compares it with, and the unit's.
+const COPIES: u64 = 5;
 const JOURNAL_BYTES: u64 = 1 << 20;
 /// A disk that stalls must not cause a takeover.
 const SUSPECT_AFTER: Duration = Duration::from_secs(60);
@@ -42,6 +43,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
             let mut config = PairConfig::new(region.name(), format!("member-{number}"), None);
             (config.suspect_after, config.max_size) = (SUSPECT_AFTER, Some(region_bytes));
             let service = Ballast {
+                edition: number + 1,
                 bytes,
                 state: Arc::default(),
             };
@@ -84,11 +86,16 @@ fn failed(error: impl Display) -> Failure {
 
 /// A state that needs no encoding. The first request gives it its size.
 struct Ballast {
+    edition: u32,
     bytes: usize,
     state: Arc<Vec<u8>>,
 }
 
 impl Service for Ballast {
+    fn edition(&self) -> u32 {
+        self.edition
+    }
+
     fn is_read_only(&self, _request: &[u8]) -> bool {
         false
     }
