@@ -49,7 +49,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "reconnect-rewrites-nothing",
         what: "what an incarnation of the unit lost is not written again",
-        seed: 23,
+        seed: 26,
     },
     Bug {
         name: "takeover-without-persist",
@@ -231,7 +231,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "cut-off-owner-probes",
         what: "an owner without a majority looks alive on the mirror that it reaches",
-        seed: 10,
+        seed: 29,
     },
     Bug {
         name: "race-is-split",

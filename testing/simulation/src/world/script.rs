@@ -13,7 +13,7 @@ use super::actor::{Actor, MEMBERS, WRITERS};
 use super::breaker::Breaker;
 use super::client::Clients;
 use super::copies;
-use super::delays::Handshake;
+use super::delays::{Delay, Handshake};
 use super::follower::Follower;
 use super::history;
 use super::judge::{Judge, violation};
@@ -289,7 +289,9 @@ impl World {
             Fault::CutCalls { from, to } => self.networks.cut_calls(*from, *to),
             Fault::LateTickets { place, delay_us } => {
                 let handshake = Handshake::Connect(*place, 0);
-                self.networks.ticket_delays.set(handshake, micros(*delay_us));
+                self.networks
+                    .ticket_delays
+                    .set(handshake, Delay::By(micros(*delay_us)));
             }
             Fault::SteadyWriter { .. } => self.steady_writer.start(),
             Fault::JumpClock { place, offset_ms } => {

@@ -95,6 +95,7 @@ fn the_staged_situations_break_no_rule() {
         simulation(&["run", "--seed", "950"]),
         mirrored(&["run", "--seed", "953"]),
         hosts(&["run", "--seed", "13"]),
+        hosts(&["run", "--seed", "29"]),
     ] {
         assert!(output.status.success(), "{}", text(&output));
     }

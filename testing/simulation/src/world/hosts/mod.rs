@@ -31,9 +31,11 @@ const UNUSED_ONE_IN: u64 = 16;
 
 /// Seeds that are multiples of this have only a [`HostFault::Election`], with its longer suspicion.
 const ELECTION_EVERY: u64 = 16;
-/// One seed of this many, from [`FIRST_RACE`] on, has only a [`HostFault::Race`].
-const RACE_EVERY: u64 = 64;
-const FIRST_RACE: u64 = 13;
+/// In each block of this many seeds, one has only a [`HostFault::Race`], and another one only
+/// [`HostFault::OneMirror`].
+const SEED_BLOCK: u64 = 64;
+const RACE_SEED: u64 = 13;
+const ONE_MIRROR_SEED: u64 = 29;
 /// So rarely a run ends with [`HostFault::OneMirror`].
 const ONE_MIRROR_ONE_IN: u64 = 8;
 
@@ -90,8 +92,9 @@ pub enum HostFault {
     Hiccup { flush_ms: u64, for_ms: u64 },
     /// The primary hands over. As soon as its successor serves, this host dies.
     Handover { victim: Victim },
-    /// The primary hands over, and the tickets of each backup reach another mirror first.
-    Race,
+    /// The primary hands over, and each backup reaches a different mirror this much sooner than
+    /// the other units.
+    Race { lead_ms: u64 },
     /// All managers are killed. Then the primary is, and then its successor.
     Unmanaged,
     /// Each host is shut down and booted, from this one on, as soon as the site is whole.
@@ -146,12 +149,18 @@ impl Subject for Hosts {
             let hidden = chance.below(2) == 0;
             plan.events = vec![HostFault::Election { hidden }];
         }
-        if seed % RACE_EVERY == FIRST_RACE {
-            // Of three mirrors, the winner always gets two.
-            plan.copies = 2;
-            plan.events = vec![HostFault::Race];
+        let events = match seed % SEED_BLOCK {
+            RACE_SEED => vec![HostFault::Race { lead_ms: 1 }],
+            // The hard case is the mirror that the backup reads, which may change in each round.
+            ONE_MIRROR_SEED => [0, 1, 1, 0].map(|mirror| HostFault::OneMirror { mirror }).into(),
+            _ => return plan,
+        };
+        HostPlan {
+            copies: 2,
+            large: false,
+            events,
+            ..plan
         }
-        plan
     }
 
     fn events(&self, plan: &HostPlan) -> usize {

@@ -13,7 +13,7 @@ use super::{AfterRot, HostFault, HostPlan, Victim};
 use crate::machine;
 use crate::world::actor::{Actor, UNITS};
 use crate::world::client::Clients;
-use crate::world::delays::Handshake;
+use crate::world::delays::{Delay, Handshake};
 use crate::world::judge::violation;
 use crate::world::manager::ManagerHost;
 use crate::world::networks::Networks;
@@ -39,10 +39,9 @@ const MEASURED_FOR: Duration = Duration::from_secs(3);
 const DOWN: Duration = Duration::from_millis(600);
 /// After this time the standby managers are ready to replace a new manager.
 const MANAGERS_READY: Duration = Duration::from_secs(1);
-/// How long a ticket takes to the nearest mirror in a race. Both backups start within this time.
-const NEAR: Duration = Duration::from_millis(30);
-/// The same for the other units. It is too short for a backup to consider them silent.
-const FAR: Duration = Duration::from_millis(60);
+/// When the first tickets of a race arrive. Both backups have sent theirs by then, and neither
+/// considers a unit silent yet.
+const RACE_BEGINS: Duration = Duration::from_millis(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const CLIENTS: usize = 3;
 /// A region that is opened while a host is dead.
@@ -155,7 +154,7 @@ impl Script {
             HostFault::Mute { victim, for_ms } => self.one_way(victim, true, ms(for_ms)),
             HostFault::Hiccup { flush_ms, for_ms } => self.hiccup(region, ms(flush_ms), ms(for_ms)),
             HostFault::Handover { victim } => self.handover(victim),
-            HostFault::Race => self.race(region),
+            HostFault::Race { lead_ms } => self.race(region, ms(lead_ms)),
             HostFault::RollingReboot { first } => {
                 for host in (first..first + UNITS).map(|host| host % UNITS) {
                     self.await_whole();
@@ -299,14 +298,15 @@ impl Script {
         self.death(self.site.host_of(victim), DOWN);
     }
 
-    fn race(&self, region: &RegionView) {
+    fn race(&self, region: &RegionView, lead: Duration) {
+        let first = machine::now() + RACE_BEGINS;
         let primary = self.site.host_of(Victim::Primary);
         let backups = (0..UNITS).filter(|host| *host != primary).map(Actor::Member);
         let delays = &self.site.networks.ticket_delays;
         for (backup, nearest) in backups.zip(Site::mirrors(region)) {
             for unit in 0..UNITS {
-                let delay = if unit == nearest { NEAR } else { FAR };
-                delays.set(Handshake::Redeem(backup, unit), delay);
+                let arrival = if unit == nearest { first } else { first + lead };
+                delays.set(Handshake::Redeem(backup, unit), Delay::Until(arrival));
             }
         }
         self.switch_over();
