@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use outlive_identity::ConnectError;
 use outlive_proto::v1;
 
 use crate::control::{Answer, Control};
@@ -257,6 +258,15 @@ impl Session {
     /// [`Error::RegionExists`].
     pub fn rename(&self, name: &str, new_name: &str) -> Result<RegionView> {
         self.rename_region(name, new_name, None)
+    }
+
+    /// Tries a new connection to a manager. After [`Error::NoAccess`], this shows which side does
+    /// not trust the other.
+    ///
+    /// # Errors
+    /// Why no connection was made within `timeout`.
+    pub fn handshake(&self, timeout: Duration) -> std::result::Result<(), ConnectError> {
+        self.control().handshake(timeout)
     }
 
     /// Which connections have the region mapped, at which ranges and with which rights.

@@ -176,8 +176,7 @@ for_service(!is_forbidden, error.into())
         let options = self.options(dir.clone());
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
-        let mut supervision = self.supervision();
-        supervision.context = invocation.context().ok();
+        let supervision = self.supervision();
         let [judged, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
         let _ready = probes::require(move || judged.obstacle());
         let (owned, warn) = (move || routed.owned(), move |text| warned.warn(text));

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use outlive::{Context, Level};
+use outlive::Level;
 use outlive_directory::OwnerOptions;
 
 use super::{Check, Forwarding, Observer};
@@ -71,9 +71,6 @@ pub struct Supervision {
     pub max_size: Option<u64>,
     /// Shows other threads what the supervisor does.
     pub observer: Observer,
-    /// The session's context. With it, a running host waits while a server that it does not trust
-    /// has the manager's address.
-    pub context: Option<Context>,
 }
 
 impl Default for Supervision {
@@ -88,7 +85,6 @@ impl Default for Supervision {
             adopt: false,
             max_size: None,
             observer: Observer::default(),
-            context: None,
         }
     }
 }

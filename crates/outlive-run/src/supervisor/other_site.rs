@@ -23,7 +23,10 @@ impl Supervisor<'_> {
             return false;
         };
         matches!(error, Error::NoAccess { .. })
-            && matches!(self.handshake_error(), Some(ConnectError::Untrusted { .. }))
+            && matches!(
+                self.session.handshake(TIMEOUT),
+                Err(ConnectError::Untrusted { .. })
+            )
     }
 
     /// Returns when a trusted manager answers, or this host is told to stop. That may be a restored
@@ -35,7 +38,8 @@ impl Supervisor<'_> {
     ) -> Result<(), SupervisorError> {
         self.say_retrying(error);
         self.state.hinder(error.to_string());
-        while let Some(ConnectError::Untrusted { .. } | ConnectError::Unreachable(_)) = self.handshake_error()
+        while let Err(ConnectError::Untrusted { .. } | ConnectError::Unreachable(_)) =
+            self.session.handshake(TIMEOUT)
         {
             if self.orders.stop_within(PAUSE).is_some() {
                 return Ok(());
@@ -47,17 +51,5 @@ impl Supervisor<'_> {
             return Err(RunError::Replaced { dir }.into());
         }
         Ok(())
-    }
-
-    fn handshake_error(&self) -> Option<ConnectError> {
-        let transport = self.supervision.context.as_ref()?.transport();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .ok()?;
-        let error = runtime.block_on(async { transport.control(TIMEOUT).await.err() });
-        // A lookup of a name may still hang.
-        runtime.shutdown_background();
-        error
     }
 }

@@ -23,6 +23,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use outlive_identity::ConnectError;
 use outlive_proto::v1::archives_client::ArchivesClient;
 use outlive_proto::v1::console_client::ConsoleClient;
 use outlive_proto::v1::manager_client::ManagerClient;
@@ -119,6 +120,15 @@ impl Control {
 
     pub(crate) fn transport(&self) -> &Arc<dyn Transport> {
         &self.transport
+    }
+
+    pub(crate) fn handshake(&self, timeout: Duration) -> std::result::Result<(), ConnectError> {
+        let (answer, answered) = mpsc::sync_channel(1);
+        let transport = Arc::clone(&self.transport);
+        self.handle()
+            .spawn(async move { drop(answer.send(transport.control(timeout).await.map(drop))) });
+        let ended = |_| Err(ConnectError::Unreachable(Error::Closed.to_string()));
+        answered.recv().unwrap_or_else(ended)
     }
 
     pub(crate) fn address(&self) -> &str {
