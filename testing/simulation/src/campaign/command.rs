@@ -428,6 +428,16 @@ fn teeth<S: Subject>(subject: &S, asked: &Teeth) -> io::Result<ExitCode> {
         }
         match tally.failures.first_key_value() {
             Some((seed, broken)) => {
+                (fleet.seeds, fleet.runs.bug) = (*seed..seed + 1, None);
+                let control = fleet.run(&stop)?;
+                if control.interrupted {
+                    return Ok(ExitCode::from(INTERRUPTED));
+                }
+                if let Some(also) = control.failures.get(seed) {
+                    eprintln!("{name}: seed {seed} also fails without it: {}", also.text);
+                    missed.push(name);
+                    continue;
+                }
                 eprintln!("{name} ({what}): caught by seed {seed} as {}", broken.kind);
                 caught.push(json!({ "bug": name, "seed": seed, "kind": broken.kind, "text": broken.text }));
             }
