@@ -43,7 +43,10 @@ impl Grants {
                 is_here && report.unit == part.unit.id()
             })
         };
-        let missing = region.parts.iter().filter(|part| !is_reached(part));
+        let missing = region
+            .parts
+            .iter()
+            .filter(|part| !request.is_last && !is_reached(part));
         let join = async |part: &Arc<Part>| {
             let joined = part.rejoin_owner(caller, &region).await;
             joined.inspect_err(

@@ -4957,6 +4957,9 @@ pub struct TendRequest {
     /// The Region.min_copies that the owner goes by.
     #[prost(uint32, tag = "6")]
     pub min_copies: u32,
+    /// The owner's connections end now, so it needs no access to the members that it has lost.
+    #[prost(bool, tag = "7")]
+    pub is_last: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyCheck {

@@ -16,7 +16,7 @@ use crate::{RegionId, Result, Session};
 const CALL: Duration = Duration::from_secs(5);
 
 /// Reports the members' states in one call to the manager, and dials the members for which the
-/// answer has a ticket.
+/// answer has a ticket. The last report asks for no tickets, so it waits for no silent unit.
 ///
 /// # Errors
 /// Only if the session has another identity than the one that opened the region, as after a new
@@ -27,6 +27,7 @@ pub(crate) fn report_to_manager(
     id: RegionId,
     generation: u64,
     status: &MirrorStatus,
+    is_last: bool,
 ) -> Result<()> {
     let mut outcome = Ok(());
     status.report(|members, min_copies| {
@@ -38,6 +39,7 @@ pub(crate) fn report_to_manager(
             members: members.iter().map(report).collect(),
             checked: checked.clone(),
             min_copies,
+            is_last,
         };
         let answer = ask(session, name, request, status);
         match &answer {
@@ -94,6 +96,7 @@ pub(crate) fn seek_mirrors(session: &Session, link: &Link) {
                 .collect(),
             checked: Vec::new(),
             min_copies: status.least_copies(),
+            is_last: false,
         };
         status.note_reported_lag();
         let Ok(answer) = call(session, &link.region.name, request) else {
@@ -129,6 +132,7 @@ pub(crate) fn report_checks(
         members: Vec::new(),
         checked: status.checks.take_outcomes(),
         min_copies: status.least_copies(),
+        is_last: true,
     };
     if !request.checked.is_empty()
         && let Err(error) = call(session, name, request)

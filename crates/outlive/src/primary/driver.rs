@@ -115,6 +115,7 @@ fn report_mirrors(shared: &PrimaryShared, mirrors: &MirrorStatus) {
         shared.id,
         shared.generation,
         mirrors,
+        shared.closing.load(Ordering::Acquire),
     );
     // As at a reconnect. Pairs and programs then go on with a new owner.
     if let Err(error) = reported {

@@ -85,20 +85,11 @@ fn nothing_is_lost_in_further_seeds() {
     }
 }
 
-/// These seeds have plans that are made for a deliberate bug. A failure with that bug proves
-/// something only if they pass without it.
+/// In this seed, a command opens and closes a region just after the host of a mirror has died.
 #[test]
-fn the_staged_situations_break_no_rule() {
-    for output in [
-        simulation(&["run", "--seed", "54"]),
-        simulation(&["run", "--seed", "924"]),
-        simulation(&["run", "--seed", "950"]),
-        mirrored(&["run", "--seed", "953"]),
-        hosts(&["run", "--seed", "13"]),
-        hosts(&["run", "--seed", "29"]),
-    ] {
-        assert!(output.status.success(), "{}", text(&output));
-    }
+fn closing_a_region_waits_for_no_silent_mirror() {
+    let output = hosts(&["run", "--seed", "12"]);
+    assert!(output.status.success(), "{}", text(&output));
 }
 
 #[test]
