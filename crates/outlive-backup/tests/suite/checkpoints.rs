@@ -98,16 +98,16 @@ fn only_changed_blocks_travel_and_they_are_compressed() {
     let primary = site.create(&RegionSpec::checkpoint(20 << 20).max_snapshot(9 << 20));
     let mut state = [noise(1, 4_500_000), vec![7; 4_500_001]].concat();
     save(&primary, &state);
-    site.back_up().unwrap();
-    let stored = || site.data().iter().map(|it| it.size).sum::<u64>();
-    let (first, stored_first) = (site.store.sent_bytes(), stored());
+    // A run that outlasts its interval commits midway, which sends its small packs twice.
+    let mut plan = site.plan();
+    plan.interval = *outlive_backup::Plan::INTERVALS.end();
+    plan.once().unwrap();
+    let first = site.store.sent_bytes();
     assert!(first < 4_700_000, "{first}");
     state.iter_mut().step_by(100 * 4096).for_each(|byte| *byte ^= 1);
     save(&primary, &state);
-    site.back_up().unwrap();
-    assert!(stored() - stored_first < first / 50);
-    // A run that outlasts its interval commits midway, and that commit carries its packs, too.
-    assert!(site.store.sent_bytes() - first < 2 * first / 50);
+    plan.once().unwrap();
+    assert!(site.store.sent_bytes() - first < first / 50);
     assert!(site.state(None).unwrap() == state);
 }
 
