@@ -31,7 +31,7 @@ const UNUSED_ONE_IN: u64 = 16;
 
 /// Seeds that are multiples of this have only a [`HostFault::Election`], with its longer suspicion.
 const ELECTION_EVERY: u64 = 16;
-/// In each block of this many seeds, one has only a [`HostFault::Race`], and another one only
+/// In each block of this many seeds, one has only [`HostFault::Race`], and another one only
 /// [`HostFault::OneMirror`].
 const SEED_BLOCK: u64 = 64;
 const RACE_SEED: u64 = 13;
@@ -150,7 +150,8 @@ impl Subject for Hosts {
             plan.events = vec![HostFault::Election { hidden }];
         }
         let events = match seed % SEED_BLOCK {
-            RACE_SEED => vec![HostFault::Race { lead_ms: 1 }],
+            // A random delay may decide a single race.
+            RACE_SEED => vec![HostFault::Race { lead_ms: 1 }; 3],
             // The hard case is the mirror that the backup reads, which may change in each round.
             ONE_MIRROR_SEED => [0, 1, 1, 0].map(|mirror| HostFault::OneMirror { mirror }).into(),
             _ => return plan,

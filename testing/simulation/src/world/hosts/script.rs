@@ -178,16 +178,11 @@ impl Script {
         let has_manager = host == self.site.host_of(Victim::Manager);
         let each_within = if has_manager { OPENS_AGAIN } else { ONE_OPEN };
         self.site.kill(host);
-        let (died, networks) = (machine::now(), Arc::clone(&self.site.networks));
+        let networks = Arc::clone(&self.site.networks);
         let newcomer = machine::start("newcomer", move || open_and_create(&networks, each_within));
         self.await_that("a region is opened and one is created", |_| {
             machine::ended(newcomer).then_some(()).ok_or_else(String::new)
         });
-        let took = machine::now() - died;
-        if took > OPENS_AGAIN {
-            let text = format!("regions could be opened and created only {took:?} after host {host} died");
-            violation("opens-too-late", text);
-        }
         self.site.boot(host);
     }
 
@@ -475,6 +470,7 @@ impl Script {
 
 /// What commands do that are started now. Each open may take `each_within`.
 fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
+    let died = machine::now();
     let session = connect(networks, Actor::Clients);
     let until_done = |what: &str, within: Duration, attempt: &dyn Fn() -> Result<(), Error>| {
         let began = machine::now();
@@ -501,6 +497,12 @@ fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
             .create(&name, &RegionSpec::checkpoint(SPARE_BYTES))
             .map(drop)
     });
+    let took = machine::now() - died;
+    if took > OPENS_AGAIN {
+        let text = format!("regions could be opened and created only {took:?} after a host died");
+        violation("opens-too-late", text);
+    }
+    // This is not timed: for a name on the dead host, the session waits for that host.
     for name in SINGLES {
         if session.create(name, &RegionSpec::checkpoint(SPARE_BYTES)).is_ok() {
             violation("name-given-twice", format!("region {name} was created again"));
