@@ -130,7 +130,10 @@ impl<S: Service> Core<S> {
         if let (true, Some(why)) = (lacks_another, &now.missing) {
             self.log_error("the member keeps its state and serves nobody", why);
         }
+        let replay = self.node.replica().replay();
         match (&before.divergence, &now.divergence) {
+            // This is normal in the middle of a deploy.
+            (None, Some(why)) if replay.is_foreign() && !replay.is_alike() => self.log_finding(why),
             (None, Some(why)) => self.log_error("the member has diverged", why),
             (Some(_), None) => info!(
                 pair = self.config.pair,
