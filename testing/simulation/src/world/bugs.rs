@@ -196,12 +196,12 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "manager-awaits-silent-unit",
         what: "the manager waits for a silent unit although most have answered",
-        seed: 92,
+        seed: 109,
     },
     Bug {
         name: "upkeep-keeps-lock",
         what: "a region stays locked while the manager waits for a silent unit",
-        seed: 92,
+        seed: 109,
     },
     Bug {
         name: "successor-has-one-ticket",
@@ -211,7 +211,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "names-only-on-their-units",
         what: "a new manager does not know the names on a unit that is unreachable",
-        seed: 22,
+        seed: 45,
     },
     Bug {
         name: "resync-spreads-damage",
@@ -236,6 +236,6 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "race-is-split",
         what: "two backups that race each get one of the mirrors",
-        seed: 13,
+        seed: 77,
     },
 ];

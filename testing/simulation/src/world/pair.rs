@@ -175,14 +175,19 @@ fn live(
 
 /// Connects to the manager, and retries until it succeeds.
 pub(super) fn connect(networks: &Arc<Networks>, from: Actor) -> Session {
+    let retry_for = match networks.has_hosts {
+        true => SessionOptions::default().retry_for,
+        false => Duration::from_millis(800),
+    };
+    connect_retrying(networks, from, retry_for)
+}
+
+pub(super) fn connect_retrying(networks: &Arc<Networks>, from: Actor, retry_for: Duration) -> Session {
     let road = Arc::new(SimTransport {
         from,
         networks: Arc::clone(networks),
     });
-    let mut options = SessionOptions::default();
-    if !networks.has_hosts {
-        options.retry_for = Duration::from_millis(800);
-    }
+    let options = SessionOptions { retry_for };
     loop {
         match Session::connect_over(Arc::<SimTransport>::clone(&road), "manager:7780", options) {
             Ok(session) => return session,

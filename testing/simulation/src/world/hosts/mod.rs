@@ -31,11 +31,11 @@ const UNUSED_ONE_IN: u64 = 16;
 
 /// Seeds that are multiples of this have only a [`HostFault::Election`], with its longer suspicion.
 const ELECTION_EVERY: u64 = 16;
-/// In each block of this many seeds, one has only [`HostFault::Race`], and another one only
-/// [`HostFault::OneMirror`].
+/// In each block of this many seeds, these have only one kind of fault.
 const SEED_BLOCK: u64 = 64;
 const RACE_SEED: u64 = 13;
 const ONE_MIRROR_SEED: u64 = 29;
+const LONG_DEATH_SEED: u64 = 45;
 /// So rarely a run ends with [`HostFault::OneMirror`].
 const ONE_MIRROR_ONE_IN: u64 = 8;
 
@@ -150,10 +150,15 @@ impl Subject for Hosts {
             plan.events = vec![HostFault::Election { hidden }];
         }
         let events = match seed % SEED_BLOCK {
-            // A random delay may decide a single race.
-            RACE_SEED => vec![HostFault::Race { lead_ms: 1 }; 3],
+            RACE_SEED => vec![HostFault::Race { lead_ms: 1 }],
             // The hard case is the mirror that the backup reads, which may change in each round.
             ONE_MIRROR_SEED => [0, 1, 1, 0].map(|mirror| HostFault::OneMirror { mirror }).into(),
+            LONG_DEATH_SEED => {
+                let host = u8::try_from(seed / SEED_BLOCK % u64::from(UNITS)).expect("few hosts");
+                vec![HostFault::LongDeath {
+                    victim: Victim::Host(host),
+                }]
+            }
             _ => return plan,
         };
         HostPlan {

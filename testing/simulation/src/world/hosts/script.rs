@@ -17,7 +17,7 @@ use crate::world::delays::{Delay, Handshake};
 use crate::world::judge::violation;
 use crate::world::manager::ManagerHost;
 use crate::world::networks::Networks;
-use crate::world::pair::{PAIR, connect};
+use crate::world::pair::{PAIR, connect, connect_retrying};
 use crate::world::{block_on_for, history};
 
 /// Longest time without an acknowledged write when a host falls silent or is rebooted.
@@ -57,6 +57,8 @@ struct Script {
     clients: Arc<Clients>,
     /// Since when the clients' gaps count, and the longest that is allowed.
     watched: (Duration, Duration),
+    /// The present names of the [`SINGLES`].
+    singles: [String; 3],
     /// Unused regions that the manager has resynced.
     resyncs: u64,
 }
@@ -67,6 +69,7 @@ pub(super) fn play(seed: u64, plan: &HostPlan) -> BTreeMap<String, u64> {
         session: connect(&site.networks, Actor::Clients),
         clients: Clients::across(Arc::clone(&site.networks), site.pair.handles(), CLIENTS),
         watched: (Duration::ZERO, WHOLE_AGAIN),
+        singles: SINGLES.map(String::from),
         resyncs: 0,
         site,
     };
@@ -177,13 +180,30 @@ impl Script {
     fn long_death(&mut self, host: u8) {
         let has_manager = host == self.site.host_of(Victim::Manager);
         let each_within = if has_manager { OPENS_AGAIN } else { ONE_OPEN };
+        if has_manager {
+            self.rename_singles();
+        }
         self.site.kill(host);
-        let networks = Arc::clone(&self.site.networks);
-        let newcomer = machine::start("newcomer", move || open_and_create(&networks, each_within));
+        let (networks, singles) = (Arc::clone(&self.site.networks), self.singles.clone());
+        let newcomer = machine::start("newcomer", move || {
+            open_and_create(&networks, each_within);
+            create_again(&networks, &singles);
+        });
         self.await_that("a region is opened and one is created", |_| {
             machine::ended(newcomer).then_some(()).ok_or_else(String::new)
         });
         self.site.boot(host);
+    }
+
+    /// The next manager must know even a name that was given in the last moment.
+    fn rename_singles(&mut self) {
+        for name in &mut self.singles {
+            let next = format!("{name}x");
+            if let Err(error) = self.session.rename(name, &next) {
+                violation("rename-failed", error.to_string());
+            }
+            *name = next;
+        }
     }
 
     fn election(&mut self, region: &RegionView, hidden: bool) {
@@ -502,8 +522,12 @@ fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
         let text = format!("regions could be opened and created only {took:?} after a host died");
         violation("opens-too-late", text);
     }
-    // This is not timed: for a name on the dead host, the session waits for that host.
-    for name in SINGLES {
+}
+
+fn create_again(networks: &Arc<Networks>, names: &[String]) {
+    // For a name on the dead host, an ordinary session would wait for that host.
+    let session = connect_retrying(networks, Actor::Clients, Duration::ZERO);
+    for name in names {
         if session.create(name, &RegionSpec::checkpoint(SPARE_BYTES)).is_ok() {
             violation("name-given-twice", format!("region {name} was created again"));
         }
