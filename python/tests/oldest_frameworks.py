@@ -29,6 +29,11 @@ def test_the_oldest_declared_versions_pass(tmp_path):
     subprocess.run(
         [sys.executable, "-m", "pytest", "tests/trainer", "tests/test_lightning.py"],
         cwd=PACKAGE,
-        env={**os.environ, "PYTHONPATH": f"{tmp_path}{os.pathsep}{PACKAGE}"},
+        env={
+            **os.environ,
+            "PYTHONPATH": f"{tmp_path}{os.pathsep}{PACKAGE}",
+            # The present packages register plugins that the older ones lack.
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        },
         check=True,
     )
