@@ -13,6 +13,8 @@ const EDITION_SHIFT: u32 = 40;
 const EDITION: u64 = 0xffff << EDITION_SHIFT;
 const STRICT: u64 = 1 << 56;
 const STAMPED: u64 = 1 << 57;
+/// A higher generation is kept as this one, so that it cannot pass for a stamp.
+const MAX_GENERATION: u64 = (1 << EDITION_SHIFT) - 1;
 
 /// What a snapshot says about its writer. It is stored in the generation, of which release 0.1.0
 /// asks only whether it is 0. That release would not recognise a snapshot with a further field.
@@ -45,7 +47,7 @@ impl Tenure {
                 self.unclean_ms.pop_front();
             }
         }
-        self.generation = generation;
+        self.generation = generation.min(MAX_GENERATION);
         self.ended = false;
     }
 
@@ -65,8 +67,12 @@ impl Tenure {
 
     /// Undoes [`stamped`](Self::stamped).
     pub(crate) fn take_stamp(&mut self) -> Option<Stamp> {
-        let stored = Some(self.generation).filter(|stored| stored & STAMPED != 0)?;
-        self.generation &= !(STAMPED | STRICT | EDITION);
+        let stored = self.generation;
+        if stored & STAMPED == 0 {
+            self.generation = stored.min(MAX_GENERATION);
+            return None;
+        }
+        self.generation &= MAX_GENERATION;
         Some(Stamp {
             edition: (stored & EDITION) >> EDITION_SHIFT,
             is_strict: stored & STRICT != 0,
