@@ -38,6 +38,7 @@ module outlive
     integer(c_size_t) :: size = 0, parts(16) = 0
     type(c_ptr) :: language = c_null_ptr, type_name = c_null_ptr, form = c_null_ptr
     type(c_ptr) :: caveat = c_null_ptr, guarded_resource = c_null_ptr, flaw = c_null_ptr
+    integer(c_size_t) :: name_length = 0
   end type
 
   abstract interface

@@ -96,21 +96,22 @@ inline constexpr bool is_plain = (std::is_scalar_v<T> || std::is_aggregate_v<T>)
                                  std::is_trivially_copyable_v<T> &&
                                  std::is_nothrow_default_constructible_v<T>;
 
-template <class T> outlive_root root_of(const char *name) {
+template <class T, size_t NameLength = 0> outlive_root root_of(const char *name) {
     const Type &type = type_of<T>();
     return {name, sizeof(T) + !is_plain<T>, {}, "C++", type.name.c_str(), type.form.c_str(),
             type.caveat.c_str(), type.needs_guard ? std::pmr::new_delete_resource() : nullptr,
-            type.flaw.c_str()};
+            type.flaw.c_str(), NameLength};
 }
 
-// The types for which the program calls root() anywhere. They are known before main() begins.
+// The program's calls of root(), which are known before main() begins. A template cannot see a
+// root's name, but it sees the length of a literal, which tells most roots apart.
 inline auto &root_types() {
     static auto *const types = new std::set<outlive_root (*)(const char *)>;
     return *types;
 }
 
-template <class T> struct Asked {
-    [[gnu::constructor(101)]] static void note() { root_types().insert(root_of<T>); }
+template <class T, size_t NameLength> struct Asked {
+    [[gnu::constructor(101)]] static void note() { root_types().insert(root_of<T, NameLength>); }
 };
 
 } // namespace detail
@@ -192,23 +193,14 @@ public:
     // Finds the root, or constructs it from the arguments. During its constructor the heap is the
     // process's default resource, so no other thread may construct a pmr container then.
     template <class T, class... Arguments> T &root(const std::string &name, Arguments &&...arguments) {
-        static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
-        static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
-        if (false) detail::Asked<T>::note(); // Compiling this call registers the type.
-        constexpr bool is_plain = detail::is_plain<T>;
-        outlive_root wanted = detail::root_of<T>(name.c_str());
-        if (!is_guarded_) wanted.guarded_resource = wanted.flaw = nullptr;
-        void *place;
-        bool is_new;
-        throw_if(outlive_heap_typed_root(get(), &wanted, &place, &is_new));
-        char *is_constructed = static_cast<char *>(place) + sizeof(T);
-        if (is_plain ? is_new : !*is_constructed) {
-            detail::RestoreDefault restore{std::pmr::set_default_resource(resource())};
-            std::pmr::polymorphic_allocator<T>(resource())
-                .construct(static_cast<T *>(place), std::forward<Arguments>(arguments)...);
-            if (!is_plain) *is_constructed = 1;
-        }
-        return *std::launder(static_cast<T *>(place));
+        return find_root<T, 0>(name, std::forward<Arguments>(arguments)...);
+    }
+    template <class T, class... Arguments, size_t N>
+    T &root(const char (&literal)[N], Arguments &&...arguments) {
+        return find_root<T, N - 1>(literal, std::forward<Arguments>(arguments)...);
+    }
+    template <class T, class... Arguments, size_t N> T &root(char (&buffer)[N], Arguments &&...arguments) {
+        return find_root<T, 0>(buffer, std::forward<Arguments>(arguments)...);
     }
 
     // If the heap has a layout of `migrates_from`, calls convert(layout). The next commit or
@@ -271,6 +263,27 @@ private:
     friend class HeapGroup;
 
     Heap() = default;
+
+    template <class T, size_t NameLength, class... Arguments>
+    T &find_root(const std::string &name, Arguments &&...arguments) {
+        static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
+        static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
+        if (false) detail::Asked<T, NameLength>::note(); // Compiling this call registers it.
+        constexpr bool is_plain = detail::is_plain<T>;
+        outlive_root wanted = detail::root_of<T>(name.c_str());
+        if (!is_guarded_) wanted.guarded_resource = wanted.flaw = nullptr;
+        void *place;
+        bool is_new;
+        throw_if(outlive_heap_typed_root(get(), &wanted, &place, &is_new));
+        char *is_constructed = static_cast<char *>(place) + sizeof(T);
+        if (is_plain ? is_new : !*is_constructed) {
+            detail::RestoreDefault restore{std::pmr::set_default_resource(resource())};
+            std::pmr::polymorphic_allocator<T>(resource())
+                .construct(static_cast<T *>(place), std::forward<Arguments>(arguments)...);
+            if (!is_plain) *is_constructed = 1;
+        }
+        return *std::launder(static_cast<T *>(place));
+    }
 
     template <class Call> void open(const HeapOptions &with, Call call) {
         is_guarded_ = !(with.flags & OUTLIVE_HEAP_NO_GUARD);

@@ -306,11 +306,20 @@ fn an_added_member_is_refused_before_the_fence() {
     if bench.has("C++", "c++ --version") {
         let build = "c++ -std=c++20 -Icrate/include crate/tests/programs/changes.cpp liboutlive.so.0";
         assert_eq!(bench.run(&format!("{build}; ./a.out; ./a.out")), "");
-        let refusal = bench.run(&format!("{build} -DMORE; ./a.out"));
-        assert!(refusal.contains("(int64,int32,int32)"), "{refusal}");
-        let refusal = bench.run(&format!("{build} -DRATE=double; ./a.out"));
-        assert!(refusal.contains("vector(float64)"), "{refusal}");
-        assert_eq!(bench.server.session().describe("bank").unwrap().generation, 2);
+        for (change, expected) in [
+            ("-DMORE", "(int64,int32,int32)"),
+            ("-DMORE -DNAME=buffer", "(int64,int32,int32)"),
+            ("-DRATE=double", "vector(float64)"),
+            ("-DLIMIT=int", "vector(int32)"),
+            ("-DINDEX=unordered_map", "hash table"),
+        ] {
+            let refusal = bench.run(&format!("{build} {change}; ./a.out"));
+            assert!(refusal.contains(expected), "{change}: {refusal}");
+            let generation = bench.server.session().describe("bank").unwrap().generation;
+            assert_eq!(generation, 2, "{change} has fenced the owner");
+        }
+        let added_and_back = format!("{build} -DADDED -o added; {build}; ./added; ./a.out; ./added");
+        assert_eq!(bench.run(&added_and_back), "");
     }
 }
 

@@ -24,6 +24,8 @@ pub struct RootType {
     pub caveat: String,
     /// Unless it is empty, no root of this type is created, for this reason.
     pub flaw: String,
+    /// The length of the root's name, if the program knows only that before it asks for the root.
+    pub root_name_bytes: Option<usize>,
 }
 
 impl RootType {
@@ -54,9 +56,14 @@ impl RootType {
         self.language != *language || forms_agree(&self.form, form, DEEPEST_PART)
     }
 
-    /// The arguments of a template do not count, so `vector<int>` has the name of `vector<long>`.
-    pub(crate) fn is_named(&self, [language, name, _]: &Entry) -> bool {
-        self.language == *language && self.name.split('<').next() == name.split('<').next()
+    /// Whether a program that has not named the root of this type may mean the stored `root`.
+    pub(crate) fn may_mean(&self, root: &str, [language, name, _]: &Entry) -> bool {
+        self.language == *language
+            && match self.root_name_bytes {
+                Some(bytes) => bytes == root.len(),
+                // The arguments of a template do not count: `vector<int>` may mean `vector<long>`.
+                None => self.name.split('<').next() == name.split('<').next(),
+            }
     }
 
     pub(crate) fn refusal(&self, root: &str, [_, name, form]: &Entry) -> Error {

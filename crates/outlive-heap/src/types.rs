@@ -53,12 +53,14 @@ impl Types {
                 self.check(root, wanted)?;
                 continue;
             }
-            // Only the type's name shows which root is meant. A program may have left an old root
-            // behind, or may know its type by another name.
-            let mut namesakes = self.table.iter().filter(|(_, entry)| wanted.is_named(entry));
-            let is_known = |entry: &Entry| expected.iter().any(|(_, it)| it.fits(entry));
-            if !namesakes.clone().any(|(_, entry)| is_known(entry))
-                && let Some((root, entry)) = namesakes.next()
+            // If no candidate fits, the root is new or has changed. It has changed if the program
+            // has no other use for one of them.
+            let mut candidates = self
+                .table
+                .iter()
+                .filter(|(root, entry)| wanted.may_mean(root, entry));
+            if !candidates.clone().any(|(_, entry)| wanted.fits(entry))
+                && let Some((root, entry)) = candidates.find(|(root, entry)| !is_used(expected, root, entry))
             {
                 return Err(wanted.refusal(root, entry));
             }
@@ -127,6 +129,17 @@ impl Types {
         Arena(view).write(TYPES, new)?;
         old.map_or(Ok(()), |(offset, ..)| Arena(view).free(offset))
     }
+}
+
+/// Whether the program may ask for the stored `root` with its right type.
+fn is_used(expected: &[Expected], root: &str, entry: &Entry) -> bool {
+    expected.iter().any(|(name, wanted)| {
+        let has_name = match name {
+            Some(name) => name == root,
+            None => wanted.root_name_bytes.is_none_or(|bytes| bytes == root.len()),
+        };
+        has_name && wanted.fits(entry)
+    })
 }
 
 /// The offset, layout number and entries of the heap's table, if it has one that verifies.

@@ -1,8 +1,21 @@
-// -DMORE adds a member, which takes the place of padding. -DRATE changes an element's type.
+// -DMORE adds a member, which takes the place of padding. The other macros change a root's type,
+// add a root, or ask for one by a name that is known only at run time.
 #include <outlive.hpp>
+
+#include <map>
+#include <unordered_map>
 
 #ifndef RATE
 #define RATE float
+#endif
+#ifndef LIMIT
+#define LIMIT float
+#endif
+#ifndef INDEX
+#define INDEX map
+#endif
+#ifndef NAME
+#define NAME "bank"
 #endif
 
 struct Account {
@@ -17,9 +30,15 @@ struct Bank {
 };
 
 int main() try {
+    [[maybe_unused]] char buffer[64] = "bank";
     auto heap = outlive::Heap::own(outlive::Session(), "bank", {.size = 1 << 20});
-    heap.root<Bank>("bank").accounts.emplace_back();
+    heap.root<Bank>(NAME).accounts.emplace_back();
     heap.root<std::pmr::vector<RATE>>("rates");
+    heap.root<std::pmr::vector<LIMIT>>("limits");
+    heap.root<std::pmr::INDEX<int, int>>("index");
+#ifdef ADDED
+    heap.root<std::pmr::vector<char>>("notes");
+#endif
     heap.commit().wait();
 } catch (const outlive::Error &error) {
     std::puts(error.what());
