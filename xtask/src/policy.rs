@@ -51,6 +51,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-fabric/src/pages.rs",
     "crates/outlive-fabric/src/tcp/silence.rs",
     "crates/outlive-fabric/src/verbs/sys/adapter.rs",
+    "crates/outlive-fabric/src/verbs/sys/chain.rs",
     "crates/outlive-fabric/src/verbs/sys/cm.rs",
     "crates/outlive-fabric/src/verbs/sys/domain.rs",
     "crates/outlive-fabric/src/verbs/sys/ffi.rs",

@@ -124,6 +124,15 @@ pub(super) const TESTS: &[Test] = &[
         short: false,
     },
     Test {
+        name: "counts-by-rdma",
+        proves: "a small commit is one inline post, and reads no socket",
+        net: Net::Rxe,
+        dax: Dax::Device,
+        programs: &[test("outlive-fabric", "conformance")],
+        steps: Steps::Guest("OUTLIVE_RDMA_ADDRESS=10.1.1.1 $conformance verbs::"),
+        short: true,
+    },
+    Test {
         name: "conformance-verbs",
         proves: "the verbs provider keeps the fabric's rules",
         net: Net::Rxe,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::memory::{ExposedRange, Pool};
-use super::offer::{Offer, Remote, RemoteRange};
+use super::offer::{MAX_RANGES, Offer, Remote, RemoteRange};
 use super::sys::cm::Id;
 use super::sys::domain::{Purpose, Window};
-use super::sys::{Domain, Queue, Registration, Work};
+use super::sys::{Domain, Queue, Registration};
 use crate::wait::{Interest, Wake, await_ready};
 
 /// The queue's capacity for operations that the target itself posts: each window is bound once and
@@ -86,19 +86,20 @@ impl Attachment {
             self.offer.ranges = offered.collect::<io::Result<_>>()?;
             return Ok(());
         };
-        for range in ranges {
+        for range in ranges.iter().flat_map(|range| range.split(pool.window_bytes)) {
+            if self.windows.len() == MAX_RANGES {
+                return Err(io::Error::other(format!(
+                    "the region needs more than {MAX_RANGES} memory windows"
+                )));
+            }
             let window = Window::new(&pool.domain)?;
-            let key = window.next_key();
+            let (key, (at, len)) = (window.next_key(), place(&range)?);
             self.posted += 1;
-            let work = Work::Bind {
-                window: &window,
-                memory: registered,
-                range: place(range)?,
-                writable: range.rights.allows_write(),
-            };
-            self.queue.post(work, self.posted, true)?;
+            let writable = range.rights.allows_write();
+            self.queue
+                .bind(&window, (registered, at, len), writable, self.posted)?;
             self.windows.push(window);
-            self.offer.ranges.push(offered(range, &pool, key)?);
+            self.offer.ranges.push(offered(&range, &pool, key)?);
         }
         self.await_posted(deadline)?;
         for (window, range) in self.windows.iter_mut().zip(&self.offer.ranges) {
@@ -130,7 +131,7 @@ impl Attachment {
     fn invalidate(&mut self) -> io::Result<()> {
         for window in &self.windows {
             self.posted += 1;
-            self.queue.post(Work::Invalidate { window }, self.posted, true)?;
+            self.queue.invalidate(window, self.posted)?;
         }
         self.await_posted(Instant::now() + INVALIDATION)
     }

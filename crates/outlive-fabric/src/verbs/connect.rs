@@ -40,7 +40,7 @@ pub(super) struct Attached {
     pub(super) queue: Queue,
     pub(super) staging: Staging,
     pub(super) offer: Offer,
-    /// Readable when either connection has an event.
+    /// Readable when either connection has an event. The queue is armed from the start.
     pub(super) readiness: OwnedFd,
 }
 
@@ -55,7 +55,8 @@ impl Attached {
         let port = port.map_err(|_| VerbsError::Protocol)?;
         let unit = control.peer_addr().map_err(VerbsError::Adapter)?;
         let unit = SocketAddr::new(unit.ip(), port);
-        let (queue, staging) = call(unit, control.adapter_proof(), deadline).map_err(VerbsError::Adapter)?;
+        let (mut queue, staging) =
+            call(unit, control.adapter_proof(), deadline).map_err(VerbsError::Adapter)?;
         // The target accepts the adapter's connection while it carries out this step.
         begin(control, AttachStep::Take)?;
         let established = queue.id().await_established(deadline, None);
@@ -63,6 +64,7 @@ impl Attached {
         established.map_err(VerbsError::Adapter)?;
         let offer = Offer::decode(&offer).filter(|offer| is_whole(offer, control.session()));
         let offer = offer.ok_or(VerbsError::Protocol)?;
+        queue.arm().map_err(VerbsError::Adapter)?;
         let readiness = both(&queue, control).map_err(VerbsError::Adapter)?;
         Ok(Self {
             queue,

@@ -6,6 +6,9 @@
 //! writes before it. That costs a round trip, but no system call at the target. Persists use the
 //! method that the target offers: an RDMA FLUSH, the read itself, or a request that the target's
 //! processor carries out.
+//!
+//! While the adapter answers within the time for spinning, nothing here enters the kernel. The TCP
+//! connection is read, and the queue armed again, only when an answer is late or none is due.
 
 mod held;
 
@@ -32,6 +35,8 @@ use crc32c::crc32c;
 const MAX_OP_BYTES: u32 = 1 << 20;
 /// A write of this size is atomic if both adapters support it: no reader sees half of a heartbeat.
 const WORD: usize = 8;
+/// A longer write goes to the adapter immediately, so that it travels while the next is copied.
+const CHAINED_BYTES: usize = 16 << 10;
 /// How long to wait for the reason why the target's adapter no longer accepts operations.
 const REASON: Duration = Duration::from_millis(500);
 
@@ -70,6 +75,19 @@ pub struct VerbsEndpoint {
     failed: Option<Failure>,
     spinner: Spinner,
     answers: Vec<Completion>,
+    counts: Counts,
+}
+
+/// What an endpoint has done so far. Tests hold these counts, since emulation shows no speed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Calls that handed operations to the adapter.
+    pub posts: u64,
+    /// Writes whose bytes went with the request.
+    pub inline_writes: u64,
+    /// Polls of the TCP connection, which are system calls. Each arming of the queue has one too.
+    pub tcp_polls: u64,
 }
 
 struct Pending {
@@ -144,7 +162,16 @@ impl VerbsEndpoint {
             failed: None,
             spinner: Spinner::new(options.spin, &INITIATOR_SPINNERS),
             answers: Vec::new(),
+            counts: Counts::default(),
             options,
+        }
+    }
+
+    /// What it has done so far.
+    pub fn counts(&self) -> Counts {
+        Counts {
+            inline_writes: self.queue.inline_writes(),
+            ..self.counts
         }
     }
 
@@ -220,7 +247,7 @@ impl VerbsEndpoint {
     }
 
     /// Posts a write from the staging memory. The caller has reserved room in the queue.
-    fn write_from(&mut self, at: usize, len: usize, remote: Remote) -> Result<(), FabricError> {
+    fn write_from(&mut self, at: usize, len: usize, remote: Remote) {
         let local = self.staging.local(at, len);
         // An adapter may place a write before it answers a read that was posted earlier.
         let behind_reads = self.last_read > self.ended;
@@ -228,36 +255,35 @@ impl VerbsEndpoint {
         let work = if self.offer.publish && is_word && !behind_reads {
             let mut value = [0; WORD];
             self.staging.load(at, &mut value);
-            Work::Publish { value, remote }
+            Work::Publish { value }
         } else {
-            Work::Write {
-                local,
-                remote,
-                behind_reads,
-            }
+            Work::Write { local, behind_reads }
         };
         self.posted += 1;
-        let posted = self.queue.post(work, self.posted, false);
+        self.queue.post(work, remote, self.posted);
         self.uncovered = Some(remote);
-        posted.map_err(|error| self.fail_with_reason(&error))
     }
 
     /// Posts a read into the staging memory. The caller has reserved room in the queue. Returns the
     /// operation's number.
-    fn read_into(&mut self, at: usize, len: usize, remote: Remote) -> Result<u64, FabricError> {
+    fn read_into(&mut self, at: usize, len: usize, remote: Remote) -> u64 {
         let local = self.staging.local(at, len);
         self.posted += 1;
-        let posted = self.queue.post(Work::Read { local, remote }, self.posted, true);
-        self.expect(posted)?;
+        self.queue.post(Work::Read { local }, remote, self.posted);
+        self.told = self.posted;
         self.covered_by(self.posted);
-        Ok(self.posted)
+        self.posted
     }
 
-    /// Records that the operation just posted will report its completion.
-    fn expect(&mut self, posted: io::Result<()>) -> Result<(), FabricError> {
-        posted.map_err(|error| self.fail_with_reason(&error))?;
-        self.told = self.posted;
-        self.waiting_since.get_or_insert_with(Instant::now);
+    /// Hands the posted operations to the adapter.
+    fn submit(&mut self) -> Result<(), FabricError> {
+        let has_submitted = self.queue.submit();
+        if has_submitted.map_err(|error| self.fail_with_reason(&error))? {
+            self.counts.posts += 1;
+            if self.ended < self.told {
+                self.waiting_since.get_or_insert_with(Instant::now);
+            }
+        }
         Ok(())
     }
 
@@ -271,13 +297,14 @@ impl VerbsEndpoint {
         Ok(pieces)
     }
 
-    /// Posts a read after the writes that none covers yet.
+    /// Posts a read after the writes that none covers yet, and hands everything to the adapter.
     fn cover(&mut self) -> Result<(), FabricError> {
+        self.check_alive()?;
         if let Some(remote) = self.uncovered {
             // One byte is enough, and every written range has at least one.
-            self.read_into(self.staging.spare(), 1, remote)?;
+            self.read_into(self.staging.spare(), 1, remote);
         }
-        Ok(())
+        self.submit()
     }
 
     /// Records that everything written before `number` is placed when operation `number` has
@@ -301,6 +328,20 @@ impl VerbsEndpoint {
     /// Processes completions, and requests those persists from the target that are ready. Returns
     /// whether there was progress.
     fn advance(&mut self) -> Result<bool, FabricError> {
+        self.advance_reading(false)
+    }
+
+    /// As [`advance`](Self::advance), and prepares the descriptor for a wait. That shows whether
+    /// the target has closed the TCP connection.
+    fn advance_for_wait(&mut self) -> Result<bool, FabricError> {
+        let armed = self.queue.arm();
+        armed.map_err(|error| self.fail(Failure::lost(&error)))?;
+        // Completions that arrived before the queue was armed do not make the descriptor readable.
+        self.advance_reading(true)
+    }
+
+    /// `reads_tcp`: reads the TCP connection even if no answer is due there.
+    fn advance_reading(&mut self, reads_tcp: bool) -> Result<bool, FabricError> {
         self.check_alive()?;
         let mut moved = false;
         match self.queue.take_ended() {
@@ -319,7 +360,12 @@ impl VerbsEndpoint {
         }
         self.ask()?;
         let mut answers = std::mem::take(&mut self.answers);
-        let polled = self.control.poll(&mut answers);
+        let polled = if reads_tcp || self.control.outstanding() > 0 {
+            self.counts.tcp_polls += 1;
+            self.control.poll(&mut answers)
+        } else {
+            Ok(0)
+        };
         moved |= !answers.is_empty();
         for answer in answers.drain(..) {
             self.take_answer(answer.result);
@@ -434,10 +480,7 @@ impl VerbsEndpoint {
 
     /// Waits for an event, up to `timeout`.
     fn block(&mut self, timeout: Duration) -> Result<(), FabricError> {
-        let armed = self.queue.arm();
-        armed.map_err(|error| self.fail(Failure::lost(&error)))?;
-        // Completions that arrived before the queue was armed do not make the descriptor readable.
-        if self.advance()? || !self.ready.is_empty() {
+        if self.advance_for_wait()? || !self.ready.is_empty() || timeout.is_zero() {
             return Ok(());
         }
         let left = self.waiting_since.map_or(timeout, |since| {
@@ -481,13 +524,11 @@ impl VerbsEndpoint {
             }
         }
         while self.ready.is_empty() {
-            let Some(left) = timeout
-                .checked_sub(begun.elapsed())
-                .filter(|left| !left.is_zero())
-            else {
-                break;
-            };
+            let left = timeout.saturating_sub(begun.elapsed());
             self.block(left)?;
+            if left.is_zero() {
+                break;
+            }
             self.advance()?;
         }
         self.spinner.observe(begun.elapsed());
@@ -530,8 +571,11 @@ impl Endpoint for VerbsEndpoint {
         }
         let mut at = place;
         for (remote, len) in self.pieces(key, offset, len as u64)? {
-            self.write_from(at, len, remote)?;
+            self.write_from(at, len, remote);
             at += len;
+        }
+        if len > CHAINED_BYTES {
+            self.submit()?;
         }
         Ok(self.push(Kind::Write(self.placed()), Some((place, len))))
     }
@@ -580,8 +624,8 @@ impl Endpoint for VerbsEndpoint {
                     let key = flush_key;
                     let remote = Remote { key, ..remote };
                     self.posted += 1;
-                    let posted = self.queue.post(Work::Flush { remote, len }, self.posted, true);
-                    self.expect(posted)?;
+                    self.queue.post(Work::Flush { len }, remote, self.posted);
+                    self.told = self.posted;
                 }
                 Ok(self.push(Kind::Kept(Some(self.told), method), None))
             }
@@ -600,19 +644,18 @@ impl Endpoint for VerbsEndpoint {
     }
 
     fn flush(&mut self) -> Result<(), FabricError> {
-        self.check_alive()?;
         self.cover()
     }
 
     fn poll(&mut self, completions: &mut Vec<Completion>) -> Result<usize, FabricError> {
-        let mut advanced = self.cover().and_then(|()| self.advance().map(|_| ()));
-        if advanced.is_ok() && self.ready.is_empty() {
-            // A caller that gets no completions may wait for the descriptor next.
-            let armed = self.queue.arm();
-            advanced = armed
-                .map_err(|error| self.fail(Failure::lost(&error)))
-                .and_then(|()| self.advance().map(|_| ()));
+        let mut advanced = self.cover().and_then(|()| self.advance());
+        // A caller that gets no completions may wait for the descriptor next. That is safe at any
+        // time, since the queue is armed or has signalled. In the latter case the caller spins.
+        let is_early = |since: Instant| since.elapsed() < self.options.spin;
+        if advanced.is_ok() && self.ready.is_empty() && !self.waiting_since.is_some_and(is_early) {
+            advanced = self.advance_for_wait();
         }
+        let advanced = advanced.map(drop);
         self.deliver(advanced, completions)
     }
 
@@ -674,7 +717,7 @@ impl VerbsEndpoint {
         let place = self.place(len)?;
         let (mut at, mut last) = (place, self.ended);
         for (remote, len) in self.pieces(key, offset, len as u64)? {
-            last = self.read_into(at, len, remote)?;
+            last = self.read_into(at, len, remote);
             self.last_read = last;
             at += len;
         }

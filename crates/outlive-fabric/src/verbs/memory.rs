@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use super::sys::adapter::Adapter;
@@ -9,6 +10,9 @@ use super::sys::domain::{Purpose, Window};
 use super::sys::{Domain, Registration};
 use crate::mapping::Mapping;
 use crate::{RemoteKey, Rights};
+
+/// The longest memory window. The driver of mlx5 adapters refuses to bind a longer one.
+pub(super) const WINDOW_BYTES: NonZeroU64 = NonZeroU64::new(1 << 31).expect("it is not zero");
 
 /// Memory that adapters may access.
 #[derive(Clone, Debug)]
@@ -38,6 +42,19 @@ pub struct ExposedRange {
     pub rights: Rights,
 }
 
+impl ExposedRange {
+    /// The same range in pieces of at most `longest` bytes.
+    pub(super) fn split(self, longest: NonZeroU64) -> impl Iterator<Item = Self> {
+        let starts = (0..self.len.div_ceil(longest.get())).map(move |number| number * longest.get());
+        starts.map(move |start| Self {
+            offset: self.offset + start,
+            at: self.at + start,
+            len: (self.len - start).min(longest.get()),
+            ..self
+        })
+    }
+}
+
 /// How access is bound to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Binding {
@@ -54,6 +71,7 @@ pub(super) struct Pool {
     pub(super) domain: Arc<Domain>,
     /// The registration that windows are bound to; `None` for an adapter without windows.
     pub(super) windowed: Option<Registration>,
+    pub(super) window_bytes: NonZeroU64,
     /// A registration whose key allows to flush, and nothing else.
     pub(super) flush: Option<Registration>,
     pub(super) kept: bool,
@@ -61,7 +79,7 @@ pub(super) struct Pool {
 
 impl Pool {
     /// Maps and registers the memory. This pins every page, which takes seconds for a large memory.
-    pub(super) fn new(adapter: Adapter, memory: &SharedMemory) -> io::Result<Self> {
+    pub(super) fn new(adapter: Adapter, memory: &SharedMemory, window_bytes: NonZeroU64) -> io::Result<Self> {
         let len = usize::try_from(memory.len).map_err(io::Error::other)?;
         let mapping = Arc::new(Mapping::of_file(&memory.file, len)?);
         let domain = Domain::new(adapter)?;
@@ -78,6 +96,7 @@ impl Pool {
         Ok(Self {
             adapter,
             windowed,
+            window_bytes,
             flush,
             kept: memory.kept,
             domain,
@@ -90,5 +109,30 @@ impl Pool {
             Some(_) => Binding::Windows,
             None => Binding::Domain,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_of_five_gibibytes_needs_three_windows() {
+        let range = ExposedRange {
+            key: RemoteKey(1),
+            offset: 7,
+            at: 4096,
+            len: 5 << 30,
+            rights: Rights::ReadWrite,
+        };
+        let pieces: Vec<_> = range
+            .split(WINDOW_BYTES)
+            .map(|it| (it.offset, it.at, it.len))
+            .collect();
+        let expected = [(0, 2 << 30), (2 << 30, 2 << 30), (4 << 30, 1 << 30)];
+        assert_eq!(
+            pieces,
+            expected.map(|(start, len)| (7 + start, 4096 + start, len))
+        );
     }
 }

@@ -24,7 +24,7 @@ mod target;
 
 pub(crate) use adapter_side::AdapterSide;
 pub use connect::Unattached;
-pub use endpoint::VerbsEndpoint;
+pub use endpoint::{Counts, VerbsEndpoint};
 pub use memory::{Binding, ExposedRange, SharedMemory};
 pub(crate) use offer::ANSWER_BYTES;
 pub use survey::{AdapterInfo, adapters};

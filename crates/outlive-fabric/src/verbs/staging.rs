@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use super::sys::chain::Local;
 use super::sys::domain::Purpose;
-use super::sys::queue::Local;
 use super::sys::{Domain, Registration};
 use crate::mapping::Mapping;
 

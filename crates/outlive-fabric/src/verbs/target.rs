@@ -9,13 +9,14 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::VerbsError;
 use super::attachment::Attachment;
-use super::memory::{Binding, ExposedRange, Pool, SharedMemory};
+use super::memory::{Binding, ExposedRange, Pool, SharedMemory, WINDOW_BYTES};
 use super::sys::cm::{Id, Request};
 use super::sys::library;
 use crate::proof::Proof;
@@ -54,6 +55,19 @@ impl Adapters {
     /// # Errors
     /// [`VerbsError`], which names what is missing.
     pub fn listen(address: IpAddr, memory: &SharedMemory) -> Result<Self, VerbsError> {
+        Self::listen_with_windows(address, memory, WINDOW_BYTES)
+    }
+
+    /// As [`listen`](Self::listen), with memory windows of at most `window_bytes`. Tests use short
+    /// ones in place of a huge memory.
+    ///
+    /// # Errors
+    /// As for [`listen`](Self::listen).
+    pub fn listen_with_windows(
+        address: IpAddr,
+        memory: &SharedMemory,
+        window_bytes: NonZeroU64,
+    ) -> Result<Self, VerbsError> {
         let library = library()?;
         let listening = Id::listen(library, SocketAddr::new(address, 0)).map_err(VerbsError::Adapter)?;
         let port = listening.port();
@@ -63,7 +77,7 @@ impl Adapters {
         };
         let pools = adapters
             .into_iter()
-            .map(|adapter| Pool::new(adapter, memory).map(Arc::new));
+            .map(|adapter| Pool::new(adapter, memory, window_bytes).map(Arc::new));
         let pools = pools
             .collect::<io::Result<Vec<_>>>()
             .map_err(VerbsError::Adapter)?;

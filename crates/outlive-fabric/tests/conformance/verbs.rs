@@ -1,15 +1,18 @@
 //! RDMA, on a host that has an adapter: a real one, or the kernel's software adapter for RoCE or
 //! iWARP.
 
+use std::io::IoSlice;
 use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::time::Duration;
 
 use outlive_fabric::conformance::{Harness, Line, Settings, Unable};
 use outlive_fabric::tcp::handshake::messages::Reply;
 use outlive_fabric::tcp::{ConnectOptions, Limits, Listener, connect};
-use outlive_fabric::testing::{Memory, TestTarget, raw};
+use outlive_fabric::testing::{KEY, Memory, TestTarget, noise, raw};
 use outlive_fabric::verbs::{Adapters, VerbsEndpoint};
-use outlive_fabric::{Admission, FabricError, Ticket};
+use outlive_fabric::{Admission, Endpoint, FabricError, Rights, Ticket};
 
 /// The environment variable with the address of this host's adapter. Without it, the provider is
 /// skipped.
@@ -33,6 +36,9 @@ pub(crate) const UNABLE: [&str; 11] = [
     "a_ticket_that_is_not_taken_changes_nothing",
 ];
 
+/// So short that most cases cross from one memory window into the next.
+const WINDOW_BYTES: NonZeroU64 = NonZeroU64::new(256 << 10).expect("it is not zero");
+
 pub(crate) struct Verbs {
     listener: Listener,
     options: ConnectOptions,
@@ -53,7 +59,8 @@ impl Harness for Verbs {
     fn serve(target: Arc<TestTarget>, settings: Settings) -> Self {
         let memory = target.memory().share().expect("made to be shared");
         let address = address().expect("it runs where there is one");
-        let adapters = Adapters::listen(address, &memory).expect("the adapter takes connections");
+        let adapters = Adapters::listen_with_windows(address, &memory, WINDOW_BYTES);
+        let adapters = adapters.expect("the adapter takes connections");
         let admission: Arc<dyn Admission> = target;
         let at = SocketAddr::new(address, 0);
         let listener = Listener::bind_with(at, admission, Limits::default(), None, Some(Arc::new(adapters)));
@@ -91,4 +98,49 @@ impl Harness for Verbs {
     fn shut_down(&self) {
         self.listener.shutdown();
     }
+}
+
+/// A target with so many bytes, or `None` where this host has no adapter.
+fn served(len: usize) -> Option<(Arc<TestTarget>, Verbs)> {
+    if address().is_none() {
+        eprintln!("SKIPPED: it needs an RDMA adapter; `cargo xtask vm` has one");
+        return None;
+    }
+    let target = TestTarget::new(Verbs::memory(len));
+    Some((Arc::clone(&target), Verbs::serve(target, Settings::default())))
+}
+
+#[test]
+fn a_small_commit_is_one_inline_post_and_reads_no_socket() {
+    let Some((target, mut verbs)) = served(1 << 20) else {
+        return;
+    };
+    // An emulated adapter answers later than a real one.
+    verbs.options.spin = Duration::from_secs(60);
+    let mut endpoint = verbs.connect(&target.issue(Rights::ReadWrite)).expect("admitted");
+    let sets = noise(1, 100 * 176);
+    for (number, set) in (0..).zip(sets.chunks(176)) {
+        let posted = endpoint.post_write(KEY, number * 176, &[IoSlice::new(set)]);
+        let (op, mut completions) = (posted.expect("posted"), Vec::new());
+        while endpoint.poll(&mut completions).expect("the connection lives") == 0 {}
+        assert!(completions[0].op == op && completions[0].result.is_ok());
+    }
+    let counts = endpoint.counts();
+    assert_eq!(
+        (counts.posts, counts.inline_writes, counts.tcp_polls),
+        (100, 100, 0)
+    );
+    assert!(target.memory().placed().starts_with(&sets));
+}
+
+#[test]
+fn a_region_that_needs_too_many_windows_says_so() {
+    let Some((target, verbs)) = served(32 << 20) else {
+        return;
+    };
+    let refused = verbs.connect(&target.issue(Rights::ReadWrite)).err();
+    assert!(
+        matches!(&refused, Some(FabricError::Adapter(why)) if why.to_string().contains("memory windows")),
+        "{refused:?}"
+    );
 }

@@ -208,12 +208,17 @@ pub(crate) struct QpEx {
     comp_mask: u64,
     pub(crate) wr_id: u64,
     pub(crate) wr_flags: c_uint,
-    before_sge: [usize; 15],
+    before_read: [usize; 4],
+    pub(crate) wr_rdma_read: unsafe extern "C" fn(qp: *mut QpEx, rkey: u32, remote_addr: u64),
+    pub(crate) wr_rdma_write: unsafe extern "C" fn(qp: *mut QpEx, rkey: u32, remote_addr: u64),
+    before_inline: [usize; 7],
+    pub(crate) wr_set_inline_data: unsafe extern "C" fn(qp: *mut QpEx, addr: *const c_void, length: usize),
+    set_inline_data_list: usize,
     pub(crate) wr_set_sge: unsafe extern "C" fn(qp: *mut QpEx, lkey: u32, addr: u64, length: u32),
     set_sge_list: usize,
     pub(crate) wr_start: unsafe extern "C" fn(qp: *mut QpEx),
     pub(crate) wr_complete: unsafe extern "C" fn(qp: *mut QpEx) -> c_int,
-    wr_abort: usize,
+    pub(crate) wr_abort: unsafe extern "C" fn(qp: *mut QpEx),
     pub(crate) wr_atomic_write:
         Option<unsafe extern "C" fn(qp: *mut QpEx, rkey: u32, remote_addr: u64, value: *const c_void)>,
     pub(crate) wr_flush: Option<
@@ -319,6 +324,8 @@ pub(crate) const SIGNALED: c_uint = 1 << 1;
 /// A flag of `SendRequest::send_flags`: the operation begins only after all earlier reads have
 /// completed.
 pub(crate) const FENCE: c_uint = 1;
+/// A flag of `SendRequest::send_flags`: the bytes of a write are copied into the request.
+pub(crate) const INLINE: c_uint = 1 << 3;
 
 /// Operations that a queue pair is created for.
 pub(crate) mod send_ops {
@@ -358,7 +365,8 @@ placed! {
     SendRequest { opcode at 28, send_flags at 32, invalidate_rkey at 36, remote_addr at 40, rkey at 48, bind.mw at 80, bind.rkey at 88, bind.mr at 96, bind.access at 120, }
     WorkCompletion { status at 8, vendor_err at 16, }
     QpInitAttr { cap at 32, qp_type at 52, comp_mask at 60, pd at 64, send_ops_flags at 128, }
-    QpEx { wr_id at 168, wr_flags at 176, wr_set_sge at 304, wr_start at 320, wr_complete at 328, wr_atomic_write at 344, }
+    QpEx { wr_id at 168, wr_flags at 176, wr_rdma_read at 216, wr_rdma_write at 224, wr_set_inline_data at 288, }
+    QpEx { wr_set_sge at 304, wr_start at 320, wr_complete at 328, wr_abort at 336, wr_atomic_write at 344, }
     Device { transport_type at 20, }
     CmId { channel at 8, qp at 24, }
     ConnParam { private_data_len at 8, responder_resources at 9, initiator_depth at 10, retry_count at 12, rnr_retry_count at 13, }

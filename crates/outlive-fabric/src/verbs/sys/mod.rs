@@ -6,15 +6,17 @@
 //! only copies from and to it.
 
 pub(super) mod adapter;
+pub(super) mod chain;
 pub(super) mod cm;
 pub(super) mod domain;
 mod ffi;
 pub(super) mod library;
 pub(super) mod queue;
 
+pub(super) use chain::Work;
 pub(super) use domain::{Domain, Registration};
 pub(super) use library::library;
-pub(super) use queue::{Queue, Work};
+pub(super) use queue::Queue;
 
 use std::io;
 

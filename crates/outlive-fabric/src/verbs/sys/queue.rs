@@ -8,11 +8,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 
+use super::chain::{Chain, Work};
 use super::cm::Id;
 use super::domain::{Registration, Window};
-use super::ffi::{
-    self, CompChannel, Cq, QpEx, QpInitAttr, SendRequest, Sge, WorkCompletion, opcode, send_ops,
-};
+use super::ffi::{self, CompChannel, Cq, QpEx, QpInitAttr, SendRequest, WorkCompletion, opcode, send_ops};
 use super::{Domain, last, told};
 use crate::verbs::offer::Remote;
 
@@ -20,42 +19,9 @@ use crate::verbs::offer::Remote;
 const TAKEN: u8 = 32;
 /// Events that are acknowledged together, because each acknowledgement takes a lock.
 const EVENTS: u32 = 64;
-
-/// One operation to post. The other side has sent its addresses and keys.
-#[derive(Clone, Copy)]
-pub(crate) enum Work<'a> {
-    /// Copies from registered memory to the other side. `behind_reads`: begins only after all
-    /// earlier reads have completed.
-    Write {
-        local: Local<'a>,
-        remote: Remote,
-        behind_reads: bool,
-    },
-    /// Copies from the other side into registered memory.
-    Read { local: Local<'a>, remote: Remote },
-    /// Writes 8 bytes atomically at an aligned address: every reader sees the old or the new value,
-    /// never a mix.
-    Publish { value: [u8; 8], remote: Remote },
-    /// Makes `len` bytes at the other side survive loss of power.
-    Flush { remote: Remote, len: usize },
-    /// Gives the other side access to a range of registered memory, under the window's next key.
-    Bind {
-        window: &'a Window,
-        memory: &'a Registration,
-        range: (usize, usize),
-        writable: bool,
-    },
-    /// Ends the access that a window has given to the other side.
-    Invalidate { window: &'a Window },
-}
-
-/// A range of this side's registered memory.
-#[derive(Clone, Copy)]
-pub(crate) struct Local<'a> {
-    pub(crate) memory: &'a Registration,
-    pub(crate) at: usize,
-    pub(crate) len: usize,
-}
+/// The lengths of inline writes to ask for, until the adapter accepts one. The first holds a set's
+/// header and a small update. No call tells an adapter's limit.
+const INLINE_BYTES: [u32; 3] = [256, 96, 0];
 
 /// An operation has completed, and with it all operations posted before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +44,7 @@ pub(crate) struct Queue {
     unacknowledged: u32,
     /// The interface to the newer operations, if both library and adapter support them.
     extended: Option<NonNull<QpEx>>,
+    chain: Chain,
     /// Must be dropped after everything that was created in it.
     domain: Arc<Domain>,
 }
@@ -109,6 +76,7 @@ impl Queue {
             events,
             unacknowledged: 0,
             extended: None,
+            chain: Chain::default(),
             domain: Arc::clone(domain),
         };
         rustix::io::ioctl_fionbio(queue.as_fd(), true)?;
@@ -118,11 +86,13 @@ impl Queue {
 
     fn make(&mut self, domain: &Arc<Domain>, depth: u32) -> io::Result<()> {
         let newer = send_ops::RDMA_WRITE | send_ops::RDMA_READ | send_ops::FLUSH | send_ops::ATOMIC_WRITE;
-        for send_ops in [newer, 0] {
+        let wishes = [newer, 0].map(|send_ops| INLINE_BYTES.map(|inline_bytes| (send_ops, inline_bytes)));
+        for &(send_ops, inline_bytes) in wishes.as_flattened() {
             let mut attr = QpInitAttr::zeroed();
             (attr.send_cq, attr.recv_cq) = (self.cq.as_ptr(), self.cq.as_ptr());
             (attr.cap.max_send_wr, attr.cap.max_recv_wr) = (depth, 1);
             (attr.cap.max_send_sge, attr.cap.max_recv_sge) = (1, 1);
+            attr.cap.max_inline_data = inline_bytes;
             attr.qp_type = ffi::QPT_RC;
             (attr.comp_mask, attr.pd) = (ffi::ATTR_PD, domain.pd());
             if send_ops != 0 {
@@ -136,6 +106,7 @@ impl Queue {
                 let extended =
                     (send_ops != 0).then(|| unsafe { (self.id.library.ibv_qp_to_qp_ex)(self.id.qp()) });
                 self.extended = extended.and_then(NonNull::new);
+                self.chain.inline_bytes = inline_bytes;
                 return Ok(());
             }
         }
@@ -155,76 +126,78 @@ impl Queue {
         has && self.domain.adapter().capabilities().can_flush()
     }
 
-    /// Posts `work`. It reports its completion, with `number`, only if `told_of` is set. A
-    /// completion also covers all operations posted before.
-    pub(crate) fn post(&mut self, work: Work<'_>, number: u64, told_of: bool) -> io::Result<()> {
-        let mut request = SendRequest::zeroed();
-        request.wr_id = number;
-        request.send_flags = if told_of { ffi::SIGNALED } else { 0 };
-        let mut piece = None;
-        match work {
-            Work::Write {
-                local,
-                remote,
-                behind_reads,
-            } => {
-                request.opcode = opcode::RDMA_WRITE;
-                request.send_flags |= if behind_reads { ffi::FENCE } else { 0 };
-                (request.remote_addr, request.rkey) = (remote.address, remote.key);
-                piece = Some(local);
-            }
-            Work::Read { local, remote } => {
-                request.opcode = opcode::RDMA_READ;
-                (request.remote_addr, request.rkey) = (remote.address, remote.key);
-                piece = Some(local);
-            }
-            Work::Publish { value, remote } => return self.publish(value, remote, number),
-            Work::Flush { remote, len } => return self.flush(remote, len, number),
-            Work::Bind {
-                window,
-                memory,
-                range: (at, len),
-                writable,
-            } => {
-                request.opcode = opcode::BIND_MW;
-                request.bind.mw = window.mw();
-                request.bind.rkey = window.next_key();
-                request.bind.mr = memory.mr();
-                request.bind.addr = memory.mapping().address(at);
-                request.bind.length = len as u64;
-                let write = ffi::access::REMOTE_WRITE | ffi::access::REMOTE_ATOMIC;
-                request.bind.access = ffi::access::REMOTE_READ | if writable { write } else { 0 };
-            }
-            Work::Invalidate { window } => {
-                request.opcode = opcode::LOCAL_INV;
-                // Reads in progress complete first.
-                request.send_flags |= ffi::FENCE;
-                request.invalidate_rkey = window.key();
-            }
+    /// Notes `work` for the next [`submit`](Self::submit). If it reports its completion, it does so
+    /// with `number`. A completion also covers all operations before it.
+    pub(crate) fn post(&mut self, work: Work<'_>, remote: Remote, number: u64) {
+        self.chain.push(work, remote, number);
+    }
+
+    /// Hands the noted operations to the adapter, in one call. Returns whether there were any.
+    pub(crate) fn submit(&mut self) -> io::Result<bool> {
+        if self.chain.is_empty() {
+            return Ok(false);
         }
-        let mut sge = match piece {
-            None => None,
-            Some(Local { memory, at, len }) => Some(Sge {
-                // Panics outside of the mapping.
-                addr: memory.mapping().range(at, len).expose_provenance() as u64,
-                length: u32::try_from(len).map_err(io::Error::other)?,
-                lkey: memory.local_key(),
-            }),
+        // SAFETY: the queue pair lives, and only this thread uses it. What the operations name is
+        // registered, and outlives the queue pair, as this type demands.
+        let code = unsafe {
+            let extended = self.extended.map(|mut extended| extended.as_mut());
+            self.chain.submit(self.id.qp(), extended)?
         };
-        if let Some(sge) = &mut sge {
-            (request.sg_list, request.num_sge) = (sge, 1);
+        match code {
+            0 => Ok(true),
+            code => Err(told("an operation cannot be posted to the adapter", code)),
         }
+    }
+
+    /// How many writes have carried their bytes in the request.
+    pub(crate) fn inline_writes(&self) -> u64 {
+        self.chain.inline_writes
+    }
+
+    /// Gives the other side access to a range of registered memory, under the window's next key. It
+    /// reports its completion with `number`.
+    pub(crate) fn bind(
+        &mut self,
+        window: &Window,
+        (memory, at, len): (&Registration, usize, usize),
+        writable: bool,
+        number: u64,
+    ) -> io::Result<()> {
+        let mut request = SendRequest::zeroed();
+        request.opcode = opcode::BIND_MW;
+        request.bind.mw = window.mw();
+        request.bind.rkey = window.next_key();
+        request.bind.mr = memory.mr();
+        request.bind.addr = memory.mapping().address(at);
+        request.bind.length = len as u64;
+        let write = ffi::access::REMOTE_WRITE | ffi::access::REMOTE_ATOMIC;
+        request.bind.access = ffi::access::REMOTE_READ | if writable { write } else { 0 };
+        self.post_for_window(request, number)
+    }
+
+    /// Ends the access that a window has given to the other side, after the reads in progress. It
+    /// reports its completion with `number`.
+    pub(crate) fn invalidate(&mut self, window: &Window, number: u64) -> io::Result<()> {
+        let mut request = SendRequest::zeroed();
+        (request.opcode, request.send_flags) = (opcode::LOCAL_INV, ffi::FENCE);
+        request.invalidate_rkey = window.key();
+        self.post_for_window(request, number)
+    }
+
+    fn post_for_window(&mut self, mut request: SendRequest, number: u64) -> io::Result<()> {
+        request.wr_id = number;
+        request.send_flags |= ffi::SIGNALED;
         let mut bad = ptr::null_mut();
-        // SAFETY: the queue pair lives; request and piece live during the call, which copies them.
-        // What they name is registered, and outlives the queue pair, as this type demands.
+        // SAFETY: the queue pair lives. The request and what it names live during the call, which
+        // copies it.
         let code = unsafe {
             let qp = self.id.qp();
             ((*(*qp).context).ops.post_send)(qp, &raw mut request, &raw mut bad)
         };
-        if code == 0 {
-            return Ok(());
+        match code {
+            0 => Ok(()),
+            code => Err(told("the adapter refuses to change a window", code)),
         }
-        Err(told("an operation cannot be posted to the adapter", code))
     }
 
     /// Whether it supports atomic writes of 8 bytes.
@@ -234,52 +207,6 @@ impl Queue {
             .extended
             .is_some_and(|extended| unsafe { extended.as_ref() }.wr_atomic_write.is_some());
         has && self.domain.adapter().capabilities().can_publish()
-    }
-
-    fn publish(&mut self, value: [u8; 8], remote: Remote, number: u64) -> io::Result<()> {
-        let unsupported = || io::Error::from(io::ErrorKind::Unsupported);
-        let mut extended = self.extended.ok_or_else(unsupported)?;
-        // SAFETY: the queue pair lives, and only this thread uses it.
-        let qp = unsafe { extended.as_mut() };
-        let write = qp.wr_atomic_write.ok_or_else(unsupported)?;
-        // SAFETY: one operation between start and completion, as the interface wants it; the value
-        // is copied.
-        let code = unsafe {
-            (qp.wr_start)(qp);
-            (qp.wr_id, qp.wr_flags) = (number, 0);
-            write(qp, remote.key, remote.address, value.as_ptr().cast());
-            (qp.wr_complete)(qp)
-        };
-        if code == 0 {
-            return Ok(());
-        }
-        Err(told("a write cannot be posted to the adapter", code))
-    }
-
-    fn flush(&mut self, remote: Remote, len: usize, number: u64) -> io::Result<()> {
-        let unsupported = || io::Error::from(io::ErrorKind::Unsupported);
-        let mut extended = self.extended.ok_or_else(unsupported)?;
-        // SAFETY: the queue pair lives, and only this thread uses it.
-        let qp = unsafe { extended.as_mut() };
-        let flush = qp.wr_flush.ok_or_else(unsupported)?;
-        // SAFETY: one operation between start and completion, as the interface wants it.
-        let code = unsafe {
-            (qp.wr_start)(qp);
-            (qp.wr_id, qp.wr_flags) = (number, ffi::SIGNALED);
-            flush(
-                qp,
-                remote.key,
-                remote.address,
-                len,
-                ffi::FLUSH_PERSISTENT,
-                ffi::FLUSH_RANGE,
-            );
-            (qp.wr_complete)(qp)
-        };
-        if code == 0 {
-            return Ok(());
-        }
-        Err(told("a flush cannot be posted to the adapter", code))
     }
 
     /// The last completed operation, or the first failed one; `None` if there is no new completion.
@@ -311,7 +238,8 @@ impl Queue {
     }
 
     /// Makes the next completion signal the descriptor. Earlier completions do not signal it, so
-    /// call [`take_ended`](Self::take_ended) once more after this.
+    /// call [`take_ended`](Self::take_ended) once more after this. A signalled descriptor stays
+    /// readable until the next call.
     pub(crate) fn arm(&mut self) -> io::Result<()> {
         loop {
             let (mut cq, mut context) = (ptr::null_mut(), ptr::null_mut());
