@@ -92,7 +92,7 @@ impl Session {
         };
         let connected = py.detach(|| {
             let context = Context::load(context)?.with_shared_memory(*shared_memory);
-            outlive::Session::connect_with(&context, options)
+            outlive::Session::connect_with(&context.with_rdma_from_environment()?, options)
         });
         let session = connected.map_err(to_py)?;
         *lock(&self.connection) = Some(Local::new(session.clone()));

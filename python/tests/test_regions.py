@@ -341,3 +341,14 @@ def test_another_content_is_opened_only_on_request(session, name):
         session.open(name, content="pear")
     session.open(name, content="any").close()
     assert session.read(name).content() == "pair"
+
+
+def test_the_environment_chooses_rdma(server, name, monkeypatch):
+    monkeypatch.setenv("OUTLIVE_RDMA", "maybe")
+    with pytest.raises(outlive.Invalid, match="auto, on or off"):
+        outlive.connect(server.context)
+    monkeypatch.setenv("OUTLIVE_RDMA", "on")
+    session = outlive.connect(server.context, retry_for=0)
+    session.create(name, "1MiB")
+    with pytest.raises(outlive.Error, match="RDMA"):
+        session.open(name)

@@ -41,7 +41,7 @@ extern "C" fn outlive_session_close(session: Owned<Session>) -> c_int {
 pub(crate) fn connect(context: Option<&str>) -> outlive::Result<Session> {
     static PREPARED: Once = Once::new();
     PREPARED.call_once(prepare);
-    let context = Context::discover(context.map(Path::new))?;
+    let context = Context::discover(context.map(Path::new))?.with_rdma_from_environment()?;
     let connected = without_sigpipe(|| Session::connect(&context))?;
     Ok(connected.declaring(Declaration::of(Content::Checkpoints)))
 }

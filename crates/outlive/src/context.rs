@@ -130,6 +130,24 @@ impl Context {
         self
     }
 
+    /// As [`with_rdma`](Self::with_rdma), with the choice in the variable `OUTLIVE_RDMA`: `auto`,
+    /// `on` or `off`. Nothing changes if that is empty or not set.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for any other value.
+    pub fn with_rdma_from_environment(self) -> Result<Self> {
+        let choice = std::env::var_os("OUTLIVE_RDMA").unwrap_or_default();
+        match &*choice.to_string_lossy().trim().to_ascii_lowercase() {
+            "" => Ok(self),
+            "auto" => Ok(self.with_rdma(Rdma::Auto)),
+            "on" => Ok(self.with_rdma(Rdma::Require)),
+            "off" => Ok(self.with_rdma(Rdma::Off)),
+            _ => Err(Error::Invalid {
+                reason: format!("OUTLIVE_RDMA is {choice:?}: set it to auto, on or off"),
+            }),
+        }
+    }
+
     /// Whether data takes a shortcut to a unit of the same user on the same host: long reads come
     /// from its medium's file, and writes go straight into a medium `memory:…,shared`. On by
     /// default. Such a writer is killed if it stalls in the middle of a write while it is fenced.
