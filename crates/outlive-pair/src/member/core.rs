@@ -22,7 +22,7 @@ use crate::{CallError, PairConfig, Role, Service};
 use super::belonging::Belonging;
 use super::flights::Flights;
 use super::growth::Grower;
-use super::pace::Pace;
+use super::pace::{Pace, WHOLE_LOOK};
 use super::region::{fed, is_fatal, journal};
 use super::set_aside::SetAside;
 use super::shared::{Input, Queued, Shared, lock};
@@ -239,15 +239,15 @@ impl<S: Service> Core<S> {
         let Link::Backup(backup) = &mut self.link else {
             return;
         };
-        if !self.has_caught_up || self.pace.is_whole_due(Instant::now()) {
+        if !self.has_caught_up {
             return self.read_new();
         }
-        match backup.is_quiet() {
-            Ok(true) => {
+        match backup.needs_read(WHOLE_LOOK) {
+            Ok(false) => {
                 self.pace.nothing_new();
                 self.feed(Event::Fresh(Vec::new()));
             }
-            Ok(false) => self.read_new(),
+            Ok(true) => self.read_new(),
             Err(error) => self.follow_failed(&error),
         }
     }
@@ -284,7 +284,7 @@ impl<S: Service> Core<S> {
                     if !fresh.more {
                         self.has_caught_up |= began.elapsed() < CAUGHT_UP;
                         self.feed(Event::Fresh(Vec::new()));
-                        return self.pace.looked_whole(Instant::now(), was_new);
+                        return self.pace.looked_whole(was_new);
                     }
                 }
                 Err(error) => return self.follow_failed(&error),

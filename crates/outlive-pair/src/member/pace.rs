@@ -1,6 +1,6 @@
 //! Polling interval of a backup: short while sets arrive, longer while there are none.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::PairConfig;
 
@@ -10,14 +10,13 @@ const MAX_INTERVAL: Duration = Duration::from_millis(50);
 /// How often an idle backup also reads the region's head. Only there does it see that its position
 /// in the journal was overwritten, damaged or moved. A takeover does not depend on this, because it
 /// reads the head itself.
-const WHOLE_LOOK: Duration = Duration::from_millis(200);
+pub(super) const WHOLE_LOOK: Duration = Duration::from_millis(200);
 
-/// When to poll next, and whether to read the head as well.
+/// When to poll next.
 pub(super) struct Pace {
     shortest: Duration,
     longest: Duration,
     interval: Duration,
-    whole_at: Option<Instant>,
 }
 
 impl Pace {
@@ -27,7 +26,6 @@ impl Pace {
             shortest,
             longest: config.heartbeat.min(MAX_INTERVAL).max(shortest),
             interval: shortest,
-            whole_at: None,
         }
     }
 
@@ -36,14 +34,8 @@ impl Pace {
         self.interval
     }
 
-    /// Whether the head must be read as well, not only the next position in the journal.
-    pub(super) fn is_whole_due(&self, now: Instant) -> bool {
-        self.whole_at.is_none_or(|at| at <= now)
-    }
-
     /// Everything was read, including the head. `was_new`: there were new sets.
-    pub(super) fn looked_whole(&mut self, now: Instant, was_new: bool) {
-        self.whole_at = Some(now + WHOLE_LOOK);
+    pub(super) fn looked_whole(&mut self, was_new: bool) {
         if was_new {
             self.interval = self.shortest;
         } else {
@@ -70,16 +62,16 @@ mod tests {
 
     #[test]
     fn it_slows_down_to_the_heartbeat_and_wakes_at_the_first_set() {
-        let (mut pace, now) = (pace(20, 5), Instant::now());
+        let mut pace = pace(20, 5);
         let mut intervals = Vec::new();
         for _ in 0..4 {
             intervals.push(pace.interval().as_millis());
             pace.nothing_new();
         }
         assert_eq!(intervals, [5, 10, 20, 20]);
-        pace.looked_whole(now, false);
+        pace.looked_whole(false);
         assert_eq!(pace.interval().as_millis(), 20);
-        pace.looked_whole(now, true);
+        pace.looked_whole(true);
         assert_eq!(pace.interval().as_millis(), 5);
     }
 
@@ -93,14 +85,5 @@ mod tests {
         }
         assert_eq!(slow.interval(), MAX_INTERVAL);
         assert_eq!(rare.interval().as_millis(), 100, "as it was told to");
-    }
-
-    #[test]
-    fn the_head_is_read_at_first_and_then_now_and_then() {
-        let (mut pace, now) = (pace(20, 5), Instant::now());
-        assert!(pace.is_whole_due(now));
-        pace.looked_whole(now, true);
-        assert!(!pace.is_whole_due(now));
-        assert!(pace.is_whole_due(now + WHOLE_LOOK));
     }
 }

@@ -16,6 +16,9 @@ use crate::relay::Target;
 const BATCH_BYTES: u64 = 4 << 20;
 /// How often a host looks whether a damaged snapshot was replaced.
 const REPAIR_LOOK: Duration = Duration::from_millis(200);
+/// How often an idle standby reads the region's head, which has 24 kB. It always does so before a
+/// takeover.
+const WHOLE_LOOK: Duration = Duration::from_secs(1);
 
 /// Why a host is no longer a standby.
 pub(super) enum End {
@@ -168,7 +171,7 @@ impl Standby<'_> {
 
     fn step(&mut self) -> Result<Step, SupervisorError> {
         let host = self.host;
-        if self.read_some()? || host.orders.stop_within(Duration::ZERO).is_some() {
+        if self.read_if_needed()? || host.orders.stop_within(Duration::ZERO).is_some() {
             return Ok(Step::Follow);
         }
         self.follower.look()?;
@@ -201,6 +204,16 @@ impl Standby<'_> {
             _ => {}
         }
         Ok(Step::Turn(Turn::Due(suspicion)))
+    }
+
+    /// As [`read_some`](Self::read_some), but reads only one set's header while the owner is idle.
+    fn read_if_needed(&mut self) -> Result<bool, SupervisorError> {
+        if self.follower.sequence() == 0 || self.backup.needs_read(WHOLE_LOOK)? {
+            return self.read_some();
+        }
+        self.apply(Vec::new())?;
+        self.host.state.membership.has_followed();
+        Ok(false)
     }
 
     /// Applies the next sets, and returns whether more are ready.

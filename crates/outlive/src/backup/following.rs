@@ -1,5 +1,7 @@
 //! How a backup follows its primary: the sets after a cursor, and the cursor as a stored position.
 
+use std::time::{Duration, Instant};
+
 use outlive_layout::reader::FOLLOW_BATCH_BYTES;
 use outlive_layout::{Cursor, Fresh as Followed, Position, SetHeader, SetKind as Stored, View, bugs};
 
@@ -111,6 +113,7 @@ impl Backup {
             fresh.sets.extend(self.ready.drain(..count));
         }
         fresh.more |= !self.ready.is_empty();
+        self.read_at = Instant::now();
         Ok(())
     }
 
@@ -192,7 +195,7 @@ impl Backup {
     ///
     /// After `false`, call `read_new`. `true` covers only the journal at the cursor. It can miss a
     /// snapshot, growth of the region, damage, and sets that were overwritten or lost, so call
-    /// `read_new` now and then anyway.
+    /// `read_new` now and then anyway. [`needs_read`](Self::needs_read) says when.
     ///
     /// # Errors
     /// [`Error::Unreachable`].
@@ -207,6 +210,15 @@ impl Backup {
             }
             _ => Ok(false),
         }
+    }
+
+    /// Whether to call [`read_new`](Self::read_new): the journal is not [quiet](Self::is_quiet), or
+    /// the last call lies `at_least_every` back.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn needs_read(&mut self, at_least_every: Duration) -> Result<bool> {
+        Ok(self.read_at.elapsed() >= at_least_every || !self.is_quiet()?)
     }
 
     /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit

@@ -79,6 +79,8 @@ pub struct Backup {
     /// Sets that were read but not returned yet, because one read brought more than a batch.
     ready: VecDeque<Set>,
     spare: Spare,
+    /// When `read_new` last returned.
+    read_at: Instant,
 }
 
 impl Backup {
@@ -113,6 +115,7 @@ impl Backup {
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),
             spare: Spare::default(),
+            read_at: Instant::now(),
         })
     }
 

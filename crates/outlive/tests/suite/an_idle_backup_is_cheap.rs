@@ -1,6 +1,8 @@
 //! A backup that polls often transfers only a set's header each time, not the journal and the
 //! region's head.
 
+use std::time::Duration;
+
 use outlive::{BackupOptions, Follow};
 
 use crate::support::{Server, primary_of};
@@ -41,7 +43,14 @@ fn looks_at_an_idle_region_read_a_header_each_and_the_next_set_ends_them() {
         "{each} bytes for the head and a piece of the journal"
     );
 
+    assert!(!backup.needs_read(Duration::MAX).expect("read"));
+    assert!(
+        backup.needs_read(Duration::ZERO).expect("read"),
+        "the head is due"
+    );
+
     append("two");
+    assert!(backup.needs_read(Duration::MAX).expect("read"));
     assert!(!backup.is_quiet().expect("read"));
     assert_eq!(backup.read_new().expect("read").sets[0].bytes, b"two");
     assert!(backup.is_quiet().expect("read"));
