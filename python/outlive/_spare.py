@@ -37,8 +37,8 @@ def omission(original: object, restored: object) -> str | None:
     if not names:
         return None
     return (
-        f"`snapshot` and `restore` change the value or type of {', '.join(names)}, and so will "
-        "every handover. Correct them, or list what need not survive in the service's `transient`"
+        f"`snapshot` and `restore` change the value or type of {', '.join(names)}. Correct "
+        "them, or list what need not survive in the service's `transient`"
     )
 
 

@@ -329,7 +329,24 @@ def test_what_a_snapshot_omits_is_named(join, server, name):
             return super().apply(request, at)
 
     join(Forgetful, "primary").call(b"5").wait()
-    assert warns(server, name, "of `counts`, `notes`, and so")
+    assert warns(server, name, "of `counts`, `notes`. Correct")
+
+
+def test_a_handover_keeps_what_a_snapshot_omits(join, server, name):
+    class Forgetful(WithNotes):
+        fields = ("total",)
+
+        def apply(self, request, at):
+            super().apply(request, at)
+            return self.notes.encode()
+
+    old, new = join(Forgetful, "primary"), join(Forgetful, "backup")
+    old.call(b"5").wait()
+    command(server, "switchover", name).check_returncode()
+    assert new.call(b"6").wait() == b"56"
+    old.leave().wait()
+    new.leave().wait()
+    assert join(Forgetful, "primary").call(b"7").wait() == b"567"
 
 
 def test_a_backup_with_another_setting_will_not_take_over(join, server, name, caplog):

@@ -7,7 +7,7 @@
 //!   host. Another fingerprint than the primary's then proves another state.
 
 use crate::Service;
-use crate::digest::FINGERPRINTED_BYTES;
+use crate::digest::{ByteCounts, SMALL_STATE_BYTES};
 use crate::fields::{self, Opaque};
 use crate::guard::guard;
 use crate::replay::Mismatch;
@@ -49,7 +49,7 @@ pub(crate) struct Dropped {
 
 impl Basis {
     pub(crate) fn loaded(snapshot: &[u8], is_strict: bool) -> Self {
-        let is_large = snapshot.len() > FINGERPRINTED_BYTES;
+        let is_large = snapshot.len() > SMALL_STATE_BYTES;
         Self {
             is_strict,
             is_large,
@@ -59,7 +59,7 @@ impl Basis {
     }
 
     pub(crate) fn saved(&mut self, bytes: u64) {
-        (self.is_outdated, self.is_large) = (false, bytes > FINGERPRINTED_BYTES as u64);
+        (self.is_outdated, self.is_large) = (false, bytes > SMALL_STATE_BYTES as u64);
     }
 
     /// Whether the next snapshot is worth a trial. One of a large state takes much time and memory.
@@ -114,10 +114,5 @@ fn is_compressed(payload: &[u8]) -> bool {
 
 /// Their order does not count, as in a fingerprint.
 fn have_same_bytes(one: &[u8], other: &[u8]) -> bool {
-    let counts = |bytes: &[u8]| {
-        let mut counts = [0_usize; 256];
-        bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
-        counts
-    };
-    one == other || one.len() == other.len() && counts(one) == counts(other)
+    one == other || one.len() == other.len() && ByteCounts::of(one) == ByteCounts::of(other)
 }

@@ -3,9 +3,9 @@
 //!
 //! The *digest* of a batch's replies is a small set right behind the batch, in the same flush. The
 //! primary holds the replies until both are committed, so every acknowledged batch has its digest.
-//! The *fingerprint* of a small state follows now and then. A blank one says that the state is
+//! The *fingerprint* of the state follows now and then. A blank one says that the state is
 //! unchecked from here on. It precedes the first batch of a primary, and the first after a
-//! snapshot.
+//! snapshot or the fingerprint of a large state.
 //!
 //! Earlier releases refuse every record that they do not know, but they must be able to follow a
 //! new primary during an upgrade. So both have the form of a record that they ignore: one without
@@ -28,8 +28,8 @@ const STATE_BITS: u32 = 22;
 const FINGERPRINTS: Range<u64> = 1 << 40..(1 << 40) + (1 << (16 + STATE_BITS));
 /// A version, a tag, six bytes of time, and the number of entries.
 const FINGERPRINT_SET_BYTES: usize = 9;
-/// Requests wait while a fingerprint is taken, so a larger state gets none.
-pub(crate) const FINGERPRINTED_BYTES: usize = 1 << 20;
+/// Requests wait while a fingerprint is taken, so a larger state gets one only rarely.
+pub(crate) const SMALL_STATE_BYTES: usize = 1 << 20;
 /// The head of an executable holds the lengths of its segments, and its build ID if it has one.
 const HEAD_BYTES: u64 = 4096;
 /// The type and the name of the ELF note with the build ID.
@@ -126,17 +126,31 @@ impl Fingerprint {
 
 /// Counts how often each byte occurs in a snapshot. Their order does not count, because that of a
 /// hash map's entries differs between processes.
+#[derive(PartialEq, Eq)]
 pub(crate) struct ByteCounts {
     counts: [u32; 256],
     pub(crate) bytes: usize,
+    limit_bytes: usize,
 }
 
 impl ByteCounts {
-    pub(crate) fn new() -> Self {
+    /// Writes fail beyond `limit_bytes`.
+    pub(crate) fn up_to(limit_bytes: usize) -> Self {
         Self {
             counts: [0; 256],
             bytes: 0,
+            limit_bytes,
         }
+    }
+
+    pub(crate) fn of(snapshot: &[u8]) -> Self {
+        let mut counts = Self::up_to(usize::MAX);
+        counts.write_all(snapshot).expect("there is no limit");
+        counts
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.bytes > self.limit_bytes
     }
 
     pub(crate) fn checksum(&self) -> u64 {
@@ -146,13 +160,15 @@ impl ByteCounts {
 }
 
 impl Write for ByteCounts {
-    /// Fails beyond [`FINGERPRINTED_BYTES`].
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes += bytes.len();
-        if self.bytes > FINGERPRINTED_BYTES {
+        if self.is_cut_off() {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        bytes.iter().for_each(|byte| self.counts[usize::from(*byte)] += 1);
+        for byte in bytes {
+            let count = &mut self.counts[usize::from(*byte)];
+            *count = count.wrapping_add(1);
+        }
         Ok(bytes.len())
     }
 
@@ -194,13 +210,9 @@ mod tests {
 
     #[test]
     fn a_fingerprint_ignores_the_order_of_entries_and_is_no_digest() {
-        let of_state = |snapshot: &str| {
-            let mut counts = ByteCounts::new();
-            counts.write_all(snapshot.as_bytes()).expect("it is small");
-            Fingerprint {
-                edition: 0xffff,
-                checksum: counts.checksum(),
-            }
+        let of_state = |snapshot: &str| Fingerprint {
+            edition: 0xffff,
+            checksum: ByteCounts::of(snapshot.as_bytes()).checksum(),
         };
         let fingerprint = of_state("a=1,b=2");
         assert_eq!(fingerprint, of_state("b=2,a=1"));

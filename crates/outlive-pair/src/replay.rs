@@ -26,7 +26,7 @@ pub(crate) enum Divergence {
     #[error("its replies are not compared with the primary's")]
     Unverified,
     #[error(
-        "its state could not be compared with the primary's, as when that has over 1 MiB or its snapshots fail"
+        "its state could not be compared with the primary's, as when that has over 1 MiB and has just changed, or its snapshots fail"
     )]
     Uncompared,
 }

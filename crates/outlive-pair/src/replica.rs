@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::basis::Basis;
 use crate::batch::{self, BatchError, Body, Entry, Record};
-use crate::digest::{ByteCounts, FINGERPRINTED_BYTES, Fingerprint};
+use crate::digest::{ByteCounts, Fingerprint, SMALL_STATE_BYTES};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
 use crate::replay::{Divergence, Mismatch, Replay};
@@ -196,7 +196,21 @@ impl<S: Service> Replica<S> {
     }
 
     pub(crate) fn wants_fingerprint(&self) -> bool {
-        self.lacks_fingerprint && !self.replay.is_alike() && self.service_bytes <= FINGERPRINTED_BYTES
+        self.lacks_fingerprint && !self.replay.is_alike() && self.service_bytes <= self.fingerprinted_bytes()
+    }
+
+    /// Size of the largest state that gets fingerprints. Those of a large state pause the service,
+    /// which a pair of release 0.1.0 does not expect.
+    fn fingerprinted_bytes(&self) -> usize {
+        match self.basis.is_strict && self.service.has_stable_snapshots() {
+            true => usize::MAX,
+            false => SMALL_STATE_BYTES,
+        }
+    }
+
+    /// Size of the service's snapshot when it was last known, if that was large.
+    pub(crate) fn large_bytes(&self) -> Option<usize> {
+        Some(self.service_bytes).filter(|bytes| *bytes > SMALL_STATE_BYTES)
     }
 
     /// The set with the fingerprint of the state. `None` if that is too large.
@@ -204,10 +218,10 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// Errors of the service.
     pub(crate) fn fingerprint(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let mut counts = ByteCounts::new();
+        let mut counts = ByteCounts::up_to(self.fingerprinted_bytes());
         let checksum = checksum(&self.service, &mut counts);
         (self.service_bytes, self.lacks_fingerprint) = (counts.bytes, false);
-        if counts.bytes > FINGERPRINTED_BYTES {
+        if counts.is_cut_off() {
             return Ok(None);
         }
         Ok(self.replay.fingerprint(checksum?).to_set(self.at_ms))
@@ -222,7 +236,7 @@ impl<S: Service> Replica<S> {
     /// Compares the state with the fingerprint in the set that was just applied. If this process
     /// took it, in the generation that it has `served`, no other member could replay any better.
     pub(crate) fn compare_state(&mut self, journalled: Fingerprint, served: Option<u64>) {
-        let own = || checksum(&self.service, &mut ByteCounts::new()).ok();
+        let own = || checksum(&self.service, &mut ByteCounts::up_to(usize::MAX)).ok();
         let judge = || match self.basis.judge(&self.service) {
             Mismatch::Proven if served == Some(self.tenure.generation()) => Mismatch::Suspected,
             mismatch => mismatch,
@@ -428,7 +442,9 @@ impl<S: Service> Replica<S> {
         FrozenReplica::new(
             (self.at_ms, tenure, self.replies.bounds().into(), replies),
             service.ok_or_else(|| self.service.snapshot()),
-            Spare::of(&self.service).filter(|_| self.basis.wants_trial()),
+            Spare::of(&self.service)
+                .filter(|_| self.basis.wants_trial())
+                .map(|spare| spare.refusing_omissions(self.basis.is_strict)),
         )
     }
 

@@ -66,8 +66,8 @@ pub trait Service: Send + 'static {
     }
 
     /// Identifies this version of the program. The low 16 bits count. A member that has replayed
-    /// the journal of another edition serves only if its snapshot matches the primary's, too. Only
-    /// snapshots of up to 1 MiB are compared.
+    /// the journal of another edition serves only if its snapshot matches the primary's, too. A
+    /// state above 1 MiB is compared so rarely that it passes only after an idle time.
     ///
     /// The default differs between builds of the executable.
     fn edition(&self) -> u32 {
@@ -98,7 +98,8 @@ pub trait Service: Send + 'static {
     }
 
     /// What the last snapshot did not bring back in the [spare](Self::spare), if a binding can see
-    /// that. It may be intended, so the pair warns, and saves only the snapshots that it needs.
+    /// that. Such a snapshot is not saved. A pair of release 0.1.0 may depend on it, so that pair
+    /// warns, and saves only the snapshots that it needs.
     #[doc(hidden)]
     fn omission(&self) -> Option<String> {
         None

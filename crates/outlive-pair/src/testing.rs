@@ -26,6 +26,8 @@ pub(crate) struct Counter {
     pub(crate) padding: usize,
     /// It cannot restore a state with this value.
     pub(crate) unreadable: Option<i64>,
+    /// Its snapshots omit a part of a state with this value.
+    pub(crate) omits_at: Option<i64>,
 }
 
 impl Service for Counter {
@@ -66,6 +68,10 @@ impl Service for Counter {
 
     fn spare(&self) -> Option<Box<dyn Service>> {
         self.has_spare.then(|| Box::new(self.clone()) as Box<dyn Service>)
+    }
+
+    fn omission(&self) -> Option<String> {
+        (self.omits_at == Some(self.value)).then(|| "`notes` is lost".to_owned())
     }
 
     fn is_new(&self, request: &[u8]) -> bool {

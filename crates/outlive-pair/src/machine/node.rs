@@ -108,8 +108,10 @@ pub struct Node<S> {
     /// See [`take_dropped`](Self::take_dropped).
     dropped: Option<Dropped>,
     handover: Handover,
-    /// The journal has no fingerprint since this primary began or took a snapshot.
+    /// The next batch makes the journal's last fingerprint useless for other editions.
     owes_blank: bool,
+    /// Monotonic time at which this primary began, or took its last fingerprint.
+    fingerprinted_ms: u64,
     /// It reads the region again because it has diverged, and has seen no new set since.
     rereads_diverged: bool,
     /// Serving begins when the snapshot in progress is saved.
@@ -154,6 +156,7 @@ impl<S: Service> Node<S> {
             served: None,
             dropped: None,
             owes_blank: false,
+            fingerprinted_ms: 0,
             handover: Handover::None,
             rereads_diverged: false,
             begin_after_save: false,
@@ -286,7 +289,7 @@ impl<S: Service> Node<S> {
                 self.roll_back(now, &sets, journal)
             }
             Event::Reloaded { sets, journal } => self.opened(now, self.generation, &sets, journal),
-            Event::FingerprintDue => Vec::from_iter(self.fingerprint()),
+            Event::FingerprintDue => Vec::from_iter(self.fingerprint(now)),
             Event::Closed => self.closed(now),
             Event::Lost { fenced } => self.lost(now, fenced),
             Event::Damaged if self.role == Role::Primary => self.save(now),
@@ -371,7 +374,7 @@ impl<S: Service> Node<S> {
         self.part.holds = Some(Holds::Served);
         self.rereads_diverged = false;
         self.handover = Handover::None;
-        self.owes_blank = true;
+        (self.owes_blank, self.fingerprinted_ms) = (true, now.mono_ms);
         self.served = Some(self.generation);
         self.refresh = Refresh::default();
         if !anew {

@@ -419,7 +419,7 @@ impl<S: Service> Core<S> {
                 );
                 return Some(Event::Damaged);
             }
-            if self.node.wants_fingerprint() && self.fingerprint_at <= Instant::now() {
+            if self.node.wants_fingerprint(self.clock()) && self.fingerprint_at <= Instant::now() {
                 return Some(Event::FingerprintDue);
             }
             if self.node.wants_refresh(self.clock()) {

@@ -7,7 +7,11 @@
 use crate::config::ACCEPT_REPLAY;
 use crate::{Role, Service, batch};
 
-use super::{Cause, Effect, Node, Purpose};
+use super::{Cause, Clock, Effect, Node, Purpose};
+
+/// A large state waits this long for each MiB between two fingerprints, because requests wait
+/// while one is taken.
+const FINGERPRINT_MS_PER_MIB: u64 = 2000;
 
 impl<S: Service> Node<S> {
     /// See [`PairConfig::accept_replay`](crate::PairConfig::accept_replay).
@@ -74,15 +78,20 @@ impl<S: Service> Node<S> {
     }
 
     /// Whether the driver should send [`Event::FingerprintDue`](super::Event::FingerprintDue).
-    pub(crate) fn wants_fingerprint(&self) -> bool {
+    pub(crate) fn wants_fingerprint(&self, now: Clock) -> bool {
+        let large_mib = self.replica.large_bytes().unwrap_or(0) as u64 >> 20;
         self.role == Role::Primary
             && self.replica.wants_fingerprint()
+            && now.mono_ms >= self.fingerprinted_ms + large_mib * FINGERPRINT_MS_PER_MIB
             && !self.replica.is_spoilt()
             && self.room.takes(batch::set_bound_bytes(0), Purpose::Any)
     }
 
-    pub(super) fn fingerprint(&mut self) -> Option<Effect> {
-        let set = self.wants_fingerprint().then(|| self.replica.fingerprint())?;
+    pub(super) fn fingerprint(&mut self, now: Clock) -> Option<Effect> {
+        let set = self.wants_fingerprint(now).then(|| self.replica.fingerprint())?;
+        self.fingerprinted_ms = now.mono_ms;
+        // The next one is too far away for another edition to rely on this one.
+        self.owes_blank |= self.replica.large_bytes().is_some();
         // A fingerprint does not show that the next snapshot would pass its trial.
         if set.is_err() || !self.replica.saves_early() {
             self.snapshot_failure = set.as_ref().err().map(ToString::to_string);

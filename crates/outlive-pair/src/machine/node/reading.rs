@@ -62,9 +62,14 @@ impl<S: Service> Node<S> {
         if !sets.is_empty() {
             self.part.holds = Some(Holds::Followed);
         }
-        // A comparison costs a snapshot, so only the last fingerprint gets one.
-        let mut backwards = sets.iter().enumerate().rev();
-        let last = backwards.find_map(|(index, set)| Some((index, Fingerprint::in_set(update(set)?)?)));
+        // A comparison costs a snapshot, so only the last fingerprint gets one. If that is blank,
+        // the last real one does too.
+        let fingerprint = |set: &Fed| Fingerprint::in_set(update(set)?);
+        let is_real = |set: &Fed| fingerprint(set).is_some_and(|it| it.checksum != Fingerprint::BLANK);
+        let compared = [
+            sets.iter().rposition(is_real),
+            sets.iter().rposition(|set| fingerprint(set).is_some()),
+        ];
         for (index, set) in sets.iter().enumerate() {
             match set {
                 Fed::Snapshot(bytes) => {
@@ -87,7 +92,7 @@ impl<S: Service> Node<S> {
             }
             self.is_behind_snapshot = matches!(set, Fed::Snapshot(_));
             self.unread_final.take_if(|_| update(set).is_none());
-            if let Some((_, fingerprint)) = last.filter(|(at, _)| *at == index) {
+            if let Some(fingerprint) = fingerprint(set).filter(|_| compared.contains(&Some(index))) {
                 self.replica.compare_state(fingerprint, self.served);
             }
         }

@@ -137,3 +137,62 @@ fn an_opaque_state_that_other_code_shortens_is_set_aside() {
         );
     }
 }
+
+#[test]
+fn a_snapshot_that_omits_a_part_of_the_state_ends_no_handover() {
+    let (mut primary, _) = served(Counter {
+        omits_at: Some(1),
+        ..tried(1)
+    });
+    let effects = primary.handle(at(NOW), Event::SwitchoverAsked);
+    assert_eq!(effects.last(), Some(&Effect::SaveFrozen));
+    let measured = primary.take_frozen().expect("a state").measure();
+    let why = measured.expect_err("it omits the notes").to_string();
+    assert_eq!(why, "`notes` is lost");
+    let effects = primary.handle(at(NOW), Event::SaveFailed { why });
+    assert_eq!(effects.last(), Some(&Effect::Drain), "the successor replays");
+}
+
+/// A service whose snapshots have 2 MiB.
+fn large(number: u32) -> Counter {
+    Counter {
+        padding: 2 << 20,
+        ..tried(number)
+    }
+}
+
+/// A primary with a large state, and its region with one batch and a fingerprint.
+fn served_large() -> (Node<Counter>, Vec<Fed>) {
+    let (_, mut region) = served(tried(1));
+    region.truncate(2);
+    let mut primary = Node::new(large(1), limits());
+    let effects = [
+        open(&mut primary, region.clone()),
+        add(&mut primary),
+        primary.handle(at(NOW), Event::FingerprintDue),
+    ];
+    region.extend(sets(effects.concat()));
+    (primary, region)
+}
+
+#[test]
+fn a_large_state_is_compared_too_but_less_often() {
+    let (mut primary, mut region) = served_large();
+    region.extend(sets(add(&mut primary)));
+    assert!(!following(large(1), &region).replica().replay().is_in_doubt());
+    let random = Counter {
+        hidden_skew: 1,
+        ..large(1)
+    };
+    assert!(following(random, &region).replica().replay().is_in_doubt());
+    assert!(!primary.wants_fingerprint(at(NOW + 3999)));
+    assert!(primary.wants_fingerprint(at(NOW + 4000)));
+}
+
+#[test]
+fn another_edition_relies_on_the_fingerprint_of_a_large_state_only_until_the_next_change() {
+    let (mut primary, mut region) = served_large();
+    assert!(!following(large(2), &region).must_not_serve());
+    region.extend(sets(add(&mut primary)));
+    assert!(following(large(2), &region).must_not_serve());
+}

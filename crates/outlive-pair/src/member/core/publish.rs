@@ -156,7 +156,7 @@ impl<S: Service> Core<S> {
             failure.map(|why| {
                 format!("it cannot write a snapshot, so the journal fills up and a deploy would fail: {why}")
             }),
-            replica.service().omission(),
+            replica.service().omission().filter(|_| failure.is_none()),
             dropped.map(|it| format!("if it takes over, its code drops {} of the state", it.what)),
             (replica.replay().is_in_doubt() && !replica.has_diverged()).then(|| IN_DOUBT.to_owned()),
         ];
