@@ -455,3 +455,18 @@ fn a_unit_without_room_for_the_region_asks_for_a_smaller_one() {
     ];
     hosts.world.fails(&run, 6, "--size");
 }
+
+#[test]
+fn an_idle_standby_reads_little() {
+    let Some(hosts) = Hosts::new() else { return };
+    let _pair = hosts.pair(&[], IDLES);
+    let counts = || {
+        let unit = hosts.world.json(&["status"]).remove(0)["units"][0].take();
+        ["reads", "bytes_read"].map(|name| unit[name].as_u64().unwrap())
+    };
+    let ([reads, bytes], began) = (counts(), Instant::now());
+    eventually(|| counts()[0] > reads + 300);
+    // A busy machine only lowers the rate. Reading the head at every poll takes 1.2 MB/s.
+    let rate = u128::from(counts()[1] - bytes) / began.elapsed().as_millis();
+    assert!(rate < 100, "{rate} kB/s");
+}
