@@ -275,9 +275,9 @@ class WithNotes(Shop):
 
 @pytest.fixture
 def join(session, name):
-    def join(service, role):
+    def join(service, role, size="1MiB"):
         address = f"m{len(members)}"
-        members.append(session.join(name, service, address=address, size="1MiB", suspect_after=30))
+        members.append(session.join(name, service, address=address, size=size, suspect_after=30))
         assert members[-1].settled().wait() == role, members[-1].stopped
         return members[-1]
 
@@ -347,6 +347,44 @@ def test_a_handover_keeps_what_a_snapshot_omits(join, server, name):
     old.leave().wait()
     new.leave().wait()
     assert join(Forgetful, "primary").call(b"7").wait() == b"567"
+
+
+class Large(WithNotes):
+    fields = ("total", "ballast")
+    ballast = "x" * (1 << 20)
+
+
+def test_a_handover_keeps_what_a_large_snapshot_omits(join, server, name):
+    class Telling(Large):
+        def apply(self, request, at):
+            super().apply(request, at)
+            return self.notes.encode()
+
+    old, new = join(Telling, "primary", "8MiB"), join(Telling, "backup", "8MiB")
+    old.call(b"5").wait()
+    command(server, "switchover", name).check_returncode()
+    assert new.call(b"6").wait() == b"56"
+
+
+def test_a_loss_at_the_end_of_a_long_list_is_named(join, server, name):
+    class Ledger(Shop):
+        def __init__(self):
+            super().__init__()
+            self.rows = [{"paid": 0} for _ in range(5000)]
+
+        def apply(self, request, at):
+            self.rows[-1]["paid"] += int(request)
+            return super().apply(request, at)
+
+    join(Ledger, "primary").call(b"5").wait()
+    assert warns(server, name, "of `rows`. Correct")
+
+
+def test_a_backup_with_another_large_state_will_not_take_over(join, server, name):
+    primary = join(Large, "primary", "8MiB")
+    join(lambda: Large(fee=1), "backup", "8MiB")
+    primary.call(b"5").wait()
+    assert warns(server, name, "state differs from the primary's, so it will not take over")
 
 
 def test_a_backup_with_another_setting_will_not_take_over(join, server, name, caplog):

@@ -13,6 +13,10 @@ use crate::guard::guard;
 use crate::replay::Mismatch;
 use crate::spare::Spare;
 
+/// The largest snapshot that a strict pair tries each time, and keeps as a sample. Both need memory
+/// for another copy of the state.
+const COPIED_BYTES: u64 = 64 << 20;
+
 /// How gzip, zlib, zip, bzip2, xz and zstd begin.
 const COMPRESSED: [&[u8]; 8] = [
     b"\x1f\x8b",
@@ -33,8 +37,8 @@ pub(crate) struct Basis {
     /// The region has no snapshot as this code writes it.
     pub(crate) is_outdated: bool,
     pub(crate) dropped: Option<Dropped>,
-    is_large: bool,
-    /// The service's part of a small snapshot that was loaded in a strict pair.
+    bytes: u64,
+    /// The service's part of the snapshot that was loaded in a strict pair, unless it is huge.
     sample: Option<Vec<u8>>,
 }
 
@@ -49,22 +53,27 @@ pub(crate) struct Dropped {
 
 impl Basis {
     pub(crate) fn loaded(snapshot: &[u8], is_strict: bool) -> Self {
-        let is_large = snapshot.len() > SMALL_STATE_BYTES;
+        let bytes = snapshot.len() as u64;
         Self {
             is_strict,
-            is_large,
-            sample: (is_strict && !is_large).then(|| snapshot.to_vec()),
+            bytes,
+            sample: (is_strict && bytes <= COPIED_BYTES).then(|| snapshot.to_vec()),
             ..Self::default()
         }
     }
 
     pub(crate) fn saved(&mut self, bytes: u64) {
-        (self.is_outdated, self.is_large) = (false, bytes > SMALL_STATE_BYTES as u64);
+        (self.is_outdated, self.bytes) = (false, bytes);
     }
 
-    /// Whether the next snapshot is worth a trial. One of a large state takes much time and memory.
+    /// Whether a snapshot is worth its time before the journal needs one.
+    pub(crate) fn wants_early_snapshot(&self) -> bool {
+        self.is_outdated || self.bytes <= SMALL_STATE_BYTES as u64
+    }
+
+    /// Whether the next snapshot is tried before it replaces the journal.
     pub(crate) fn wants_trial(&self) -> bool {
-        self.is_outdated || !self.is_large
+        self.wants_early_snapshot() || self.is_strict && self.bytes <= COPIED_BYTES
     }
 
     /// `service` has just loaded this snapshot of another edition.

@@ -251,7 +251,7 @@ impl<S: Service> Replica<S> {
 
     /// Whether to save snapshots that the journal does not need yet. Only tried ones are harmless.
     pub(crate) fn saves_early(&self) -> bool {
-        self.has_spare && !self.replay.is_alike() && self.basis.wants_trial()
+        self.has_spare && !self.replay.is_alike() && self.basis.wants_early_snapshot()
     }
 
     /// Makes a pair that has never had a primary begin with a snapshot.

@@ -196,3 +196,49 @@ fn another_edition_relies_on_the_fingerprint_of_a_large_state_only_until_the_nex
     region.extend(sets(add(&mut primary)));
     assert!(following(large(2), &region).must_not_serve());
 }
+
+/// A primary that has loaded a large snapshot, and its region with one batch and a fingerprint.
+fn resumed_large(counter: Counter) -> (Node<Counter>, Vec<Fed>) {
+    let opened = |sets| Event::Opened {
+        generation: 1,
+        sets,
+        journal: Journal {
+            max_snapshot: 8 << 20,
+            ..EMPTY
+        },
+    };
+    let mut first = Node::new(large(1), limits());
+    let mut region = vec![saved(first.handle(at(NOW), opened(vec![])))];
+    let mut primary = Node::new(counter, limits());
+    let effects = [
+        primary.handle(at(NOW), opened(region.clone())),
+        add(&mut primary),
+        primary.handle(at(NOW + 4000), Event::FingerprintDue),
+    ];
+    region.extend(sets(effects.concat()));
+    (primary, region)
+}
+
+#[test]
+fn another_state_behind_a_large_snapshot_is_not_served() {
+    let (_, region) = resumed_large(large(1));
+    assert!(!following(large(1), &region).must_not_serve());
+    let random = Counter {
+        hidden_skew: 1,
+        ..large(1)
+    };
+    assert!(following(random, &region).must_not_serve());
+}
+
+#[test]
+fn a_large_snapshot_is_tried_but_not_saved_early() {
+    let (mut primary, _) = resumed_large(Counter {
+        omits_at: Some(1),
+        ..large(1)
+    });
+    assert!(!primary.wants_refresh(at(2 * NOW)));
+    primary.handle(at(2 * NOW), Event::SwitchoverAsked);
+    let measured = primary.take_frozen().expect("a state").measure();
+    let why = measured.expect_err("it omits the notes").to_string();
+    assert_eq!(why, "`notes` is lost");
+}
