@@ -6,18 +6,15 @@ import copy
 import threading
 from collections import deque
 from functools import partial
-from itertools import islice
 from numbers import Number
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
 _LOCKS = (type(threading.Lock()), type(threading.RLock()))
 _PLAIN = (str, int, float, bytes, bytearray, type(None), Number)
 _MISSING = object()
-# Requests wait for a trial, so only so many parts of a container are searched for changed types.
-_SEARCHED_PARTS = 1000
 
 
 def factory(initial: object) -> Callable[[], object] | None:
@@ -72,21 +69,8 @@ def _differs(before: object, after: object, service: object) -> bool:
             seen.add(id(old))
             parts = _parts(old, new)
             differs |= parts is None
-            due.extend(_to_search(iter(parts or ())))
+            due.extend(parts or ())
     return differs
-
-
-def _to_search(parts: Iterator[tuple[object, object]]) -> Iterator[tuple[object, object]]:
-    """Yield the first parts, and those of the others that are not known to be equal."""
-    yield from islice(parts, _SEARCHED_PARTS)
-    for old, new in parts:
-        try:
-            is_equal = bool(old == new)
-        except Exception:  # noqa: BLE001
-            # It is an array, or it contains itself.
-            is_equal = False
-        if not is_equal:
-            yield old, new
 
 
 def _parts(old: object, new: Any) -> Iterable[tuple[object, object]] | None:  # noqa: ANN401

@@ -1,6 +1,7 @@
 """Deploys of a service whose own file never changes: its rules are in a module that it imports."""
 
 import contextlib
+import dataclasses
 import json
 import os
 import re
@@ -366,14 +367,20 @@ def test_a_handover_keeps_what_a_large_snapshot_omits(join, server, name):
     assert new.call(b"6").wait() == b"56"
 
 
-def test_a_loss_at_the_end_of_a_long_list_is_named(join, server, name):
+@dataclasses.dataclass
+class Order:
+    number: int
+    paid: int = dataclasses.field(default=0, compare=False)
+
+
+def test_a_loss_is_named_although_the_objects_are_equal(join, server, name):
     class Ledger(Shop):
         def __init__(self):
             super().__init__()
-            self.rows = [{"paid": 0} for _ in range(5000)]
+            self.rows = [Order(number) for number in range(5000)]
 
         def apply(self, request, at):
-            self.rows[-1]["paid"] += int(request)
+            self.rows[-1].paid += int(request)
             return super().apply(request, at)
 
     join(Ledger, "primary").call(b"5").wait()
