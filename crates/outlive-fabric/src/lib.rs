@@ -35,6 +35,7 @@ pub mod pages;
 pub mod proof;
 pub mod pulse;
 pub mod refusal;
+mod route;
 #[doc(hidden)]
 pub mod sim;
 pub mod spin;
@@ -53,6 +54,7 @@ pub use access::{
 pub use endpoint::{Completion, Endpoint, FabricError, OpId, Outcome};
 pub use pulse::Pulse;
 pub use refusal::Refusal;
+pub use route::{Carrier, Route, RouteWatch};
 pub use target::{Admission, Admitted, CloseReason, Connection, ConnectionId, Exposure};
 pub use ticket::{Terms, Ticket, TicketSecret};
 pub use unpersisted::Unpersisted;
@@ -67,7 +69,7 @@ pub fn connect(
     ticket: &Ticket,
     options: &tcp::ConnectOptions,
 ) -> Result<Box<dyn Endpoint>, FabricError> {
-    connect_or(address, ticket, options, |control| Box::new(control))
+    connect_watched(address, ticket, options, false).map(|(endpoint, _)| endpoint)
 }
 
 /// As [`connect`]. Without RDMA, the connection [shares memory](local) with a target on this host.
@@ -79,28 +81,42 @@ pub fn connect_sharing(
     ticket: &Ticket,
     options: &tcp::ConnectOptions,
 ) -> Result<Box<dyn Endpoint>, FabricError> {
-    connect_or(address, ticket, options, local::LocalEndpoint::around)
+    connect_watched(address, ticket, options, true).map(|(endpoint, _)| endpoint)
 }
 
-fn connect_or(
+/// As [`connect`], or as [`connect_sharing`] if it `shares_memory`. Also returns the route.
+///
+/// # Errors
+/// As for [`connect`].
+pub fn connect_watched(
     address: &str,
     ticket: &Ticket,
     options: &tcp::ConnectOptions,
-    without_adapter: fn(tcp::TcpEndpoint) -> Box<dyn Endpoint>,
-) -> Result<Box<dyn Endpoint>, FabricError> {
+    shares_memory: bool,
+) -> Result<(Box<dyn Endpoint>, RouteWatch), FabricError> {
     let control = tcp::connect(address, ticket, options)?;
-    if options.rdma == tcp::Rdma::Off {
-        return Ok(without_adapter(control));
-    }
-    match verbs::VerbsEndpoint::attach(control, options) {
-        Ok(endpoint) => Ok(Box::new(endpoint)),
-        Err(unattached) if options.rdma == tcp::Rdma::Require => Err(FabricError::Adapter(unattached.error)),
-        Err(unattached) => {
-            let error = unattached.error;
-            if !matches!(error, verbs::VerbsError::NoAdapter) {
-                tracing::info!(%error, address, "data goes over TCP");
+    let route = control.route.clone();
+    let (control, fallback) = if options.rdma == tcp::Rdma::Off {
+        let why = "RDMA is switched off in this process";
+        (control, verbs::has_adapter().then(|| why.to_owned()))
+    } else {
+        match verbs::VerbsEndpoint::attach(control, options).map_err(|it| (it.control, it.error)) {
+            Ok(endpoint) => {
+                route.lock().carrier = Carrier::Rdma;
+                return Ok((Box::new(endpoint), route.watch()));
             }
-            Ok(without_adapter(unattached.control))
+            Err((_, error)) if options.rdma == tcp::Rdma::Require => return Err(FabricError::Adapter(error)),
+            Err((control, verbs::VerbsError::NoAdapter)) => (control, None),
+            Err((control, error)) => {
+                tracing::info!(%error, address, "data goes over TCP");
+                (control, Some(error.to_string()))
+            }
         }
-    }
+    };
+    route.lock().fallback = fallback;
+    let endpoint: Box<dyn Endpoint> = match shares_memory {
+        true => local::LocalEndpoint::around(control),
+        false => Box::new(control),
+    };
+    Ok((endpoint, route.watch()))
 }

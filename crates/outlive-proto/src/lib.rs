@@ -15,6 +15,7 @@ pub mod formats;
 mod known_hosts;
 mod secrets;
 pub mod sentences;
+mod transports;
 #[cfg(feature = "server")]
 mod unit_client;
 

@@ -82,6 +82,7 @@ mod raw_formats;
 mod receipt;
 mod referrals;
 mod rekeying;
+mod routes;
 mod scrub;
 mod session;
 mod set;
@@ -122,7 +123,8 @@ pub use status::{
     Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, HeldState,
     ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, Place,
     PurposeView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy,
-    StandbyView, StatusView, SwitchoverView, TakeoverView, TrustFault, UnitView,
+    StandbyView, StatusView, SwitchoverView, TakeoverView, TransportKind, TransportView, TrustFault,
+    UnitView,
 };
 
 pub use primary::{Approval, Saving};

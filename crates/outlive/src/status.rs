@@ -24,6 +24,7 @@ mod managers;
 mod members;
 mod pair;
 mod purpose;
+mod transport;
 
 pub use archives::{ArchiveReport, ArchiveView};
 pub use build::BuildView;
@@ -38,6 +39,7 @@ pub use pair::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
 };
 pub use purpose::PurposeView;
+pub use transport::{TransportKind, TransportView};
 
 /// A region as the manager knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outlive_fabric::tcp::{ConnectOptions, Rdma};
-use outlive_fabric::{Endpoint, FabricError, Ticket};
+use outlive_fabric::{Endpoint, FabricError, RouteWatch, Ticket};
 use outlive_identity::{ClientTls, ConnectError, connector};
+use outlive_proto::v1;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
@@ -18,6 +19,7 @@ use crate::Context;
 use crate::locks::lock;
 use crate::referrals::{MANAGERS, Referrals};
 use crate::rekeying::{Endable, Shown};
+use crate::routes::Routes;
 
 /// How long one manager may take to answer before the next one is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -78,6 +80,23 @@ pub trait Transport: Send + Sync + 'static {
     fn context(&self) -> Option<&Context> {
         None
     }
+
+    /// As [`data`](Self::data), for a transport that records the connection's route.
+    #[doc(hidden)]
+    fn granted_data(
+        &self,
+        grant: &v1::Opened,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<Box<dyn Endpoint>, FabricError> {
+        self.data(&grant.data_address, ticket, options)
+    }
+
+    /// The routes of its open connections to a region. By default a member reports none.
+    #[doc(hidden)]
+    fn routes(&self, _region: &str) -> Vec<v1::MemberTransport> {
+        Vec::new()
+    }
 }
 
 /// Mutual TLS to the manager and TCP to the units. Adds RDMA if both hosts have adapters.
@@ -97,6 +116,7 @@ pub(crate) struct Sockets {
     was_admitted: AtomicBool,
     rdma: Rdma,
     shares_memory: bool,
+    routes: Routes,
 }
 
 impl Sockets {
@@ -118,7 +138,21 @@ impl Sockets {
             was_admitted: AtomicBool::new(false),
             rdma,
             shares_memory,
+            routes: Routes::default(),
         }
+    }
+
+    fn dial(
+        &self,
+        address: &str,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<(Box<dyn Endpoint>, RouteWatch), FabricError> {
+        let options = ConnectOptions {
+            rdma: self.rdma,
+            ..options.clone()
+        };
+        outlive_fabric::connect_watched(address, ticket, &options, self.shares_memory)
     }
 
     /// Adds and drops the managers that the context file has gained and lost. After all hosts have
@@ -187,14 +221,7 @@ impl Transport for Sockets {
         ticket: &Ticket,
         options: &ConnectOptions,
     ) -> Result<Box<dyn Endpoint>, FabricError> {
-        let options = ConnectOptions {
-            rdma: self.rdma,
-            ..options.clone()
-        };
-        match self.shares_memory {
-            true => outlive_fabric::connect_sharing(address, ticket, &options),
-            false => outlive_fabric::connect(address, ticket, &options),
-        }
+        self.dial(address, ticket, options).map(|(endpoint, _)| endpoint)
     }
 
     fn change_certificate(&self) -> bool {
@@ -205,6 +232,21 @@ impl Transport for Sockets {
 
     fn context(&self) -> Option<&Context> {
         self.context.as_ref()
+    }
+
+    fn granted_data(
+        &self,
+        grant: &v1::Opened,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<Box<dyn Endpoint>, FabricError> {
+        let (endpoint, route) = self.dial(&grant.data_address, ticket, options)?;
+        self.routes.add(grant, route);
+        Ok(endpoint)
+    }
+
+    fn routes(&self, region: &str) -> Vec<v1::MemberTransport> {
+        self.routes.of(region)
     }
 
     fn connects(&self) -> Option<u64> {

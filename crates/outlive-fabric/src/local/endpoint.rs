@@ -10,7 +10,7 @@ use super::offer::Offer;
 use super::window::{Reader, Writer};
 use crate::tcp::{AttachStep, TcpEndpoint};
 use crate::{
-    Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
+    Carrier, Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
 };
 
 /// Asking for the memory and opening it takes about as long as this many writes over TCP, or as
@@ -79,6 +79,11 @@ impl<T> Shortcut<T> {
                 let opened = offer.and_then(open);
                 let opened =
                     opened.inspect_err(|error| tracing::debug!(%error, ?step, "memory is not shared"));
+                // A writer whose commits go over TCP does not count as sharing for its long reads.
+                let writes = control.session().access.iter().any(|it| it.rights.allows_write());
+                if opened.is_ok() && (matches!(step, AttachStep::LocalWrites) || !writes) {
+                    control.route.lock().carrier = Carrier::SharedMemory;
+                }
                 *self = opened.map_or(Self::Unavailable, Self::Open);
             }
         }
@@ -295,6 +300,7 @@ impl Endpoint for LocalEndpoint {
         self.control.redeem(ticket)?;
         // The keys are new. A target that has offered writes takes no other ticket.
         self.reader = Shortcut::After(0);
+        self.control.route.lock().carrier = Carrier::Tcp;
         Ok(())
     }
 

@@ -22,6 +22,7 @@ use super::redeem;
 use super::sink::Sink;
 use super::wire::Wire;
 use crate::proof::{Handshake, Proof};
+use crate::route::OwnRoute;
 use crate::spin::{INITIATOR_SPINNERS, Spinner};
 use crate::{
     Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
@@ -69,6 +70,7 @@ pub fn connect(address: &str, ticket: &Ticket, options: &ConnectOptions) -> Resu
         handshake: established.handshake,
         adapter_proof: established.adapter_proof,
         options: options.clone(),
+        route: OwnRoute::default(),
     })
 }
 
@@ -104,6 +106,8 @@ pub struct TcpEndpoint {
     filled: Vec<Completion>,
     handshake: Handshake,
     adapter_proof: Proof,
+    /// The providers that wrap this endpoint keep it up to date.
+    pub(crate) route: OwnRoute,
 }
 
 impl TcpEndpoint {

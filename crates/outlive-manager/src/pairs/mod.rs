@@ -202,10 +202,11 @@ impl Pairs {
         request: ReportMemberRequest,
         line: Option<Line>,
     ) -> Result<Option<Reporter>, ControlError> {
-        let status = request
+        let mut status = request
             .member
             .ok_or_else(|| invalid("the report names no member"))?;
         check_report(&request.pair, &status)?;
+        status.bound_transports();
         let mut pairs = self.lock();
         if !pairs.contains_key(&request.pair) {
             make_room(&mut pairs)?;

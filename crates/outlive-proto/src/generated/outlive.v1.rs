@@ -1714,7 +1714,7 @@ pub struct PairStatus {
     #[prost(bool, tag = "6")]
     pub stopped: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberStatus {
     /// 16 bytes, unique for each start of a member.
     #[prost(bytes = "vec", tag = "1")]
@@ -1816,6 +1816,22 @@ pub struct MemberStatus {
     /// This process says that it has not been the primary since its start.
     #[prost(bool, tag = "50")]
     pub has_never_served: bool,
+    /// The distinct ways in which its open connections reach the copies of its region. Empty if it
+    /// has none, or does not say.
+    #[prost(message, repeated, tag = "60")]
+    pub transports: ::prost::alloc::vec::Vec<MemberTransport>,
+}
+/// At most 8 in a report, with at most 8 units each. A text has at most 256 bytes of visible ASCII.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberTransport {
+    #[prost(enumeration = "TransportKind", tag = "1")]
+    pub kind: i32,
+    /// Why it is not RDMA. Empty if it is, or if the member's host has no adapter.
+    #[prost(string, tag = "2")]
+    pub fallback: ::prost::alloc::string::String,
+    /// The data addresses of the units that are reached this way. Empty if it is the only way.
+    #[prost(string, repeated, tag = "3")]
+    pub units: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Conditions {
@@ -1909,7 +1925,7 @@ pub struct Takeover {
     #[prost(string, tag = "13")]
     pub member: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportMemberRequest {
     #[prost(string, tag = "1")]
     pub pair: ::prost::alloc::string::String,
@@ -2212,6 +2228,38 @@ impl MemberState {
             "MEMBER_STATE_FENCED" => Some(Self::Fenced),
             "MEMBER_STATE_GONE" => Some(Self::Gone),
             "MEMBER_STATE_STOPPED" => Some(Self::Stopped),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TransportKind {
+    Unspecified = 0,
+    Rdma = 1,
+    SharedMemory = 2,
+    Tcp = 3,
+}
+impl TransportKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TRANSPORT_KIND_UNSPECIFIED",
+            Self::Rdma => "TRANSPORT_KIND_RDMA",
+            Self::SharedMemory => "TRANSPORT_KIND_SHARED_MEMORY",
+            Self::Tcp => "TRANSPORT_KIND_TCP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRANSPORT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "TRANSPORT_KIND_RDMA" => Some(Self::Rdma),
+            "TRANSPORT_KIND_SHARED_MEMORY" => Some(Self::SharedMemory),
+            "TRANSPORT_KIND_TCP" => Some(Self::Tcp),
             _ => None,
         }
     }

@@ -48,12 +48,14 @@ function pair(it) {
 function member(it) {
   const where = [it.kind, `process ${it.process_id}`, it.host && `on ${it.host}`];
   const served = it.last_served ? `, last served: ${it.last_served}` : "";
+  const over = it.transport ? `, over ${it.transport}` : "";
   return h(
     "li.member",
     { "data-key": it.id },
     h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
     h("bdi", {}, it.address),
-    h("span.muted", {}, withBuild(it.why || where.filter(Boolean).join(" "), it.build) + served),
+    h("span.muted", {}, withBuild(it.why || where.filter(Boolean).join(" "), it.build) + served + over),
+    it.fallbacks.map((text) => h("span.muted", {}, capital(text))),
   );
 }
 

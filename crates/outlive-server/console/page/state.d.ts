@@ -82,6 +82,8 @@ interface Member {
   role: string;
   why: string;
   last_served: string | null;
+  transport: string | null;
+  fallbacks: string[];
   process_id: number;
   host: string;
   kind: string | null;

@@ -14,7 +14,7 @@ use super::history::History;
 use super::sampler::Sample;
 use super::selection::Selection;
 use super::unix_ms;
-use crate::health::{Health, Kind, Problem, Severity, managers, mirrors, pairs, units, views};
+use crate::health::{Health, Kind, Problem, Severity, managers, mirrors, pairs, transports, units, views};
 use crate::locks::lock;
 use crate::text::hex;
 
@@ -131,6 +131,8 @@ fn pair(pair: &PairView, status: &StatusView) -> Value {
             "role": member.state.to_string(),
             "why": member.why,
             "last_served": views::last_served(member),
+            "transport": transports::summary(member),
+            "fallbacks": transports::fallbacks(member, pair, &status.units),
             "process_id": member.process_id,
             "host": views::host_of(member),
             "kind": member.kind,

@@ -20,6 +20,7 @@ pub mod mirrors;
 mod owners;
 pub mod pairs;
 mod problem;
+pub mod transports;
 mod trust;
 pub mod units;
 pub mod views;

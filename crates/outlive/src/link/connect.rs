@@ -172,7 +172,7 @@ fn dial_with(
         ..ConnectOptions::default()
     };
     crate::standard_streams::occupy();
-    let endpoint = transport.data(&opened.data_address, ticket, &options)?;
+    let endpoint = transport.granted_data(opened, ticket, &options)?;
     crate::forking::record(&*endpoint);
     Ok(endpoint)
 }

@@ -241,6 +241,8 @@ impl Session {
                 member.warning = login.unwrap_or_default();
             }
             member.missed = self.probes.missed();
+            member.transports = self.control.transport().routes(&pair);
+            member.bound_transports();
             member.unix_ms = crate::clock::now_ns() / 1_000_000;
             if member.role() == v1::Role::Backup {
                 member.reached = self.reaches.of(&pair);

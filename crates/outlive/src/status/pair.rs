@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
-use super::{BuildView, ClientAccess, Condition, json};
+use super::{BuildView, ClientAccess, Condition, TransportView, json};
 use crate::clock::now_ns;
 use crate::{Certificate, HeldState};
 
@@ -140,6 +140,10 @@ pub struct MemberView {
     /// say that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_never_served: bool,
+    /// The distinct ways in which its connections reach the copies of its region. Empty if it has
+    /// no connection, or if it or the manager is of a build that does not report this.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transports: Vec<TransportView>,
     /// The settings on which its clients depend. `None` if it does not say.
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
@@ -292,6 +296,11 @@ impl From<v1::MemberStatus> for MemberView {
                 .filter_map(Condition::from_proto)
                 .collect(),
             has_never_served: member.has_never_served,
+            transports: member
+                .transports
+                .into_iter()
+                .filter_map(TransportView::from_proto)
+                .collect(),
             served_ago: member.served_ago_ms.map(Duration::from_millis),
             state,
             why: match state {

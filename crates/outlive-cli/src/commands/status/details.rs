@@ -1,9 +1,9 @@
 //! The part of `outlive status` below its verdict: units, managers, regions and pairs.
 
 use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, StatusView, UnitView};
-use outlive_server::health::managers;
 use outlive_server::health::pairs::{Service, is_full, why_idle};
 use outlive_server::health::views::{LABEL, host_of, last_served};
+use outlive_server::health::{managers, transports};
 
 use crate::commands::region::describe;
 use crate::output::{count, size, table, time};
@@ -161,6 +161,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
             "kind",
             "build",
             "last served",
+            "transport",
         ],
         views::members(pair).map(|member| {
             [
@@ -180,6 +181,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
                     .map_or_else(|| "-".to_owned(), |kind| kind.to_string()),
                 version(member.build.as_ref()),
                 last_served(member).unwrap_or_else(|| "-".to_owned()),
+                transports::summary(member).unwrap_or_else(|| "-".to_owned()),
             ]
         }),
     );
@@ -196,6 +198,11 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
     let mut text = format!("pair {} ({lag})\n{members}", pair.name);
     for member in pair.others.iter().filter(|member| !member.why.is_empty()) {
         text.push_str(&format!("\n{}", why_idle(member)));
+    }
+    for member in views::members(pair) {
+        for fallback in transports::fallbacks(member, pair, &status.units) {
+            text.push_str(&format!("\n{} {fallback}", member.address));
+        }
     }
     if let Some(takeover) = &pair.last_takeover {
         text.push_str(&format!(
