@@ -23,7 +23,7 @@ pub const FLOOR_MAGIC: [u8; 8] = *b"OutlvFLR";
 
 /// Two records that were written further apart than this were not merely read at
 /// different moments.
-const FAR_APART_NS: u64 = 1_000_000_000;
+pub const FAR_APART_NS: u64 = 1_000_000_000;
 
 /// Offset of the floor record on a member of a mirrored region. A witness has no heartbeat block,
 /// and keeps the record between its two views, where one read finds all three.

@@ -15,6 +15,7 @@
 //!
 //! - *placed* on file media survives the unit's process; *persistent* means that a flush that began
 //!   after the bytes were placed has succeeded.
+//! - Only [`Medium::store_deferred`] promises less than *placed*.
 //! - On DAX media that promise persistence, bytes that this process places are persistent when the
 //!   call returns.
 //! - After a failed flush nothing is read, written or flushed until the medium is reopened. The
@@ -27,6 +28,7 @@
 //! It fails with [`MediaError`].
 
 pub mod dax;
+mod deferred;
 pub mod error;
 pub mod file;
 mod file_system;

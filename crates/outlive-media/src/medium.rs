@@ -8,6 +8,8 @@ use std::{io, iter};
 
 use outlive_layout::checksum::Checksum;
 
+use crate::deferred::Deferred;
+use crate::media::check_range;
 use crate::page_cache::Distrusted;
 use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence, Superblock};
 
@@ -25,6 +27,7 @@ pub struct Medium {
     media: Box<dyn Media>,
     group: FlushGroup,
     distrusted: Distrusted,
+    deferred: Deferred,
 }
 
 impl Medium {
@@ -34,6 +37,7 @@ impl Medium {
             media,
             group: FlushGroup::default(),
             distrusted: Distrusted::default(),
+            deferred: Deferred::default(),
         }
     }
 
@@ -62,8 +66,31 @@ impl Medium {
     /// # Errors
     /// The same, and [`MediaError::Poisoned`].
     pub fn store(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError> {
-        self.group.check()?;
+        self.write_deferred(at, bytes.len() as u64)?;
         self.media.store(at, bytes)
+    }
+
+    /// Like [`store`](Self::store), for a few bytes that change all the time, and whose earlier
+    /// value is as good after a crash. A file gets them only when they are persisted or changed in
+    /// another way. Until then, other processes that read the file find the earlier value.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn store_deferred(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError> {
+        self.group.check()?;
+        check_range(at, bytes.len() as u64, self.len())?;
+        // Other backends are mapped memory, which sockets and adapters access directly.
+        let is_file = self.local_file(false).is_some() && self.local_file(true).is_none();
+        if is_file && self.deferred.keep(at, bytes) {
+            return Ok(());
+        }
+        self.store(at, bytes)
+    }
+
+    /// Gives the backend the deferred stores among these bytes. Fails on a poisoned medium.
+    fn write_deferred(&self, at: u64, len: u64) -> Result<(), MediaError> {
+        self.group.check()?;
+        self.deferred.write_out(&*self.media, at..at.saturating_add(len))
     }
 
     /// Like [`Media::load`].
@@ -74,7 +101,7 @@ impl Medium {
         self.group.check()?;
         let range = at..at.saturating_add(into.len() as u64);
         self.distrusted.reload(range, || self.media.local_file(false));
-        self.media.load(at, into)
+        self.deferred.load(&*self.media, at, into)
     }
 
     /// For a scrub: the next [`load`](Self::load) of these bytes reads the device, even if the page
@@ -128,7 +155,7 @@ impl Medium {
     /// # Errors
     /// The same, and [`MediaError::Poisoned`].
     pub fn zero(&self, at: u64, len: u64) -> Result<(), MediaError> {
-        self.group.check()?;
+        self.write_deferred(at, len)?;
         self.media.zero(at, len)
     }
 
@@ -137,7 +164,7 @@ impl Medium {
     /// # Errors
     /// The same, and [`MediaError::Poisoned`].
     pub fn clear(&self, at: u64, len: u64) -> Result<bool, MediaError> {
-        self.group.check()?;
+        self.write_deferred(at, len)?;
         self.media.clear(at, len)
     }
 
@@ -216,21 +243,25 @@ impl Medium {
         &self,
         ranges: impl IntoIterator<Item = Range<u64>, IntoIter: Clone>,
     ) -> Result<(), MediaError> {
+        let mut ranges = ranges.into_iter();
+        for range in ranges.clone() {
+            // A full disk must not keep the other bytes from being flushed.
+            if let Err(error) = self.write_deferred(range.start, range.end.saturating_sub(range.start)) {
+                tracing::debug!(%error, "deferred stores stay in memory");
+            }
+        }
         match self.media.persistence() {
             Persistence::PlacedOnly => Err(MediaError::NotPersistent),
             Persistence::AfterFlush => {
-                let ranges = ranges.into_iter();
                 for range in ranges.clone().filter(|range| self.media.is_much(range)) {
                     self.group.flush_alone(|| self.media.write_back(range))?;
                 }
                 // Passes the long ranges, too. They are already written back, so they add no work.
                 self.group.persist(ranges, |ranges| self.media.persist(ranges))
             }
-            Persistence::AfterWriteBack(_) => {
-                let mut ranges = ranges.into_iter();
-                self.group
-                    .persist_alone(|| ranges.try_for_each(|range| self.media.write_back(range)))
-            }
+            Persistence::AfterWriteBack(_) => self
+                .group
+                .persist_alone(|| ranges.try_for_each(|range| self.media.write_back(range))),
             Persistence::WhenPlaced(_) => self.group.persist_alone(|| Ok(())),
         }
     }

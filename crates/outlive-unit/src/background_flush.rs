@@ -12,17 +12,15 @@ use std::thread;
 use std::time::Duration;
 
 use outlive_layout::bugs;
-use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
 use outlive_media::{Medium, Persistence};
 
 use crate::events::Events;
+use crate::heartbeats::HEARTBEAT;
 use crate::registry::METADATA_LEN;
 use crate::translation::Translation;
 
 /// The flush of a placed byte begins within two of these, if the device keeps up.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Heartbeats need not survive a power cut.
-const HEARTBEAT: Range<u64> = WORD_OFFSET..FLOOR_OFFSET + FLOOR_BYTES as u64;
 
 /// The thread that flushes. Dropping this waits for a flush in progress, and releases the medium.
 pub(crate) struct BackgroundFlush {
@@ -139,6 +137,7 @@ impl Unflushed {
 impl Ranges {
     /// Returns whether the connection must be queued.
     fn add(&mut self, placed: Range<u64>) -> bool {
+        // Heartbeats need not survive a power cut.
         if placed.is_empty() || HEARTBEAT.start <= placed.start && placed.end <= HEARTBEAT.end {
             return false;
         }

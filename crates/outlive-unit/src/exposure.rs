@@ -17,6 +17,7 @@ use crate::background_flush::Unflushed;
 use crate::counters::Counters;
 use crate::events::Events;
 use crate::gauges::Gauges;
+use crate::heartbeats::Heartbeats;
 use crate::pending_owner::PendingOwner;
 use crate::table::{Access, Table};
 use crate::write_behind::WriteBehind;
@@ -33,6 +34,7 @@ pub(crate) struct ConnectionExposure {
     region: RegionId,
     writers: Arc<Writers>,
     write_behind: WriteBehind,
+    heartbeats: Heartbeats,
     /// Set for a writer on a medium that is flushed in the background.
     pub(crate) unflushed: Option<Arc<Unflushed>>,
 }
@@ -57,6 +59,7 @@ impl ConnectionExposure {
             region,
             writers,
             write_behind: WriteBehind::default(),
+            heartbeats: Heartbeats::new(outlive_layout::RegionId(region.0)),
             unflushed: None,
         }
     }
@@ -67,16 +70,18 @@ impl ConnectionExposure {
         self.gauges.check_live()
     }
 
-    fn place(&self, key: RemoteKey, offset: u64, mut bytes: &[u8]) -> Result<(), Refusal> {
+    fn place(&self, key: RemoteKey, offset: u64, mut bytes: &[u8], may_defer: bool) -> Result<(), Refusal> {
         self.await_may_change()?;
         for piece in self
             .table
             .translate(key, offset, bytes.len() as u64, Access::Write)?
         {
             let (now, rest) = bytes.split_at(in_memory(piece.len));
-            self.medium
-                .store(piece.start, now)
-                .map_err(|error| self.media_refusal(&error))?;
+            let stored = match may_defer {
+                true => self.medium.store_deferred(piece.start, now),
+                false => self.medium.store(piece.start, now),
+            };
+            stored.map_err(|error| self.media_refusal(&error))?;
             if let Some(windows) = self.write_behind.placed(piece.range()) {
                 self.medium.begin_write_back(windows);
             }
@@ -161,7 +166,8 @@ impl Exposure for ConnectionExposure {
     }
 
     fn write(&self, key: RemoteKey, offset: u64, bytes: &[u8]) -> Result<(), Refusal> {
-        let placed = self.place(key, offset, bytes);
+        let place = |is_idle| self.place(key, offset, bytes, is_idle);
+        let placed = self.heartbeats.classify(offset, bytes, place);
         self.counted(placed, Act::Write, offset, bytes.len() as u64)?;
         self.note_placed(offset, bytes.len() as u64);
         Ok(())

@@ -5,7 +5,7 @@
 //! Each connection has its own protection and translation table, filled from the single-use ticket
 //! with which it was admitted. A region is a list of extents that appears as one range. A manager
 //! programs all of this through the admin service ([`Unit::admin`], `proto/outlive/v1/unit.proto`).
-//! The unit never interprets a region's bytes.
+//! The unit never interprets a region's sets.
 //!
 //! Invariants:
 //!
@@ -16,7 +16,7 @@
 //! - Once a fence or a withdrawal has returned success, the connections that it names can write no
 //!   more bytes. After one that was not confirmed, nothing is granted for the region until it is.
 //! - The data path takes no lock that connections share, except the rendezvous in which concurrent
-//!   persists share one flush (group commit).
+//!   persists share one flush (group commit), and the medium's own brief locks.
 //! - A call of a superseded manager changes nothing. Attach waits for calls in progress, then
 //!   raises the generation that every later call must name.
 //! - The audit log records what was admitted, stopped and refused. Allowed operations do not touch
@@ -40,6 +40,7 @@ mod file_watch;
 mod flush_times;
 mod gate;
 mod gauges;
+mod heartbeats;
 mod leaving;
 mod manager_presence;
 mod options;
