@@ -89,6 +89,11 @@ impl Spinner {
         })
     }
 
+    /// Whether the last wait was long, so that the next one probably is too.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.quick_in_a_row == 0
+    }
+
     /// Records how long the last wait took. Up to twice the spin time counts as quick, because a
     /// blocked wait includes its wake-up.
     pub fn observe(&mut self, waited: Duration) {

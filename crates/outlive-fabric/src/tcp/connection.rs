@@ -2,11 +2,12 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, Weak};
 use std::time::{Duration, Instant};
 
 use super::line::Line;
+use super::read_ahead::ReadAhead;
 use super::silence;
 use super::wire::Wire;
 use crate::wait::Wake;
@@ -88,15 +89,10 @@ impl TcpConnection {
 
     /// Creates the line of an admitted connection. Other threads service it while the connection's
     /// thread is busy with the medium.
-    pub(super) fn line(
-        &self,
-        wire: Wire,
-        understands: bool,
-        ahead_of_all: &Arc<AtomicUsize>,
-    ) -> Arc<Mutex<Line>> {
-        let (received, ahead_of_all) = (Arc::clone(&self.received), Arc::clone(ahead_of_all));
+    pub(super) fn line(&self, wire: Wire, understands: bool, shared: &Arc<ReadAhead>) -> Arc<Mutex<Line>> {
+        let (received, shared) = (Arc::clone(&self.received), Arc::clone(shared));
         let socket = wire.stream().as_raw_fd();
-        let line = Arc::new(Mutex::new(Line::new(wire, understands, received, ahead_of_all)));
+        let line = Arc::new(Mutex::new(Line::new(wire, understands, received, shared)));
         // Set only once, because a connection is admitted over a new socket only once.
         let _ = self.line.set((Arc::downgrade(&line), socket));
         line

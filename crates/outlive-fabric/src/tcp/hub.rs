@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread::{JoinHandle, Thread};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 use std::time::Instant;
 
 use super::Limits;
@@ -12,6 +12,7 @@ use super::connection::TcpConnection;
 use super::failures::Failures;
 use super::handshake::pending::PendingHandshakes;
 use super::handshake::unfinished::Source;
+use super::read_ahead::ReadAhead;
 use super::tls::Encryption;
 use crate::verbs::Adapters;
 use crate::wait::Wake;
@@ -25,10 +26,7 @@ pub(super) struct Hub {
     pub(super) adapters: Option<Arc<Adapters>>,
     pub(super) closing: AtomicBool,
     pub(super) wake: Wake,
-    /// The thread that services lines.
-    pub(super) read_ahead_thread: OnceLock<Thread>,
-    /// The number of pieces received ahead on all connections.
-    pub(super) ahead: Arc<AtomicUsize>,
+    pub(super) ahead: Arc<ReadAhead>,
     pub(super) pending: PendingHandshakes,
     failures: Mutex<Failures>,
     pub(super) admitted: AtomicUsize,
@@ -53,7 +51,6 @@ impl Hub {
             admission,
             closing: AtomicBool::new(false),
             wake: Wake::new()?,
-            read_ahead_thread: OnceLock::new(),
             ahead: Arc::default(),
             pending: PendingHandshakes::new(limits.handshakes, limits.handshakes_per_source),
             failures: Mutex::default(),
@@ -74,12 +71,6 @@ impl Hub {
         let connections = self.connections();
         let chosen = connections.values().filter(|slot| look(&slot.connection));
         chosen.map(|slot| Arc::clone(&slot.connection)).collect()
-    }
-
-    pub(super) fn wake_read_ahead(&self) {
-        if let Some(read_ahead_thread) = self.read_ahead_thread.get() {
-            read_ahead_thread.unpark();
-        }
     }
 
     /// Records a failed attempt. Returns whether it is within its source's rate, and so gets an

@@ -17,11 +17,12 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::ops::{Deref, DerefMut};
 use std::os::fd::BorrowedFd;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::frame::Answer;
+use super::read_ahead::ReadAhead;
 use super::socket::Received;
 use super::wire::Wire;
 use crate::wait::{Interest, Wake};
@@ -44,8 +45,7 @@ pub(super) struct Line {
     taken: usize,
     /// Changes whenever something arrives.
     received: Arc<AtomicU64>,
-    /// The number of pieces received ahead on all connections of the listener.
-    ahead_of_all: Arc<AtomicUsize>,
+    shared: Arc<ReadAhead>,
     /// The rest of a message that the socket accepted only in part.
     unsent: Vec<u8>,
     /// Whether the initiator supports [keepalives](Answer::AtWork).
@@ -61,14 +61,14 @@ impl Line {
         wire: Wire,
         understands: bool,
         received: Arc<AtomicU64>,
-        ahead_of_all: Arc<AtomicUsize>,
+        shared: Arc<ReadAhead>,
     ) -> Self {
         Self {
             wire,
             ahead: VecDeque::new(),
             taken: 0,
             received,
-            ahead_of_all,
+            shared,
             unsent: Vec::new(),
             understands,
             left: 0,
@@ -202,8 +202,8 @@ impl Line {
         if piece.try_reserve_exact(PIECE_BYTES).is_err() {
             return false;
         }
-        if self.ahead_of_all.fetch_add(1, Ordering::Relaxed) * PIECE_BYTES >= MOST_AHEAD_OF_ALL {
-            self.ahead_of_all.fetch_sub(1, Ordering::Relaxed);
+        if self.shared.pieces.fetch_add(1, Ordering::Relaxed) * PIECE_BYTES >= MOST_AHEAD_OF_ALL {
+            self.shared.pieces.fetch_sub(1, Ordering::Relaxed);
             return false;
         }
         self.ahead.push_back(piece);
@@ -213,20 +213,20 @@ impl Line {
     fn drop_first(&mut self) {
         self.taken = 0;
         if self.ahead.pop_front().is_some() {
-            self.ahead_of_all.fetch_sub(1, Ordering::Relaxed);
+            self.shared.pieces.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     fn drop_last(&mut self) {
         if self.ahead.pop_back().is_some() {
-            self.ahead_of_all.fetch_sub(1, Ordering::Relaxed);
+            self.shared.pieces.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for Line {
     fn drop(&mut self) {
-        self.ahead_of_all.fetch_sub(self.ahead.len(), Ordering::Relaxed);
+        self.shared.pieces.fetch_sub(self.ahead.len(), Ordering::Relaxed);
     }
 }
 
@@ -234,13 +234,16 @@ impl Drop for Line {
 pub(super) struct Attended<'a> {
     line: &'a Mutex<Line>,
     held: Option<MutexGuard<'a, Line>>,
+    shared: Arc<ReadAhead>,
 }
 
 impl<'a> Attended<'a> {
     pub(super) fn new(line: &'a Mutex<Line>) -> Self {
+        let held = lock(line);
         Self {
             line,
-            held: Some(lock(line)),
+            shared: Arc::clone(&held.shared),
+            held: Some(held),
         }
     }
 
@@ -248,6 +251,7 @@ impl<'a> Attended<'a> {
     /// partly sent at this point.
     pub(super) fn leave<T>(&mut self, work: impl FnOnce() -> T) -> T {
         self.left += 1;
+        let _absence = self.shared.absence();
         self.held = None;
         let done = work();
         self.held = Some(lock(self.line));

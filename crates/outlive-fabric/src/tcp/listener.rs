@@ -78,7 +78,7 @@ impl Listener {
         let hub = Arc::new(Hub::new(admission, limits, encryption, adapters)?);
         let read_ahead_thread = spawn("outlive-ahead", &hub, |hub| serve_busy_lines(hub))?;
         // Cannot fail: this is the only place that sets it.
-        let _ = hub.read_ahead_thread.set(read_ahead_thread.thread().clone());
+        let _ = hub.ahead.thread.set(read_ahead_thread.thread().clone());
         // If starting the acceptor fails, dropping this value ends the read-ahead thread.
         let bound = Self {
             address,
@@ -105,7 +105,7 @@ impl Listener {
     pub fn shutdown(&self) {
         self.hub.closing.store(true, Ordering::SeqCst);
         self.hub.wake.wake();
-        self.hub.wake_read_ahead();
+        self.hub.ahead.wake();
         let threads = std::mem::take(&mut *self.threads());
         threads.into_iter().for_each(join);
         let slots: Vec<Slot> = self.hub.connections().drain().map(|(_, slot)| slot).collect();
@@ -359,7 +359,6 @@ impl<'a> Incoming<'a> {
         authenticated: Authenticated<'_>,
     ) {
         let Self { hub, connection, .. } = *self;
-        hub.wake_read_ahead();
         let pending_slot = self.pending_slot.take();
         let welcome = Reply::Welcome {
             session: authenticated.admitted.session.clone(),

@@ -145,7 +145,9 @@ impl Server<'_> {
             if !self.batch.awaits_persist() && !may_go_with_more {
                 self.answer_batch()?;
             }
-            if !self.receive()? {
+            // An idle client sends nothing before it has its answer, so a receive would be wasted.
+            let is_idle = self.spinner.is_quiet() && self.batch.is_empty() && self.body.is_none();
+            if is_idle || !self.receive()? {
                 self.answer_batch()?;
                 self.await_input()?;
             }

@@ -193,6 +193,7 @@ impl TlsWire {
     /// because TLS records may be empty.
     fn receive(&mut self, into: &mut [u8]) -> io::Result<Received> {
         let mut filled = 0;
+        let mut is_drained = false;
         let looks = 1 + into.len().div_ceil(CIPHER_BYTES);
         for _ in 0..looks {
             loop {
@@ -208,11 +209,11 @@ impl TlsWire {
                     Err(error) => return Err(error),
                 }
             }
-            if filled == into.len() || self.ended {
+            if filled == into.len() || self.ended || is_drained && filled > 0 {
                 break;
             }
             match self.refill() {
-                Ok(true) => {}
+                Ok(true) => is_drained = self.end < CIPHER_BYTES,
                 Ok(false) => break,
                 Err(_) if filled > 0 => break,
                 Err(error) => return Err(error),
