@@ -266,7 +266,11 @@ pub(crate) const UNMANAGED: Duration = Duration::from_secs(1);
 /// lost etcd's seat has to take it again. No standby manager takes its place meanwhile.
 pub const VACANT: Duration = Duration::from_secs(2);
 
-/// How often a standby manager asks each unit.
+/// How often a standby manager asks a unit while all is well. That delays no election, because the
+/// unit itself times the vacancy, which must last for [`UNMANAGED`].
+pub(crate) const QUIET_STANDBY_POLL: Duration = Duration::from_millis(300);
+
+/// How often a standby manager asks a unit otherwise.
 pub const STANDBY_POLL: Duration = Duration::from_millis(100);
 
 /// How often a manager tries the data port of each unit, and how often the active one asks the

@@ -165,7 +165,11 @@ impl Standby {
     /// generation of its last manager (see [`succeeds`](crate::UnitNetwork::succeeds)). `tell` gets
     /// the address of each unit that does not answer, and why. Call it inside a tokio runtime.
     pub async fn wait(&self, mut tell: impl FnMut(&str, &str)) -> HashMap<String, u64> {
-        let mut asked = Asked::begin(self, &self.addresses);
+        let mut asked = Asked::every(
+            [limits::STANDBY_POLL, limits::QUIET_STANDBY_POLL],
+            self,
+            &self.addresses,
+        );
         let patience = patience();
         loop {
             asked.changed().await;
@@ -186,7 +190,7 @@ impl Standby {
     /// could. The units would not call for another manager, because this one stays attached.
     #[doc(hidden)]
     pub async fn outdone(&self) -> String {
-        let mut asked = Asked::every(limits::FITNESS_POLL, self, &self.addresses);
+        let mut asked = Asked::every([limits::FITNESS_POLL; 2], self, &self.addresses);
         let mut since = None;
         loop {
             asked.changed().await;
@@ -236,11 +240,14 @@ impl Answer {
 }
 
 impl Asked {
+    /// With etcd, a free seat is taken without a wait, so the answers must always be recent.
+    #[cfg(feature = "etcd")]
     pub(crate) fn begin(standby: &Standby, addresses: &[String]) -> Self {
-        Self::every(limits::STANDBY_POLL, standby, addresses)
+        Self::every([limits::STANDBY_POLL; 2], standby, addresses)
     }
 
-    fn every(pause: Duration, standby: &Standby, addresses: &[String]) -> Self {
+    /// Asks each unit after `quiet_pause` while it has a manager that this standby could replace.
+    fn every([pause, quiet_pause]: [Duration; 2], standby: &Standby, addresses: &[String]) -> Self {
         let unknown = Answer {
             admin: Err(String::new()),
             refusal: None,
@@ -284,9 +291,13 @@ impl Asked {
                         has_list,
                         ..introduction(process, &obstacle, &addresses, &sender.borrow())
                     });
+                    let is_ready = standby
+                        .as_ref()
+                        .is_none_or(|it| is_fit(it) && it.reached_units == it.units);
                     let answer = ask(&mut client, ManagerStateRequest { standby }).await;
+                    let is_well = is_ready && answer.as_ref().is_ok_and(|it| Seen::from(it) == Seen::Managed);
                     sender.send_modify(|answers| answers[index].admin = answer);
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(if is_well { quiet_pause } else { pause }).await;
                 }
             });
         }
