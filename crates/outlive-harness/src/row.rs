@@ -15,6 +15,8 @@ pub enum Unit {
     Percent,
     PerSecond,
     BytesPerSecond,
+    /// A number of unwanted events.
+    Count,
 }
 
 /// The target of a case: an upper bound for times and amounts, a lower bound for rates.
@@ -58,6 +60,7 @@ impl Unit {
             Self::Microseconds => "us",
             Self::Bytes => "B",
             Self::Percent => "%",
+            Self::Count => "1",
             Self::PerSecond => "1/s",
             Self::BytesPerSecond => "B/s",
         }
@@ -66,6 +69,7 @@ impl Unit {
     /// The figure with three digits and its unit, for people.
     fn text(self, figure: f64) -> String {
         let (scaled, unit) = match (self, figure) {
+            (Self::Count, _) => return format!("{figure:.0}"),
             (Self::Microseconds, 1e6..) => (figure / 1e6, "s"),
             (Self::Microseconds, 1e3..) => (figure / 1e3, "ms"),
             (Self::Microseconds, _) => (figure, "us"),
@@ -81,7 +85,7 @@ impl Unit {
             _ => 2,
         };
         let counted = match self {
-            Self::Microseconds | Self::Percent => "",
+            Self::Microseconds | Self::Percent | Self::Count => "",
             Self::Bytes => "B",
             Self::PerSecond => "/s",
             Self::BytesPerSecond => "B/s",

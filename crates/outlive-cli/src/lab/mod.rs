@@ -3,4 +3,6 @@
 pub(crate) mod bench;
 mod child_process;
 pub(crate) mod demo;
+mod host;
 mod site;
+mod status;

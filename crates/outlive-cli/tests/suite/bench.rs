@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 /// All groups, in the order of measurement.
-const GROUPS: [&str; 14] = [
+const GROUPS: [&str; 15] = [
     "commit",
     "pipelined",
     "persistent",
@@ -25,6 +25,7 @@ const GROUPS: [&str; 14] = [
     "deploy",
     "mirrored",
     "scale",
+    "idle",
     "cpu",
 ];
 

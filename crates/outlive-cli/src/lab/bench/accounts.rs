@@ -1,4 +1,4 @@
-//! CPU time and memory of a process, as the kernel accounts for them.
+//! CPU time, memory and I/O of a process, as the kernel accounts for them.
 
 use std::time::Duration;
 
@@ -31,10 +31,29 @@ pub(super) fn resident_bytes(process: u32) -> Result<f64, Failure> {
     Ok(resident as f64 * 1024.0)
 }
 
+/// Bytes that the process has given the disk to write; `None` if the system does not report it.
+pub(super) fn written_bytes(process: u32) -> Option<f64> {
+    first_figure(&read(process, "io").ok()?, "write_bytes:")
+}
+
+/// Bytes of all packets on the loopback interface, with their headers, from whichever process.
+pub(super) fn loopback_bytes() -> Result<f64, Failure> {
+    let process = std::process::id();
+    let devices = read(process, "net/dev")?;
+    first_figure(&devices, "lo:").ok_or_else(|| unusable(process, &devices))
+}
+
 /// Memory that the system can still allocate; `None` if the system does not report it.
 pub(crate) fn available_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     Some(kib_of(&text, "MemAvailable:")? << 10)
+}
+
+fn first_figure(text: &str, name: &str) -> Option<f64> {
+    let figures = text
+        .lines()
+        .find_map(|line| line.trim_start().strip_prefix(name))?;
+    figures.split_whitespace().next()?.parse().ok()
 }
 
 fn kib_of(text: &str, name: &str) -> Option<u64> {

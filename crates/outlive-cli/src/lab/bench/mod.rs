@@ -11,6 +11,7 @@ mod cpu;
 mod delta;
 mod deploy;
 mod heap;
+mod idle;
 mod in_place;
 mod line;
 mod mirrored;
@@ -70,6 +71,8 @@ pub(crate) enum Group {
     Mirrored,
     /// Many connections, many regions
     Scale,
+    /// A hundred idle pairs on three hosts, one of which falls silent
+    Idle,
     /// The CPU that the unit takes
     Cpu,
 }
@@ -96,6 +99,7 @@ impl Group {
             Self::Deploy => deploy::measure(rig, rows),
             Self::Mirrored => mirrored::measure(rig, rows),
             Self::Scale => scale::measure(rig, rows),
+            Self::Idle => idle::measure(rig, rows),
             Self::Cpu => cpu::measure(rig, rows),
         }
     }

@@ -216,7 +216,7 @@ impl<'a> Rig<'a> {
     }
 
     /// A folder for a unit's files, which is deleted with the rig's folder.
-    fn new_folder(&self) -> Result<PathBuf, Failure> {
+    pub(super) fn new_folder(&self) -> Result<PathBuf, Failure> {
         let folder = TempDir::with_prefix_in("unit-", self.folder());
         let folder = folder.map_err(|error| Failure::file("make a folder in", self.folder(), &error))?;
         Ok(folder.keep())
@@ -236,7 +236,7 @@ impl<'a> Rig<'a> {
 }
 
 /// Size of a medium with so much space for regions.
-fn size_with_catalog(bytes: u64) -> u64 {
+pub(super) fn size_with_catalog(bytes: u64) -> u64 {
     (bytes + BESIDE_REGIONS_BYTES).next_multiple_of(1 << 20)
 }
 

@@ -25,13 +25,12 @@ use super::teller::Teller;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
-use crate::views::{self, duration_text, micros};
+use crate::lab::status::{await_status, members_in};
+use crate::views::{duration_text, micros};
 
 const REGION_BYTES: u64 = 64 << 20;
 /// A host that is needed comes back after this time, before the clients give up.
 const HOST_IS_BACK: Duration = Duration::from_secs(20);
-/// Time for the site to become whole again.
-const WHOLE_WITHIN: Duration = Duration::from_secs(90);
 /// The clients work for up to this time before a host falls silent.
 const BEFORE_SILENCE: Duration = Duration::from_millis(500);
 /// The region that is created while a host is silent.
@@ -264,35 +263,12 @@ impl<'a> Site<'a> {
     }
 
     fn await_status(&mut self, is_wanted: impl Fn(&StatusView) -> bool) -> Result<StatusView, Failure> {
-        let began = Instant::now();
-        loop {
+        let check = || {
             self.interrupt.check()?;
-            self.hosts.iter_mut().try_for_each(Host::check)?;
-            let status = self.session.status()?;
-            if is_wanted(&status) {
-                return Ok(status);
-            }
-            if began.elapsed() > WHOLE_WITHIN {
-                let problems = Health::of(&status)
-                    .problems
-                    .into_iter()
-                    .map(|problem| problem.text);
-                let message = format!("the site was not whole within {} s", WHOLE_WITHIN.as_secs());
-                return Err(
-                    Failure::new(Exit::Failure, message).and(&problems.collect::<Vec<_>>().join("; "))
-                );
-            }
-            std::thread::sleep(NOTICE_INTERRUPT);
-        }
+            self.hosts.iter_mut().try_for_each(Host::check)
+        };
+        await_status(&self.session, check, is_wanted)
     }
-}
-
-/// The addresses of the pair's members in this state.
-fn members_in(status: &StatusView, state: MemberState) -> impl Iterator<Item = &String> {
-    let members = status.pairs.iter().flat_map(views::members);
-    members
-        .filter(move |member| member.state == state)
-        .map(|member| &member.address)
 }
 
 /// Does what commands do that are started when a host has fallen silent. Returns the time since

@@ -1,15 +1,12 @@
 //! The demo's last act on three hosts: one returns with an old disk, the other two are destroyed,
 //! and the site is recovered from the first.
 
-mod host;
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use outlive::{Context, CopyState, RegionSpec, Session};
 use serde_json::{Value, json};
 
-use self::host::Host;
 use super::load::{Load, NOTICE_INTERRUPT};
 use super::member::{Member, MemberOptions, PAIR};
 use super::report::{Figures, Report};
@@ -18,10 +15,13 @@ use super::teller::Teller;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::host::Host;
 use crate::output::count;
 use crate::views::{duration_text, micros};
 
 const REGION_BYTES: u64 = 64 << 20;
+/// Room for the pair's region and the catalog.
+const MEDIUM_BYTES: u64 = 80 << 20;
 /// Writes that the clients get acknowledged between two faults.
 const WRITES: u64 = 200;
 /// Longest wait for any step.
@@ -58,12 +58,8 @@ pub(super) fn play(
 ) -> Result<Report, Failure> {
     teller.say("disaster: starting three hosts, each with a copy of the region");
     std::fs::create_dir(folder).map_err(|error| Failure::file("make", folder, &error))?;
-    let host = |number| Host::new(number, folder, options.audience);
-    let mut hosts = [host(1)?, host(2)?, host(3)?];
-    hosts[0].start(&[], interrupt)?;
-    for (token, host) in hosts[0].tokens().iter().zip(&mut hosts[1..]) {
-        host.start(&["--join".as_ref(), token.as_ref()], interrupt)?;
-    }
+    let more: Vec<_> = options.audience.arguments().collect();
+    let hosts = Host::start_three(folder, MEDIUM_BYTES, &more, interrupt)?;
     let (context, listen) = (hosts[2].context(), hosts[2].listen.to_string());
     let session = Session::connect(&Context::load(&context)?)?;
     session.create(PAIR, &RegionSpec::checkpoint(REGION_BYTES).copies(3))?;

@@ -13,10 +13,6 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::lab::child_process::ChildProcess;
-use crate::lab::demo::Audience;
-
-/// Room for the pair's region and the catalog.
-const MEDIUM_BYTES: u64 = 80 << 20;
 
 /// A host. Its process is killed when it is dropped.
 pub(super) struct Host {
@@ -30,7 +26,23 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(number: u8, folder: &Path, audience: Audience) -> Result<Self, Failure> {
+    /// Starts a site of three hosts with their files in `folder`, each with `more` arguments.
+    pub(super) fn start_three(
+        folder: &Path,
+        medium_bytes: u64,
+        more: &[OsString],
+        interrupt: &Interrupt,
+    ) -> Result<[Self; 3], Failure> {
+        let host = |number| Self::new(number, folder, medium_bytes, more);
+        let mut hosts = [host(1)?, host(2)?, host(3)?];
+        hosts[0].start(&[], interrupt)?;
+        for (token, host) in hosts[0].tokens().iter().zip(&mut hosts[1..]) {
+            host.start(&["--join".as_ref(), token.as_ref()], interrupt)?;
+        }
+        Ok(hosts)
+    }
+
+    fn new(number: u8, folder: &Path, medium_bytes: u64, more: &[OsString]) -> Result<Self, Failure> {
         // Connections on loopback come from 127.0.0.1, so none takes one of the ports meanwhile.
         let ip = Ipv4Addr::new(127, 0, 2, number);
         let no_port = |error| Failure::new(Exit::Failure, format!("no free port at {ip}: {error}"));
@@ -39,14 +51,14 @@ impl Host {
         let disk = folder.join(format!("host-{number}"));
         let media = MediaSpec::File {
             path: disk.join("unit.media"),
-            size: Some(MEDIUM_BYTES),
+            size: Some(medium_bytes),
         };
         let mut arguments = vec!["serve".into(), format!("--media={media}").into()];
         for (option, address) in [("site", site), ("data", data), ("admin", admin)] {
             arguments.push(format!("--{option}={}", address.map_err(no_port)?).into());
         }
         arguments.extend(["--context".into(), disk.with_extension("json").into()]);
-        arguments.extend(audience.arguments());
+        arguments.extend_from_slice(more);
         Ok(Self {
             ip,
             listen: listen.map_err(no_port)?,
@@ -62,7 +74,7 @@ impl Host {
     }
 
     /// The files with the tokens that a site's first host makes.
-    pub(super) fn tokens(&self) -> [PathBuf; 2] {
+    fn tokens(&self) -> [PathBuf; 2] {
         ["second-host.token", "third-host.token"].map(|name| self.disk.join("unit.media.trust").join(name))
     }
 
@@ -83,17 +95,25 @@ impl Host {
         Ok(())
     }
 
+    pub(super) fn process_id(&self) -> Option<u32> {
+        self.process.as_ref().map(ChildProcess::process_id)
+    }
+
+    /// Sends a signal; does not wait for its effect.
+    pub(super) fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        self.process.iter().try_for_each(|process| process.signal(signal))
+    }
+
     pub(super) fn kill(&mut self) {
         self.process = None;
     }
 
     /// Copies its disk while its process stands still, as a hypervisor does.
     pub(super) fn take_snapshot(&self) -> Result<(), Failure> {
-        let signal = |signal| self.process.iter().try_for_each(|process| process.signal(signal));
-        signal(Signal::STOP)?;
+        self.signal(Signal::STOP)?;
         copy_folder(&self.disk, &self.snapshot())
             .map_err(|error| Failure::file("copy", &self.disk, &error))?;
-        signal(Signal::CONT)
+        self.signal(Signal::CONT)
     }
 
     /// Kills it, and puts the snapshot in the place of its disk.

@@ -1,0 +1,202 @@
+//! Three hosts with `outlive serve`, and key-value pairs whose members are spread over them. All
+//! timeouts are the default ones.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use outlive::{Context, MemberState, RegionSpec, Session, StatusView};
+use outlive_harness::Event;
+use outlive_server::health::Health;
+use rustix::process::Signal;
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::lab::bench::rig::{Rig, size_with_catalog};
+use crate::lab::child_process::ChildProcess;
+use crate::lab::host::Host;
+use crate::lab::status::{await_status, members_in};
+
+pub(super) const HOSTS: usize = 3;
+const REGION_BYTES: u64 = 4 << 20;
+/// Longest delay until Ctrl-C is noticed.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Its processes are killed when it is dropped.
+pub(super) struct Site<'a> {
+    pub(super) rig: &'a Rig<'a>,
+    /// The first member of each pair began as its primary.
+    pairs: Vec<[Member; 2]>,
+    hosts: [Host; HOSTS],
+    session: Session,
+    folder: PathBuf,
+}
+
+struct Member {
+    host: usize,
+    address: String,
+    process: ChildProcess,
+}
+
+impl<'a> Site<'a> {
+    pub(super) fn start(rig: &'a Rig<'a>, pairs: usize) -> Result<Self, Failure> {
+        let folder = rig.new_folder()?;
+        let medium_bytes = size_with_catalog(pairs as u64 * REGION_BYTES);
+        let hosts = Host::start_three(&folder, medium_bytes, &[], rig.interrupt)?;
+        let mut site = Self {
+            rig,
+            pairs: Vec::new(),
+            session: Session::connect(&Context::load(&hosts[2].context())?)?,
+            hosts,
+            folder,
+        };
+        let spec = RegionSpec::checkpoint(REGION_BYTES).copies(2);
+        for pair in 0..pairs {
+            site.session.create(&name(pair), &spec)?;
+        }
+        for pair in 0..pairs {
+            let primary = site.start_member(pair, pair % HOSTS, "primary")?;
+            let standby = site.start_member(pair, (pair + 1 + pair / HOSTS % 2) % HOSTS, "backup")?;
+            site.pairs.push([primary, standby]);
+        }
+        site.await_whole()?;
+        Ok(site)
+    }
+
+    /// The process ids of the servers.
+    pub(super) fn servers(&self) -> Vec<u32> {
+        self.hosts.iter().filter_map(Host::process_id).collect()
+    }
+
+    /// The process ids of the first primaries, and of their standbys.
+    pub(super) fn members(&self) -> [Vec<u32>; 2] {
+        [0, 1].map(|at| {
+            self.pairs
+                .iter()
+                .map(|pair| pair[at].process.process_id())
+                .collect()
+        })
+    }
+
+    /// The addresses of each pair.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = [String; 2]> {
+        self.pairs
+            .iter()
+            .map(|pair| pair.each_ref().map(|member| member.address.clone()))
+    }
+
+    /// The sum of all regions' generations, which each takeover raises.
+    pub(super) fn generations(&self) -> Result<f64, Failure> {
+        Ok(self
+            .session
+            .status()?
+            .regions
+            .iter()
+            .map(|it| it.generation as f64)
+            .sum())
+    }
+
+    /// What all clients have read from the units.
+    pub(super) fn bytes_read(&self) -> Result<f64, Failure> {
+        Ok(self
+            .session
+            .status()?
+            .units
+            .iter()
+            .map(|it| it.bytes_read as f64)
+            .sum())
+    }
+
+    /// The host of the active manager.
+    pub(super) fn active_host(&self) -> Result<usize, Failure> {
+        let managers = self.session.status()?.managers;
+        let host = managers.and_then(|it| self.host_at(&it.active.address));
+        host.ok_or_else(|| Failure::new(Exit::Failure, "the active manager is on none of the hosts"))
+    }
+
+    pub(super) fn primaries_on(&self, host: usize) -> Result<usize, Failure> {
+        let status = self.session.status()?;
+        let primaries = members_in(&status, MemberState::Primary);
+        Ok(primaries
+            .filter(|address| self.host_at(address) == Some(host))
+            .count())
+    }
+
+    /// Leaves the site alone for this time.
+    pub(super) fn rest(&self, time: Duration) -> Result<(), Failure> {
+        let began = Instant::now();
+        while began.elapsed() < time {
+            self.rig.interrupt.check()?;
+            std::thread::sleep(LOOK_EVERY);
+        }
+        Ok(())
+    }
+
+    /// Stops a host's processes with SIGSTOP. As on a dead host, their connections stay open.
+    pub(super) fn silence(&self, host: usize) -> Result<(), Failure> {
+        self.hosts[host].signal(Signal::STOP)?;
+        let mut members = self.pairs.iter().flatten().filter(|member| member.host == host);
+        members.try_for_each(|member| member.process.signal(Signal::STOP))
+    }
+
+    /// Kills a host's processes and starts them again. Returns when the site is whole.
+    pub(super) fn reboot(&mut self, host: usize) -> Result<(), Failure> {
+        self.hosts[host].kill();
+        let members = self
+            .pairs
+            .iter_mut()
+            .flatten()
+            .filter(|member| member.host == host);
+        members.for_each(|member| member.process.kill());
+        self.hosts[host].start(&[], self.rig.interrupt)?;
+        for pair in 0..self.pairs.len() {
+            if let Some(at) = self.pairs[pair].iter().position(|member| member.host == host) {
+                self.pairs[pair][at] = self.start_member(pair, host, "backup")?;
+            }
+        }
+        self.await_whole()
+    }
+
+    /// Returns when the member has the `wanted` role.
+    fn start_member(&self, pair: usize, host: usize, wanted: &str) -> Result<Member, Failure> {
+        let (pair, ip) = (name(pair), self.hosts[host].ip);
+        let mut arguments = outlive_harness::member(&pair, &REGION_BYTES.to_string(), &format!("{ip}:0"));
+        arguments.extend(["--context".into(), self.hosts[2].context().into()]);
+        let log = self.folder.join(format!("{pair}-{ip}.log"));
+        let process = ChildProcess::start(&format!("{pair} on {ip}"), &arguments, &log)?;
+        let (mut address, mut has_role) = (String::new(), false);
+        while address.is_empty() || !has_role {
+            match process.event(&format!("become {wanted}"), self.rig.interrupt)?.1 {
+                Event::Listening { address: listening } => address = listening,
+                Event::Role { role, .. } => has_role |= role == wanted,
+                Event::Ready | Event::StandingBy => {}
+            }
+        }
+        Ok(Member {
+            host,
+            address,
+            process,
+        })
+    }
+
+    fn host_at(&self, address: &str) -> Option<usize> {
+        self.hosts
+            .iter()
+            .position(|host| address.starts_with(&format!("{}:", host.ip)))
+    }
+
+    /// Waits until any host may be lost.
+    fn await_whole(&mut self) -> Result<(), Failure> {
+        let check = || {
+            self.rig.interrupt.check()?;
+            self.hosts.iter_mut().try_for_each(Host::check)
+        };
+        let is_whole = |status: &StatusView| {
+            Health::of(status).is_ok() && members_in(status, MemberState::Backup).count() == self.pairs.len()
+        };
+        await_status(&self.session, check, is_whole).map(drop)
+    }
+}
+
+fn name(pair: usize) -> String {
+    format!("pair-{pair}")
+}
