@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::verbs::Buffer;
 use crate::{PersistMethod, Pulse, Refusal, RemoteKey, SessionInfo, Ticket};
 
 /// The size of one piece of a longer read: large enough that the cost of its header is negligible.
@@ -61,6 +62,36 @@ pub trait Endpoint: Send {
     /// [`FabricError`] when the connection is lost; a refusal comes as a completion.
     fn post_write(&mut self, key: RemoteKey, offset: u64, parts: &[IoSlice<'_>])
     -> Result<OpId, FabricError>;
+
+    /// As [`post_write`](Self::post_write). An endpoint that [borrows](Self::borrows) may read the
+    /// bytes that lie in one of the `buffers` later, until the write completes.
+    ///
+    /// # Errors
+    /// As for [`post_write`](Self::post_write).
+    fn post_write_from(
+        &mut self,
+        key: RemoteKey,
+        offset: u64,
+        parts: &[IoSlice<'_>],
+        buffers: &[Buffer],
+    ) -> Result<OpId, FabricError> {
+        let _ = buffers;
+        self.post_write(key, offset, parts)
+    }
+
+    /// Whether [`post_write_from`](Self::post_write_from) can save a copy.
+    fn borrows(&self) -> bool {
+        false
+    }
+
+    /// Stops using the memory of a [`Lender`](crate::verbs::Lender), without waiting. For a caller
+    /// that goes on before its writes have completed.
+    ///
+    /// # Errors
+    /// [`FabricError`] if that was only possible by ending the connection.
+    fn end_loans(&mut self) -> Result<(), FabricError> {
+        Ok(())
+    }
 
     /// Posts a read of `len` bytes at `offset` of `key`.
     ///
@@ -193,7 +224,7 @@ pub trait Endpoint: Send {
 
 /// Implements [`Endpoint::read`] where bytes cannot be received in place: reads pieces, several at
 /// a time.
-fn read_by_posting(
+pub(crate) fn read_by_posting(
     endpoint: &mut (impl Endpoint + ?Sized),
     (key, offset): (RemoteKey, u64),
     into: &mut [u8],

@@ -16,7 +16,7 @@ const LOWEST: u64 = 1 << 44;
 const PAGE_BITS: u32 = 21;
 
 /// Shared memory, unmapped on drop. Others may write to it at any time, so Rust code only copies
-/// from and to it, or uses atomic words.
+/// from and to it, uses atomic words, or sums what is at rest.
 pub(crate) struct Mapping {
     start: NonNull<u8>,
     len: usize,
@@ -93,6 +93,13 @@ impl Mapping {
         let from = self.range(at, into.len());
         // SAFETY: as in `store`.
         unsafe { ptr::copy_nonoverlapping(from, into.as_mut_ptr(), into.len()) }
+    }
+
+    /// The CRC-32C of `len` bytes at `at`, which no operation in flight may write to. Panics
+    /// outside of the mapping.
+    pub(crate) fn checksum(&self, at: usize, len: usize) -> u32 {
+        // SAFETY: `range` has checked the bytes, which do not change meanwhile, as callers promise.
+        crc32c::crc32c(unsafe { std::slice::from_raw_parts(self.range(at, len), len) })
     }
 
     /// The word at `at`, which is never copied. Panics outside of the mapping.

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use outlive::bugs;
+use outlive::{Bytes, Registered, bugs};
 
-use crate::format::{Fault, Header, PAGE_BYTES, each_run};
+use crate::format::{Fault, Header, Kind, PAGE_BYTES, each_run};
 use crate::sys::Mapping;
 
 /// See the module.
 pub(crate) struct Image {
     pub(crate) header: Header,
     mapping: Mapping,
+    /// An RDMA adapter's pages stay valid: the mapping is shared, and its file never loses a page.
+    registered: Option<Registered>,
     /// The pages that a snapshot in progress has not taken yet.
     frozen: Range<usize>,
     /// The old bytes of frozen pages that commits have changed. At most as large as the heap.
@@ -23,6 +25,7 @@ impl Image {
         Self {
             header,
             mapping,
+            registered: None,
             frozen: 0..0,
             old_pages: BTreeMap::new(),
         }
@@ -32,8 +35,18 @@ impl Image {
         self.mapping.bytes()
     }
 
+    /// The parts of a snapshot, without a copy. The image must not change until their save ends.
+    pub(crate) fn lend(&mut self) -> [Bytes; 2] {
+        let bytes = self.mapping.lend();
+        self.registered.get_or_insert_with(|| Registered::new(&bytes));
+        let header = Bytes::copy_from_slice(&self.header.encode(Kind::Snapshot));
+        [header, bytes.slice(..self.header.top)]
+    }
+
     /// Makes room for a heap of this size.
     pub(crate) fn extend(&mut self, size: usize) -> std::io::Result<()> {
+        // The mapping may move.
+        self.registered = None;
         self.mapping.extend(size)
     }
 

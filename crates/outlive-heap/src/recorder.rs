@@ -276,9 +276,14 @@ impl Recorder {
         }
     }
 
-    /// Saves the image on this thread. No fold may be running.
+    /// Saves the image from where it lies, and waits for that. No fold may be running.
     fn save(&self) -> Result<Commit> {
-        let attempt = || self.begin_snapshot()?();
+        let attempt = || -> Result<Commit> {
+            let parts = self.image().lend();
+            let commit = self.primary.save_parts(parts)?;
+            commit.wait_for(Duration::MAX)?;
+            Ok(commit)
+        };
         (1..SAVE_ATTEMPTS).fold(attempt(), |saved, _| saved.or_else(|_| attempt()))
     }
 

@@ -3,11 +3,13 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::event::epoll;
 
 use super::VerbsError;
+use super::lending::Pinner;
 use super::offer::Offer;
 use super::staging::Staging;
 use super::sys::cm::Id;
@@ -39,6 +41,7 @@ pub struct Unattached {
 pub(super) struct Attached {
     pub(super) queue: Queue,
     pub(super) staging: Staging,
+    pub(super) pinner: Option<Pinner>,
     pub(super) offer: Offer,
     /// Readable when either connection has an event. The queue is armed from the start.
     pub(super) readiness: OwnedFd,
@@ -55,7 +58,7 @@ impl Attached {
         let port = port.map_err(|_| VerbsError::Protocol)?;
         let unit = control.peer_addr().map_err(VerbsError::Adapter)?;
         let unit = SocketAddr::new(unit.ip(), port);
-        let (mut queue, staging) =
+        let (mut queue, staging, pinner) =
             call(unit, control.adapter_proof(), deadline).map_err(VerbsError::Adapter)?;
         // The target accepts the adapter's connection while it carries out this step.
         begin(control, AttachStep::Take)?;
@@ -69,6 +72,7 @@ impl Attached {
         Ok(Self {
             queue,
             staging,
+            pinner,
             offer,
             readiness,
         })
@@ -85,17 +89,21 @@ fn is_whole(offer: &Offer, session: &SessionInfo) -> bool {
 }
 
 /// Creates this side's queue pair and requests the connection from the target.
-fn call(unit: SocketAddr, proof: &Proof, deadline: Instant) -> io::Result<(Queue, Staging)> {
+fn call(unit: SocketAddr, proof: &Proof, deadline: Instant) -> io::Result<(Queue, Staging, Option<Pinner>)> {
     let library = library().map_err(io::Error::other)?;
     let mut calls = 1;
     loop {
         let id = Id::resolve(library, unit, deadline)?;
         let adapter = id.adapter().ok_or(io::ErrorKind::NotFound)?;
-        let domain = Domain::new(adapter)?;
+        let pinner = Pinner::new(adapter)?;
+        let domain = match &pinner {
+            Some(pinner) => Arc::clone(pinner.domain()),
+            None => Domain::new(adapter)?,
+        };
         let staging = Staging::new(&domain, STAGING_BYTES)?;
         let queue = Queue::new(id, &domain, DEPTH)?;
         match queue.id().connect(proof) {
-            Ok(()) => return Ok((queue, staging)),
+            Ok(()) => return Ok((queue, staging, pinner)),
             // iWARP shares the port numbers of TCP, so the chosen port may be in use there. The
             // next attempt chooses a different one.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && calls < CALLS => calls += 1,

@@ -11,6 +11,8 @@
 //! connection is read, and the queue armed again, only when an answer is late or none is due.
 
 mod held;
+mod reads;
+mod writes;
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -19,8 +21,10 @@ use std::time::{Duration, Instant};
 
 use self::held::{Held, HeldOp};
 use super::connect::{Attached, DEPTH, Unattached};
+use super::lending::{Borrowed, Buffer, Pinner};
 use super::offer::{Offer, Remote};
 use super::staging::Staging;
+use super::sys::chain::Local;
 use super::sys::{Queue, Work};
 use crate::access::{AccessInfo, check_access};
 use crate::spin::{INITIATOR_SPINNERS, Spinner};
@@ -29,7 +33,6 @@ use crate::wait::{Interest, await_ready};
 use crate::{
     Completion, Endpoint, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal, RemoteKey, SessionInfo,
 };
-use crc32c::crc32c;
 
 /// The longest operation. Longer ones would delay later operations and occupy the staging memory.
 const MAX_OP_BYTES: u32 = 1 << 20;
@@ -44,9 +47,13 @@ const REASON: Duration = Duration::from_millis(500);
 ///
 /// Used from one thread at a time. Dropping it closes both connections.
 pub struct VerbsEndpoint {
-    /// Must be dropped first: the adapter must not use the staging memory when that is freed.
+    /// Must be dropped first: the adapter must not use staging or borrowed memory once it is freed.
     queue: Queue,
     staging: Staging,
+    /// What the adapter may read until the operation with that number has completed.
+    borrowed: VecDeque<(u64, Borrowed)>,
+    /// `None` if all data passes through the staging memory.
+    pinner: Option<Pinner>,
     control: TcpEndpoint,
     session: SessionInfo,
     offer: Offer,
@@ -143,6 +150,8 @@ impl VerbsEndpoint {
         Self {
             queue: attached.queue,
             staging: attached.staging,
+            borrowed: VecDeque::new(),
+            pinner: attached.pinner,
             control,
             session,
             offer,
@@ -246,28 +255,18 @@ impl VerbsEndpoint {
         Ok(())
     }
 
-    /// Posts a write from the staging memory. The caller has reserved room in the queue.
-    fn write_from(&mut self, at: usize, len: usize, remote: Remote) {
-        let local = self.staging.local(at, len);
-        // An adapter may place a write before it answers a read that was posted earlier.
-        let behind_reads = self.last_read > self.ended;
-        let is_word = len == WORD && remote.address.is_multiple_of(WORD as u64);
-        let work = if self.offer.publish && is_word && !behind_reads {
-            let mut value = [0; WORD];
-            self.staging.load(at, &mut value);
-            Work::Publish { value }
-        } else {
-            Work::Write { local, behind_reads }
-        };
-        self.posted += 1;
-        self.queue.post(work, remote, self.posted);
-        self.uncovered = Some(remote);
+    /// Posts the reads of a checked range. Returns the number of the last one.
+    fn read_range(&mut self, key: RemoteKey, offset: u64, mut into: Local) -> Result<u64, FabricError> {
+        let mut last = self.ended;
+        for (remote, len) in self.pieces(key, offset, into.len() as u64)? {
+            last = self.read_into(into.split_to(len), remote);
+            self.last_read = last;
+        }
+        Ok(last)
     }
 
-    /// Posts a read into the staging memory. The caller has reserved room in the queue. Returns the
-    /// operation's number.
-    fn read_into(&mut self, at: usize, len: usize, remote: Remote) -> u64 {
-        let local = self.staging.local(at, len);
+    /// Posts a read. The caller has reserved room in the queue. Returns the operation's number.
+    fn read_into(&mut self, local: Local, remote: Remote) -> u64 {
         self.posted += 1;
         self.queue.post(Work::Read { local }, remote, self.posted);
         self.told = self.posted;
@@ -302,7 +301,7 @@ impl VerbsEndpoint {
         self.check_alive()?;
         if let Some(remote) = self.uncovered {
             // One byte is enough, and every written range has at least one.
-            self.read_into(self.staging.spare(), 1, remote);
+            self.read_into(self.staging.local(self.staging.spare(), 1), remote);
         }
         self.submit()
     }
@@ -353,6 +352,10 @@ impl VerbsEndpoint {
             }
             Ok(Some(ended)) => {
                 self.ended = ended.number;
+                let sent = self
+                    .borrowed
+                    .partition_point(|(number, _)| *number <= ended.number);
+                self.borrowed.drain(..sent);
                 self.waiting_since = (self.ended < self.told).then(Instant::now);
                 moved = true;
             }
@@ -443,8 +446,8 @@ impl VerbsEndpoint {
                     Ok(Outcome::Read(read_from(&self.staging, pending.place)))
                 }
                 Kind::Checksum(number) if over(number) => {
-                    let bytes = read_from(&self.staging, pending.place);
-                    Ok(Outcome::Checksum(crc32c(&bytes)))
+                    let (at, len) = pending.place.unwrap_or_default();
+                    Ok(Outcome::Checksum(self.staging.checksum(at, len)))
                 }
                 Kind::Asked { answer, .. } => match answer.take() {
                     Some(answer) => answer,
@@ -476,6 +479,13 @@ impl VerbsEndpoint {
 
     fn fail(&mut self, failure: Failure) -> FabricError {
         self.failed.get_or_insert(failure).error()
+    }
+
+    /// Ends the connection, so that the adapter uses no memory any more.
+    fn halt(&mut self, why: &io::Error) -> FabricError {
+        self.queue.halt();
+        self.borrowed.clear();
+        self.fail(Failure::lost(why))
     }
 
     /// Waits for an event, up to `timeout`.
@@ -554,30 +564,35 @@ impl Endpoint for VerbsEndpoint {
         offset: u64,
         parts: &[IoSlice<'_>],
     ) -> Result<OpId, FabricError> {
-        self.check_alive()?;
-        let len: usize = parts.iter().map(|part| part.len()).sum();
-        if self.must_hold(len) {
-            return self.hold(HeldOp::write(key, offset, parts));
-        }
-        if let Err(refusal) = self.check(key, true, offset, len as u64) {
-            self.await_window()?;
-            return Ok(self.push(Kind::Refused(refusal), None));
-        }
-        let place = self.place(len)?;
-        let mut at = place;
-        for part in parts {
-            self.staging.store(at, part);
-            at += part.len();
-        }
-        let mut at = place;
-        for (remote, len) in self.pieces(key, offset, len as u64)? {
-            self.write_from(at, len, remote);
-            at += len;
-        }
-        if len > CHAINED_BYTES {
-            self.submit()?;
-        }
-        Ok(self.push(Kind::Write(self.placed()), Some((place, len))))
+        self.post_write_from(key, offset, parts, &[])
+    }
+
+    fn post_write_from(
+        &mut self,
+        key: RemoteKey,
+        offset: u64,
+        parts: &[IoSlice<'_>],
+        buffers: &[Buffer],
+    ) -> Result<OpId, FabricError> {
+        self.write(key, offset, self.sources(parts, buffers))
+    }
+
+    fn borrows(&self) -> bool {
+        self.pinner.is_some()
+    }
+
+    fn end_loans(&mut self) -> Result<(), FabricError> {
+        self.return_lent_memory()
+    }
+
+    fn read(
+        &mut self,
+        key: RemoteKey,
+        offset: u64,
+        into: &mut [u8],
+        arrived: &mut dyn FnMut(&[u8]),
+    ) -> Result<Result<(), Refusal>, FabricError> {
+        self.read_in_place((key, offset), into, arrived)
     }
 
     fn post_read(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
@@ -715,12 +730,7 @@ impl VerbsEndpoint {
         }
         let len = len as usize;
         let place = self.place(len)?;
-        let (mut at, mut last) = (place, self.ended);
-        for (remote, len) in self.pieces(key, offset, len as u64)? {
-            last = self.read_into(at, len, remote);
-            self.last_read = last;
-            at += len;
-        }
+        let last = self.read_range(key, offset, self.staging.local(place, len))?;
         Ok(self.push(kind(last), Some((place, len))))
     }
 

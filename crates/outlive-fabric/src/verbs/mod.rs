@@ -15,21 +15,25 @@ mod adapter_side;
 mod attachment;
 mod connect;
 mod endpoint;
+mod lending;
 mod memory;
 pub mod offer;
 mod staging;
 mod survey;
 mod sys;
 mod target;
+mod totals;
 
 pub(crate) use adapter_side::AdapterSide;
 pub use connect::Unattached;
 pub use endpoint::{Counts, VerbsEndpoint};
+pub use lending::{Block, Buffer, Lender, Obstacle, Registered, SpareBlocks, obstacle};
 pub use memory::{Binding, ExposedRange, SharedMemory};
 pub(crate) use offer::ANSWER_BYTES;
 pub use survey::{AdapterInfo, adapters};
 pub use sys::library::has_adapter;
 pub use target::Adapters;
+pub use totals::Totals;
 
 use thiserror::Error;
 

@@ -1,4 +1,5 @@
-//! Registered memory between the caller and the network. Operations copy their data through it.
+//! Registered memory between the caller and the network. Operations copy their data through it,
+//! unless that is [lent](super::lending).
 //!
 //! Buffers are allocated and freed in the order of posting, so it is a ring.
 
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use super::sys::chain::Local;
 use super::sys::domain::Purpose;
 use super::sys::{Domain, Registration};
+use super::totals::count_copy;
 use crate::mapping::Mapping;
 
 /// Buffers begin at multiples of this, so that no two share a cache line.
@@ -49,19 +51,22 @@ impl Staging {
         self.ring.len
     }
 
-    pub(super) fn local(&self, at: usize, len: usize) -> Local<'_> {
-        Local {
-            memory: &self.memory,
-            at,
-            len,
-        }
+    pub(super) fn local(&self, at: usize, len: usize) -> Local {
+        self.memory.local(at, len)
+    }
+
+    /// The CRC-32C of what a completed read has fetched.
+    pub(super) fn checksum(&self, at: usize, len: usize) -> u32 {
+        self.memory.mapping().checksum(at, len)
     }
 
     pub(super) fn store(&self, at: usize, bytes: &[u8]) {
+        count_copy(bytes.len());
         self.memory.mapping().store(at, bytes);
     }
 
     pub(super) fn load(&self, at: usize, into: &mut [u8]) {
+        count_copy(into.len());
         self.memory.mapping().load(at, into);
     }
 }

@@ -9,6 +9,9 @@
 //!   of the view is in use.
 //! - The program writes through raw pointers. [`Heap::allocate`](crate::Heap::allocate) says when
 //!   it must not. At other times the crate uses only [`Mapping::words`].
+//!
+//! What [`Mapping::lend`] returns is read only during a save, and the recorder writes nothing to
+//! the image until that has ended.
 #![allow(unsafe_code)]
 
 use std::ffi::c_void;
@@ -18,6 +21,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::{io, slice};
 
+use outlive::Bytes;
 use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 use rustix::mm::{
     Advice, MapFlags, MprotectFlags, MremapFlags, ProtFlags, madvise, mmap, mprotect, mremap, munmap,
@@ -55,6 +59,15 @@ impl Drop for Reservation {
 
 /// Access to mapped bytes.
 pub(crate) struct Mapping(Arc<Reservation>);
+
+/// Keeps a mapping in place for a save.
+struct Lent(Mapping);
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        self.0.bytes()
+    }
+}
 
 impl Mapping {
     /// A shared and a private mapping of `len` new zero bytes. The private one is at `address`, or
@@ -164,6 +177,11 @@ impl Mapping {
     pub(crate) fn bytes(&self) -> &[u8] {
         // SAFETY: the range is mapped and initialised, and nothing writes to it; see the module.
         unsafe { slice::from_raw_parts(self.0.start.cast(), self.len()) }
+    }
+
+    /// Its bytes for a save; see the module. It cannot [move](Self::extend) until they are dropped.
+    pub(crate) fn lend(&self) -> Bytes {
+        Bytes::from_owner(Lent(Self(self.reservation())))
     }
 
     pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {

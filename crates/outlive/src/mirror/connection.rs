@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::time::Duration;
 
+use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{Completion, Endpoint, FabricError, OpId, RemoteKey};
 use outlive_layout::FloorRecord;
 use outlive_layout::bugs::is_made;
@@ -128,13 +129,18 @@ impl Connection {
     }
 
     pub(super) fn post(&mut self, sent: Sent, operation: Operation<'_>) -> Posted {
+        self.post_from(sent, operation, &[])
+    }
+
+    /// As [`post`](Self::post). A write may borrow from the `buffers`.
+    pub(super) fn post_from(&mut self, sent: Sent, operation: Operation<'_>, buffers: &[Buffer]) -> Posted {
         let (endpoint, key) = (&mut self.endpoint, self.key);
         let bytes = match operation {
             Operation::Write(_, parts) => parts.iter().map(|part| part.len() as u64).sum(),
             _ => 0,
         };
         let _: OpId = match operation {
-            Operation::Write(offset, parts) => endpoint.post_write(key, offset, parts),
+            Operation::Write(offset, parts) => endpoint.post_write_from(key, offset, parts, buffers),
             Operation::Read(offset, len) => endpoint.post_read(key, offset, len),
             Operation::Checksum(offset, len) => endpoint.post_checksum(key, offset, len),
             Operation::Persist(offset, len) => endpoint.post_persist(key, offset, len),

@@ -24,6 +24,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use outlive_fabric::spin::{INITIATOR_SPINNERS, Spinner};
+use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{Completion, Endpoint, FabricError, OpId, Outcome, Refusal, RemoteKey, SessionInfo};
 use outlive_layout::bugs::is_made;
 use outlive_layout::geometry::BLOCK_BYTES;
@@ -68,6 +69,8 @@ pub(crate) struct Mirrors {
     /// Whether this process has begun to write.
     owns: bool,
     ops: Ops,
+    /// The mirrors whose writes may still use the caller's memory.
+    borrowers: Members,
     resync: Option<Resync>,
     repairs: Repairs,
     /// The resync is paused.
@@ -152,6 +155,7 @@ impl Mirrors {
             probes: Probes::new(),
             owns: false,
             ops: Ops::default(),
+            borrowers: Members::default(),
             resync: None,
             repairs: Repairs::default(),
             pauses_resync: false,
@@ -331,13 +335,17 @@ impl Mirrors {
 
     /// Numbers an operation, and posts it to the mirrors that get operations. The first write or
     /// persist runs `own` before that, which blocks.
-    fn post(&mut self, operation: Operation<'_>) -> Result<OpId, FabricError> {
+    ///
+    /// Only mirrors in sync borrow from the `buffers`, because no completion waits for the others.
+    fn post(&mut self, operation: Operation<'_>, buffers: &[Buffer]) -> Result<OpId, FabricError> {
         self.check()?;
         let changes = matches!(operation, Operation::Write(..) | Operation::Persist(..));
         if changes && !self.owns {
             self.own()?;
         }
         let number = self.ops.push();
+        let in_sync = self.quorum.in_sync();
+        self.borrowers = self.borrowers.or(in_sync);
         for index in 0..self.members.len() {
             let member = &self.members[index];
             if member.late_since.is_some()
@@ -346,7 +354,10 @@ impl Mirrors {
                 self.lose(index, &Loss::Silent("it is too far behind".to_owned()));
             }
             if self.members[index].gets_operations {
-                self.attempt(index, |connection| connection.post(Sent::Op(number), operation));
+                let buffers = if in_sync.contains(index) { buffers } else { &[] };
+                self.attempt(index, |connection| {
+                    connection.post_from(Sent::Op(number), operation, buffers)
+                });
             }
         }
         if let Operation::Write(offset, parts) = operation {
@@ -357,6 +368,15 @@ impl Mirrors {
                 .for_each(|resync| resync.note_write(offset, parts));
         }
         Ok(OpId(number))
+    }
+
+    /// Takes the caller's memory back from all mirrors but these. A mirror whose adapter is still
+    /// sending from it is dropped, since it could otherwise get bytes that the caller has changed.
+    fn end_loans_except(&mut self, awaited: Members) {
+        while let Some(index) = self.borrowers.without(awaited).first() {
+            self.borrowers = self.borrowers.without(Members::one(index));
+            self.attempt(index, |connection| connection.endpoint.end_loans());
+        }
     }
 }
 
@@ -374,25 +394,50 @@ impl Endpoint for Mirrors {
         &self.session
     }
 
-    fn post_write(&mut self, _: RemoteKey, offset: u64, parts: &[IoSlice<'_>]) -> Result<OpId, FabricError> {
+    fn post_write(
+        &mut self,
+        key: RemoteKey,
+        offset: u64,
+        parts: &[IoSlice<'_>],
+    ) -> Result<OpId, FabricError> {
+        self.post_write_from(key, offset, parts, &[])
+    }
+
+    fn post_write_from(
+        &mut self,
+        _: RemoteKey,
+        offset: u64,
+        parts: &[IoSlice<'_>],
+        buffers: &[Buffer],
+    ) -> Result<OpId, FabricError> {
         let Some(len) = len_before_view(offset, parts) else {
-            return self.post(Operation::Write(offset, parts));
+            return self.post(Operation::Write(offset, parts), buffers);
         };
         let bytes = parts.iter().flat_map(|part| part.iter().copied());
         let bytes: Vec<u8> = bytes.take(len).collect();
-        self.post(Operation::Write(offset, &[IoSlice::new(&bytes)]))
+        self.post(Operation::Write(offset, &[IoSlice::new(&bytes)]), &[])
+    }
+
+    fn borrows(&self) -> bool {
+        let borrowing = self.connected(|connection| connection.endpoint.borrows());
+        !borrowing.and(self.writing()).is_empty()
+    }
+
+    fn end_loans(&mut self) -> Result<(), FabricError> {
+        self.end_loans_except(Members::default());
+        self.check()
     }
 
     fn post_read(&mut self, _: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
-        self.post(Operation::Read(offset, len))
+        self.post(Operation::Read(offset, len), &[])
     }
 
     fn post_checksum(&mut self, _: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
-        self.post(Operation::Checksum(offset, len))
+        self.post(Operation::Checksum(offset, len), &[])
     }
 
     fn post_persist(&mut self, _: RemoteKey, offset: u64, len: u64) -> Result<OpId, FabricError> {
-        self.post(Operation::Persist(offset, len))
+        self.post(Operation::Persist(offset, len), &[])
     }
 
     fn flush(&mut self) -> Result<(), FabricError> {
@@ -407,6 +452,7 @@ impl Endpoint for Mirrors {
         self.advance();
         let before = completions.len();
         if let Some(awaited) = self.awaited() {
+            self.end_loans_except(awaited);
             completions.extend(std::iter::from_fn(|| self.ops.pop(awaited)));
         }
         match completions.len() - before {

@@ -5,6 +5,7 @@ use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
 use outlive_fabric::tcp::ConnectOptions;
+use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{
     Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
 };
@@ -115,6 +116,24 @@ impl Endpoint for TimedEndpoint {
 
     fn post_write(&mut self, key: RemoteKey, at: u64, parts: &[IoSlice<'_>]) -> Result<OpId, FabricError> {
         self.inner.post_write(key, at, parts)
+    }
+
+    fn post_write_from(
+        &mut self,
+        key: RemoteKey,
+        at: u64,
+        parts: &[IoSlice<'_>],
+        buffers: &[Buffer],
+    ) -> Result<OpId, FabricError> {
+        self.inner.post_write_from(key, at, parts, buffers)
+    }
+
+    fn borrows(&self) -> bool {
+        self.inner.borrows()
+    }
+
+    fn end_loans(&mut self) -> Result<(), FabricError> {
+        self.inner.end_loans()
     }
 
     fn post_read(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {

@@ -8,6 +8,7 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::time::Instant;
 
+use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{FabricError, OpId};
 
 use super::resend_buffer::SetWrite;
@@ -106,18 +107,35 @@ impl Channel {
                 false => Op::SetPart,
             };
             let parts = write.part(at..end).map(IoSlice::new);
-            self.write(write.offset + at as u64, &parts, op)?;
+            self.write_from(write.offset + at as u64, &parts, write.buffers, op)?;
             at = end;
         }
         Ok(())
     }
 
     pub(super) fn write(&mut self, offset: u64, parts: &[IoSlice<'_>], op: Op) -> Posted {
+        self.write_from(offset, parts, &[], op)
+    }
+
+    /// Whether an adapter sends from the buffers of a write, without a copy.
+    pub(super) fn borrows(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.endpoint.borrows())
+    }
+
+    pub(super) fn write_from(
+        &mut self,
+        offset: u64,
+        parts: &[IoSlice<'_>],
+        buffers: &[Buffer],
+        op: Op,
+    ) -> Posted {
         // Heartbeats need not survive a loss of power, and a snapshot's payload has flushes of its
         // own. Both are far from the journal, and would widen the range of each flush.
         let is_flushed = !matches!(op, Op::Heartbeat | Op::Snapshot(SnapshotStep::Write));
         self.post(op, |link| {
-            let id = link.endpoint.post_write(link.data.key, offset, parts)?;
+            let id = link
+                .endpoint
+                .post_write_from(link.data.key, offset, parts, buffers)?;
             if is_flushed {
                 let len: usize = parts.iter().map(|part| part.len()).sum();
                 link.unpersisted.wrote(offset, len as u64);

@@ -1,13 +1,16 @@
 //! The payload of a save: a state in memory, or one that is still being written.
 
+mod chunk;
+
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::ops::Range;
 
-use bytes::Bytes;
+use outlive_fabric::verbs::{Buffer, Lender};
 use outlive_layout::Annex;
 use outlive_layout::checksum::{Behind, Checksum};
 
+pub(super) use self::chunk::{Chunk, ChunkPool};
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::state::{Slices, State};
 
@@ -25,7 +28,7 @@ pub(super) enum Payload {
 #[derive(Default)]
 pub(super) struct Stream {
     /// The chunks that the unit has not confirmed.
-    kept: VecDeque<Bytes>,
+    kept: VecDeque<Chunk>,
     sent: Vec<Sent>,
     len: usize,
     is_complete: bool,
@@ -125,6 +128,14 @@ impl Payload {
         }
     }
 
+    /// The memory of that [chunk](Self::chunk), for an adapter to borrow.
+    pub(super) fn buffers<'a>(&'a self, index: usize, lender: &'a mut Lender) -> &'a [Buffer] {
+        match self {
+            Self::Whole(state) => lender.lend(state.ranges_of(index)),
+            Self::Streamed(stream) => stream.kept[index - stream.confirmed()].buffers(),
+        }
+    }
+
     /// The checksum of a single chunk.
     pub(super) fn sum(&self, index: usize) -> &Checksum {
         match self {
@@ -137,7 +148,7 @@ impl Payload {
     pub(super) fn confirmed(&mut self, count: usize) {
         if let Self::Streamed(stream) = self {
             let more = count.saturating_sub(stream.confirmed());
-            stream.kept.drain(..more);
+            stream.kept.drain(..more).for_each(Chunk::recycle);
         }
     }
 
@@ -188,7 +199,7 @@ impl Stream {
     }
 
     /// Adds the next chunk. All chunks of the payload except the last have the full size.
-    pub(super) fn push(&mut self, chunk: Bytes, sum: Checksum, destination: Destination) {
+    pub(super) fn push(&mut self, chunk: Chunk, sum: Checksum, destination: Destination) {
         self.sent.push(Sent {
             sum,
             destination,

@@ -137,7 +137,7 @@ impl Saving {
         while !bytes.is_empty() {
             let chunk = bytes.split_to(bytes.len().min(SNAPSHOT_CHUNK_BYTES));
             let length = chunk.len() as u64;
-            self.hand_over(chunk, Destination::RawPart(at))?;
+            self.hand_over(chunk.into(), Destination::RawPart(at))?;
             at += length;
         }
         Ok(())

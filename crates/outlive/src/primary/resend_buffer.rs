@@ -1,15 +1,15 @@
 //! Sets that are not committed yet, kept so that they can be written again after a lost connection.
 //!
-//! Their bytes lie in one ring, in the order in which they will lie in the journal. Keeping a set
-//! therefore costs one copy and no allocation, and adjacent sets can be sent as one write.
+//! Their bytes lie in reused blocks, in the order in which they will lie in the journal. Keeping a
+//! set therefore costs one copy and no allocation, and adjacent sets can be sent as one write. An
+//! RDMA adapter sends to all mirrors from these blocks.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use outlive_fabric::verbs::{Block, Buffer, SpareBlocks};
 use outlive_layout::SetPlan;
 use outlive_layout::set::{SET_ALIGN, SET_HEADER_BYTES};
-
-use super::bounds::RESEND_BYTES;
 
 /// What is between a set and the next one.
 const PADDING: [u8; 8] = [0; 8];
@@ -29,25 +29,30 @@ pub(super) struct KeptWrite {
     /// Offset in the region.
     offset: u64,
     bytes: usize,
-    /// Offset of its bytes, counted from the first byte that was ever kept.
-    at: u64,
+    /// Its block, counted from the first one that was ever used, and its offset there.
+    block: u64,
+    at: usize,
 }
 
 /// Writes that may have to be sent again, oldest first.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct ResendBuffer {
     writes: VecDeque<KeptWrite>,
-    bytes: VecDeque<u8>,
-    /// Bytes that were ever kept, which is the offset of the next ones.
-    end: u64,
+    blocks: VecDeque<Block>,
+    /// The number of the first of them.
+    first_block: u64,
+    bytes: usize,
+    spare: SpareBlocks,
 }
 
-/// One contiguous write to the region: a set, a wrap mark, or several adjacent ones. Its bytes may
-/// be in up to three pieces, since they can cross the ring's end.
+/// One contiguous write to the region: a set, a wrap mark, or several adjacent ones. A set that
+/// is not kept yet has three pieces: header, payload and padding.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SetWrite<'a> {
     pub(super) offset: u64,
     pub(super) parts: [&'a [u8]; 3],
+    /// The memory of the parts, if an adapter may borrow it.
+    pub(super) buffers: &'a [Buffer],
     /// Index of the first set that it has bytes of.
     pub(super) first: u64,
     /// Index of the last set that is complete once this is written.
@@ -61,7 +66,7 @@ impl ResendBuffer {
 
     /// Bytes that are kept.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes
     }
 
     pub(super) fn back(&self) -> Option<&KeptWrite> {
@@ -73,10 +78,16 @@ impl ResendBuffer {
     pub(super) fn push(&mut self, index: u64, plan: &SetPlan, payload: &[u8], head: u64) -> usize {
         let (wrap, set) = SetWrite::of(index, plan, payload);
         let mut keep = |write: &SetWrite<'_>| {
+            let bytes = write.len();
+            if self.blocks.back().is_none_or(|last| last.room() < bytes) {
+                self.blocks.push_back(self.spare.take(bytes));
+            }
+            let last = self.blocks.len() - 1;
+            let block = &mut self.blocks[last];
+            let at = block.len();
             let parts = write.parts.iter().filter(|part| !part.is_empty());
-            parts.for_each(|part| self.bytes.extend(*part));
-            let (at, bytes) = (self.end, write.len());
-            self.end += bytes as u64;
+            parts.for_each(|part| block.append(part));
+            self.bytes += bytes;
             self.writes.push_back(KeptWrite {
                 index,
                 through: write.through,
@@ -84,6 +95,7 @@ impl ResendBuffer {
                 head,
                 offset: write.offset,
                 bytes,
+                block: self.first_block + last as u64,
                 at,
             });
             bytes
@@ -93,48 +105,57 @@ impl ResendBuffer {
 
     /// Drops every set up to that index. Returns the last of them.
     pub(super) fn pop_through(&mut self, index: u64) -> Option<KeptWrite> {
-        let base = self.base();
         let count = self.writes.partition_point(|write| write.index <= index);
+        self.bytes -= self.writes.range(..count).map(|write| write.bytes).sum::<usize>();
         let last = self.writes.drain(..count).next_back()?;
-        let bytes = last.at + last.bytes as u64 - base;
-        self.bytes
-            .drain(..usize::try_from(bytes).expect("it was in the ring"));
-        if self.writes.is_empty() && self.bytes.capacity() > 2 * RESEND_BYTES {
-            // One very large set must not leave its memory behind.
-            self.bytes = VecDeque::new();
+        while self
+            .writes
+            .front()
+            .is_none_or(|oldest| oldest.block > self.first_block)
+            && let Some(block) = self.blocks.pop_front()
+        {
+            self.first_block += 1;
+            self.spare.give_back(block);
         }
         Some(last)
     }
 
-    /// The writes for the sets from index `first` on, in order. Adjacent ones are merged, up to
-    /// `most` bytes.
+    /// The writes for the sets from index `first` on, in order. Adjacent ones in one block are
+    /// merged, up to `most` bytes.
     pub(super) fn writes_since(&self, first: u64, most: usize) -> impl Iterator<Item = SetWrite<'_>> {
-        let base = self.base();
         let older = self.writes.partition_point(|write| write.index < first);
         let mut newer = self.writes.range(older..).peekable();
         std::iter::from_fn(move || {
             let begin = newer.next()?;
             let (mut len, mut through) = (begin.bytes, begin.through);
-            while let Some(next) =
-                newer.next_if(|next| next.offset == begin.offset + len as u64 && len + next.bytes <= most)
-            {
+            while let Some(next) = newer.next_if(|next| {
+                next.block == begin.block
+                    && next.offset == begin.offset + len as u64
+                    && len + next.bytes <= most
+            }) {
                 len += next.bytes;
                 through = next.through;
             }
-            let at = usize::try_from(begin.at - base).expect("it is in the ring");
-            let (front, back) = self.bytes.as_slices();
+            let block = &self.blocks[usize::try_from(begin.block - self.first_block).expect("it is kept")];
             Some(SetWrite {
                 offset: begin.offset,
-                parts: pieces([front, back, &[]], at..at + len),
+                parts: [&block[begin.at..begin.at + len], &[], &[]],
+                buffers: block.buffers(),
                 first: begin.index,
                 through,
             })
         })
     }
+}
 
-    /// Offset of the ring's first byte.
-    fn base(&self) -> u64 {
-        self.end - self.bytes.len() as u64
+impl Clone for ResendBuffer {
+    fn clone(&self) -> Self {
+        Self {
+            writes: self.writes.clone(),
+            blocks: self.blocks.clone(),
+            spare: SpareBlocks::default(),
+            ..*self
+        }
     }
 }
 
@@ -145,12 +166,14 @@ impl<'a> SetWrite<'a> {
         let wrap = plan.wrap.as_ref().map(|wrap| Self {
             offset: wrap.offset,
             parts: [&wrap.header, &[], &[]],
+            buffers: &[],
             first: index,
             through: index - 1,
         });
         let set = Self {
             offset: plan.offset,
             parts: [&plan.header, payload, padding(payload.len())],
+            buffers: &[],
             first: index,
             through: index,
         };
@@ -219,14 +242,13 @@ mod tests {
         }
     }
 
-    /// Sets of many lengths, so that the ring's end falls on every part of a set, and the region's
-    /// journal wraps.
+    /// Sets of many lengths, so that blocks fill up and are reused, and the region's journal wraps.
     #[test]
     fn what_is_written_is_what_was_kept() {
         let mut kept = ResendBuffer::default();
         let mut region = vec![0_u8; 20_000];
         let (mut offset, mut merged, mut whole) = (0, 0, 0);
-        for index in 1..=2_000_u64 {
+        for index in 1..=8_000_u64 {
             let length = usize::try_from(index * 37 % 301).unwrap();
             let payload = vec![u8::try_from(index % 256).unwrap(); length];
             let wraps = offset + 700 > region.len();
@@ -255,7 +277,7 @@ mod tests {
             let last = kept.pop_through(index - 3).unwrap();
             assert_eq!((last.index, kept.writes[0].index), (index - 3, index - 2));
         }
-        assert!(merged > 500, "only {merged} writes had more than one set");
+        assert!(merged > 2000, "only {merged} writes had more than one set");
         let all: usize = kept.writes_since(0, MOST).map(|write| write.len()).sum();
         assert_eq!(all, kept.bytes());
     }

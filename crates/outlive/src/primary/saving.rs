@@ -4,14 +4,14 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
+use outlive_fabric::verbs::Block;
 use outlive_layout::checksum::Checksum;
 
 use super::Commit;
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::commit::Pending;
 use super::engine::Ending;
-use super::payload::Destination;
+use super::payload::{Chunk, ChunkPool, Destination};
 use super::shared::PrimaryShared;
 use super::target::Target;
 use crate::{Error, Result};
@@ -29,7 +29,8 @@ pub struct Saving {
     pub(super) began: Instant,
     pub(super) ending: Arc<Ending>,
     /// Bytes that were not handed to the engine yet.
-    pub(super) chunk: Vec<u8>,
+    pub(super) chunk: Option<Block>,
+    pub(super) pool: ChunkPool,
     /// Bytes written so far.
     pub(super) bytes: u64,
     pub(super) is_complete: bool,
@@ -57,9 +58,7 @@ impl Saving {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
-        if !self.chunk.is_empty() {
-            self.hand_over_chunk()?;
-        }
+        self.hand_over_chunk()?;
         self.shared.lock().complete_stream(self.number);
         self.is_complete = true;
         self.shared.announce();
@@ -84,17 +83,19 @@ impl Saving {
             .wait_until(None, |engine| engine.wanted_offset(number))
         {
             let left = usize::try_from(length - offset).unwrap_or(usize::MAX);
-            let mut chunk = vec![0; left.min(SNAPSHOT_CHUNK_BYTES)];
-            source(offset, &mut chunk)?;
+            let mut block = self.pool.take();
+            source(offset, block.append_zeroes(left.min(SNAPSHOT_CHUNK_BYTES)))?;
+            let chunk = Chunk::Copied(block, self.pool.clone());
             let sum = Checksum::unseeded().with(&chunk);
-            self.shared.lock().supply(number, offset, chunk.into(), sum);
+            self.shared.lock().supply(number, offset, chunk, sum);
         }
         self.bytes = length;
         Ok(self.commit()?)
     }
 
     fn take(&mut self, bytes: &[u8]) -> Result<usize> {
-        let now = bytes.len().min(SNAPSHOT_CHUNK_BYTES - self.chunk.len());
+        let chunk = self.chunk.get_or_insert_with(|| self.pool.take());
+        let now = bytes.len().min(SNAPSHOT_CHUNK_BYTES - chunk.len());
         let total = self.bytes + now as u64;
         if total > self.limit {
             return Err(Error::TooLarge {
@@ -103,22 +104,23 @@ impl Saving {
                 limit: self.limit,
             });
         }
-        self.chunk.reserve_exact(SNAPSHOT_CHUNK_BYTES - self.chunk.len());
-        self.chunk.extend_from_slice(&bytes[..now]);
+        chunk.append(&bytes[..now]);
         self.bytes = total;
-        if self.chunk.len() == SNAPSHOT_CHUNK_BYTES {
+        if chunk.len() == SNAPSHOT_CHUNK_BYTES {
             self.hand_over_chunk()?;
         }
         Ok(now)
     }
 
     fn hand_over_chunk(&mut self) -> Result<()> {
-        let chunk = std::mem::take(&mut self.chunk);
-        self.hand_over(chunk.into(), Destination::Payload)
+        match self.chunk.take().filter(|block| !block.is_empty()) {
+            Some(block) => self.hand_over(Chunk::Copied(block, self.pool.clone()), Destination::Payload),
+            None => Ok(()),
+        }
     }
 
     /// Hands a chunk to the engine. Waits for room, and drives the connection meanwhile.
-    pub(super) fn hand_over(&mut self, chunk: Bytes, place: Destination) -> Result<()> {
+    pub(super) fn hand_over(&mut self, chunk: Chunk, place: Destination) -> Result<()> {
         let sum = Checksum::unseeded().with(&chunk);
         let mut next = Some((chunk, sum, place));
         let number = self.number;

@@ -243,6 +243,7 @@ impl Primary {
     fn begin_stream(&self, length: u64, stream: Stream, options: &SaveOptions) -> Result<Saving> {
         let began = Instant::now();
         let begun = self.begin_snapshot(length, Payload::Streamed(stream), options)?;
+        let pool = self.shared.lock().saves.pool.clone();
         Ok(Saving {
             shared: Arc::clone(&self.shared),
             number: begun.number,
@@ -250,7 +251,8 @@ impl Primary {
             limit: self.max_snapshot(),
             began,
             ending: begun.ending,
-            chunk: Vec::new(),
+            chunk: None,
+            pool,
             bytes: 0,
             is_complete: false,
             failure: None,

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::thread;
 
 use bytes::Bytes;
@@ -124,6 +125,11 @@ impl State {
     }
 
     fn parts_of(&self, index: usize) -> impl Iterator<Item = &[u8]> {
+        self.ranges_of(index).map(|(part, range)| &part[range])
+    }
+
+    /// The parts that a chunk has bytes of, and which bytes.
+    pub(super) fn ranges_of(&self, index: usize) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
         let begin = index * SNAPSHOT_CHUNK_BYTES;
         let end = self.len.min(begin + SNAPSHOT_CHUNK_BYTES);
         let first = self
@@ -134,7 +140,7 @@ impl State {
             .take_while(move |part| part.before < end);
         parts.map(move |part| {
             let until = part.bytes.len().min(end - part.before);
-            &part.bytes[begin.saturating_sub(part.before)..until]
+            (&part.bytes, begin.saturating_sub(part.before)..until)
         })
     }
 }

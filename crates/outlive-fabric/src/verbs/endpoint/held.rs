@@ -1,10 +1,10 @@
 //! Operations that wait for room at the adapter, so that their posts need not wait.
 
 use std::collections::VecDeque;
-use std::io::IoSlice;
 
 use super::super::connect::DEPTH;
 use super::super::offer::MAX_RANGES;
+use super::writes::{BORROWING_SOURCES, Source};
 use super::{MAX_OP_BYTES, VerbsEndpoint};
 use crate::{Endpoint, FabricError, OpId, RemoteKey};
 
@@ -12,12 +12,12 @@ use crate::{Endpoint, FabricError, OpId, RemoteKey};
 #[derive(Default)]
 pub(super) struct Held {
     ops: VecDeque<HeldOp>,
-    /// The sum of the copied bytes.
+    /// The sum of the bytes to write.
     bytes: u64,
 }
 
 pub(super) enum HeldOp {
-    Write(RemoteKey, u64, Vec<u8>),
+    Write(RemoteKey, u64, Vec<Source<'static>>),
     Read(RemoteKey, u64, u32),
     Checksum(RemoteKey, u64, u32),
     Persist(RemoteKey, u64, u64),
@@ -31,27 +31,31 @@ impl Held {
     pub(super) fn len(&self) -> usize {
         self.ops.len()
     }
+
+    /// Copies what the writes have borrowed from a caller.
+    pub(super) fn end_loans(&mut self) {
+        for op in &mut self.ops {
+            if let HeldOp::Write(_, _, sources) = op {
+                sources.iter_mut().for_each(Source::end_loan);
+            }
+        }
+    }
 }
 
 impl HeldOp {
-    pub(super) fn write(key: RemoteKey, offset: u64, parts: &[IoSlice<'_>]) -> Self {
-        let parts: Vec<&[u8]> = parts.iter().map(|part| &**part).collect();
-        Self::Write(key, offset, parts.concat())
-    }
-
     /// The bytes of staging memory that it needs.
     fn staged(&self) -> usize {
         match self {
-            Self::Write(_, _, bytes) => bytes.len(),
+            Self::Write(_, _, sources) => sources.iter().map(Source::staged).sum(),
             Self::Read(_, _, len) | Self::Checksum(_, _, len) => *len as usize,
             Self::Persist(..) => 0,
         }
     }
 
-    /// The bytes that were copied for it.
-    fn copied(&self) -> u64 {
+    /// The bytes that it writes.
+    fn written(&self) -> u64 {
         match self {
-            Self::Write(_, _, bytes) => bytes.len() as u64,
+            Self::Write(_, _, sources) => sources.iter().map(|source| source.len() as u64).sum(),
             _ => 0,
         }
     }
@@ -65,8 +69,8 @@ impl VerbsEndpoint {
     }
 
     fn has_room(&self, staged: usize) -> bool {
-        // No read or write has more pieces than there are ranges.
-        let queued = self.posted - self.ended + MAX_RANGES as u64;
+        // A read or write is cut only where a range ends, and around what it borrows.
+        let queued = self.posted - self.ended + (MAX_RANGES + BORROWING_SOURCES) as u64;
         queued < u64::from(DEPTH)
             && self.pending.len() < self.options.window_ops.max(1)
             // A longer operation is refused, and stages nothing.
@@ -76,14 +80,14 @@ impl VerbsEndpoint {
     /// Keeps an operation until there is room. Waits only if the window is full.
     pub(super) fn hold(&mut self, op: HeldOp) -> Result<OpId, FabricError> {
         self.check_alive()?;
-        let copied = op.copied();
+        let written = op.written();
         while self.pending.len() + self.held.len() >= self.options.window_ops.max(1)
-            || (self.held.bytes > 0 && self.held.bytes + copied > self.options.window_bytes)
+            || (self.held.bytes > 0 && self.held.bytes + written > self.options.window_bytes)
         {
             self.exchange()?;
         }
         self.held.ops.push_back(op);
-        self.held.bytes += copied;
+        self.held.bytes += written;
         // Without a read after them, the writes before this operation would never make room.
         self.cover()?;
         Ok(OpId(self.last_op + self.held.len() as u64))
@@ -98,9 +102,9 @@ impl VerbsEndpoint {
         while posted.is_ok()
             && let Some(op) = held.ops.pop_front_if(|op| self.has_room(op.staged()))
         {
-            held.bytes -= op.copied();
+            held.bytes -= op.written();
             posted = match op {
-                HeldOp::Write(key, offset, bytes) => self.post_write(key, offset, &[IoSlice::new(&bytes)]),
+                HeldOp::Write(key, offset, sources) => self.write(key, offset, sources),
                 HeldOp::Read(key, offset, len) => self.post_read(key, offset, len),
                 HeldOp::Checksum(key, offset, len) => self.post_checksum(key, offset, len),
                 HeldOp::Persist(key, offset, len) => self.post_persist(key, offset, len),

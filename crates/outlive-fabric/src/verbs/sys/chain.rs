@@ -9,18 +9,17 @@ use std::ffi::{c_int, c_uint};
 use std::io;
 use std::ptr;
 
-use super::domain::Registration;
 use super::ffi::{self, Qp, QpEx, SendRequest, Sge, opcode};
 use crate::verbs::offer::Remote;
 
 /// One operation on the other side's memory.
 #[derive(Clone, Copy)]
-pub(crate) enum Work<'a> {
+pub(crate) enum Work {
     /// Copies from registered memory to the other side. `behind_reads`: begins only after all
     /// earlier reads have completed.
-    Write { local: Local<'a>, behind_reads: bool },
+    Write { local: Local, behind_reads: bool },
     /// Copies from the other side into registered memory. It reports its completion.
-    Read { local: Local<'a> },
+    Read { local: Local },
     /// Writes 8 bytes atomically at an aligned address: every reader sees the old or the new value,
     /// never a mix.
     Publish { value: [u8; 8] },
@@ -30,10 +29,10 @@ pub(crate) enum Work<'a> {
 
 /// A range of this side's registered memory.
 #[derive(Clone, Copy)]
-pub(crate) struct Local<'a> {
-    pub(crate) memory: &'a Registration,
-    pub(crate) at: usize,
-    pub(crate) len: usize,
+pub(crate) struct Local {
+    pub(super) address: usize,
+    pub(super) len: usize,
+    pub(super) key: u32,
 }
 
 /// The operations that the adapter does not have yet. The depth of the queue pair bounds them.
@@ -66,7 +65,7 @@ impl Chain {
         self.links.is_empty()
     }
 
-    pub(super) fn push(&mut self, work: Work<'_>, remote: Remote, number: u64) {
+    pub(super) fn push(&mut self, work: Work, remote: Remote, number: u64) {
         let (action, flags) = match work {
             Work::Write { local, behind_reads } => {
                 let piece = local.piece();
@@ -172,13 +171,25 @@ impl Chain {
     }
 }
 
-impl Local<'_> {
-    /// Panics outside of the mapping, and for 4 GiB or more.
+impl Local {
+    pub(crate) fn len(self) -> usize {
+        self.len
+    }
+
+    /// Takes off the first `len` bytes. Panics if it has fewer.
+    pub(crate) fn split_to(&mut self, len: usize) -> Self {
+        let first = Self { len, ..*self };
+        self.len = self.len.checked_sub(len).expect("callers stay inside");
+        self.address += len;
+        first
+    }
+
+    /// Panics for 4 GiB or more.
     fn piece(self) -> Sge {
         Sge {
-            addr: self.memory.mapping().range(self.at, self.len).expose_provenance() as u64,
+            addr: self.address as u64,
             length: u32::try_from(self.len).expect("operations are far shorter"),
-            lkey: self.memory.local_key(),
+            lkey: self.key,
         }
     }
 }

@@ -8,6 +8,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use super::adapter::Adapter;
+use super::chain::Local;
 use super::ffi::{self, Context, Mr, Mw, Pd, access};
 use super::library::{Library, library};
 use super::{last, told};
@@ -126,9 +127,12 @@ impl Registration {
         self.mr.as_ptr()
     }
 
-    pub(super) fn local_key(&self) -> u32 {
+    /// The `len` bytes at `at` of the mapping. Panics outside of it.
+    pub(crate) fn local(&self, at: usize, len: usize) -> Local {
+        let address = self.mapping.range(at, len).expose_provenance();
         // SAFETY: valid until it is deregistered.
-        unsafe { self.mr.as_ref() }.lkey
+        let key = unsafe { self.mr.as_ref() }.lkey;
+        Local { address, len, key }
     }
 
     pub(crate) fn remote_key(&self) -> u32 {
@@ -200,7 +204,7 @@ impl Drop for Window {
     }
 }
 
-fn report(code: c_int, what: &str) {
+pub(super) fn report(code: c_int, what: &str) {
     if code != 0 {
         tracing::error!(error = %told(what, code), "an adapter's resource could not be freed");
     }

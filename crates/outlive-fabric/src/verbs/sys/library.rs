@@ -67,6 +67,18 @@ fn missing(library: &'static str) -> VerbsError {
     }
 }
 
+/// Asks ibv_is_fork_initialized(3), which older libraries lack.
+#[cfg(feature = "rdma")]
+fn is_fork_safe() -> bool {
+    const IBV_FORK_UNNEEDED: c_int = 2;
+    let found = Loaded::load("libibverbs.so.1").and_then(|loaded| loaded.find("ibv_is_fork_initialized"));
+    found.is_ok_and(|found| {
+        // SAFETY: that is the function's type in rdma-core's headers, and it has no preconditions.
+        let ask = unsafe { std::mem::transmute::<NonNull<c_void>, extern "C" fn() -> c_int>(found) };
+        ask() == IBV_FORK_UNNEEDED
+    })
+}
+
 macro_rules! functions {
     ($($library:literal { $($name:ident: fn($($argument:ty),*) $(-> $result:ty)?;)+ })+) => {
         /// The functions that are used. The manual pages of rdma-core describe the requirements on
@@ -74,6 +86,8 @@ macro_rules! functions {
         #[cfg_attr(not(feature = "rdma"), allow(dead_code, reason = "nothing loads it"))]
         pub(crate) struct Library {
             $($(pub(super) $name: unsafe extern "C" fn($($argument),*) $(-> $result)?,)+)+
+            /// Whether a process keeps its pinned pages when it forks.
+            pub(crate) is_fork_safe: bool,
         }
 
         #[cfg(not(feature = "rdma"))]
@@ -94,7 +108,7 @@ macro_rules! functions {
                     };
                 )+
             )+
-            Ok(Library { $($($name,)+)+ })
+            Ok(Library { $($($name,)+)+ is_fork_safe: is_fork_safe() })
         }
     };
 }

@@ -1,9 +1,8 @@
 //! A safe interface to `libibverbs` and `librdmacm`. The libraries are loaded at first use, and
 //! each object is freed once and in the right order.
 //!
-//! This is the only unsafe code of the provider. Memory that an adapter accesses is mapped here,
-//! and stays mapped for as long as it is registered. Rust code never holds references to it, but
-//! only copies from and to it.
+//! This is the only unsafe code of the provider. Memory that another host accesses is mapped here,
+//! and stays mapped for as long as it is registered. For all other memory, see [`pinned`].
 
 pub(super) mod adapter;
 pub(super) mod chain;
@@ -11,6 +10,7 @@ pub(super) mod cm;
 pub(super) mod domain;
 mod ffi;
 pub(super) mod library;
+pub(super) mod pinned;
 pub(super) mod queue;
 
 pub(super) use chain::Work;

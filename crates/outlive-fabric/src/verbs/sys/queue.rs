@@ -128,7 +128,7 @@ impl Queue {
 
     /// Notes `work` for the next [`submit`](Self::submit). If it reports its completion, it does so
     /// with `number`. A completion also covers all operations before it.
-    pub(crate) fn post(&mut self, work: Work<'_>, remote: Remote, number: u64) {
+    pub(crate) fn post(&mut self, work: Work, remote: Remote, number: u64) {
         self.chain.push(work, remote, number);
     }
 
@@ -136,6 +136,9 @@ impl Queue {
     pub(crate) fn submit(&mut self) -> io::Result<bool> {
         if self.chain.is_empty() {
             return Ok(false);
+        }
+        if self.id.qp().is_null() {
+            return Err(io::ErrorKind::NotConnected.into());
         }
         // SAFETY: the queue pair lives, and only this thread uses it. What the operations name is
         // registered, and outlives the queue pair, as this type demands.
@@ -266,6 +269,21 @@ impl Queue {
         Err(told("completions cannot be waited for", code))
     }
 
+    /// When this returns, the adapter neither sends nor receives anything more for this connection.
+    /// It does not wait for the other side. No window may be changed afterwards.
+    pub(crate) fn halt(&mut self) {
+        self.extended = None;
+        if self.id.qp().is_null() {
+            return;
+        }
+        // SAFETY: the queue pair lives. It is destroyed once, because that sets it to null.
+        unsafe {
+            // Notifies the other side. If that is gone, the error does not matter.
+            let _ = (self.id.library.rdma_disconnect)(self.id.raw());
+            (self.id.library.rdma_destroy_qp)(self.id.raw());
+        }
+    }
+
     fn acknowledge(&mut self) {
         // SAFETY: exactly this many events of the queue were taken since the last acknowledgement.
         unsafe { (self.id.library.ibv_ack_cq_events)(self.cq.as_ptr(), self.unacknowledged) };
@@ -282,17 +300,12 @@ impl AsFd for Queue {
 }
 
 impl Drop for Queue {
-    /// When this returns, the adapter neither sends nor receives anything more for this connection.
     fn drop(&mut self) {
+        self.halt();
         let library = self.id.library;
         // SAFETY: each is destroyed once, users before what they use; all events are acknowledged,
         // or destroying would wait for ever.
         unsafe {
-            if !self.id.qp().is_null() {
-                // Notifies the other side. If that is gone, the error does not matter.
-                let _ = (library.rdma_disconnect)(self.id.raw());
-                (library.rdma_destroy_qp)(self.id.raw());
-            }
             self.acknowledge();
             (library.ibv_destroy_cq)(self.cq.as_ptr());
             (library.ibv_destroy_comp_channel)(self.events.as_ptr());

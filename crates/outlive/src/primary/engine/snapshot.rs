@@ -119,8 +119,13 @@ impl Engine {
             // At this level the write is also the commit.
             (run.chunks.flushed, run.chunks.committed) = (run.chunks.written, run.chunks.written);
         }
+        let offset = run.range(index).start;
+        let buffers = match self.channel.borrows() {
+            true => run.payload.buffers(index, &mut run.lender),
+            false => &[],
+        };
         self.channel
-            .write(run.range(index).start, bytes, Op::Snapshot(SnapshotStep::Write))
+            .write_from(offset, bytes, buffers, Op::Snapshot(SnapshotStep::Write))
     }
 
     /// Flushes only this piece, so that the flush costs little more than the piece. Its chunks need

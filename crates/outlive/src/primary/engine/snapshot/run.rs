@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use outlive_fabric::verbs::Lender;
 use outlive_layout::checksum::Checksum;
 use outlive_layout::{RegionWrite, SealedSnapshot, SnapshotPlan};
 
 use crate::primary::bounds::{
     FLUSHES_IN_FLIGHT, PIECE_CHUNKS_STREAMED, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT,
 };
-use crate::primary::payload::{CHANGED, Payload};
+use crate::primary::payload::{CHANGED, ChunkPool, Payload};
 use crate::primary::pieces::Pieces;
 use crate::{Error, Level, Result};
 
@@ -67,6 +68,7 @@ pub(in crate::primary) struct Saves {
     last: Arc<Ending>,
     /// What the last save that ended has found out about the device.
     pub(super) pieces: Pieces,
+    pub(in crate::primary) pool: ChunkPool,
 }
 
 impl Saves {
@@ -98,6 +100,8 @@ impl Saves {
 /// One save.
 pub(in crate::primary) struct SnapshotRun {
     pub(super) plan: SnapshotPlan,
+    /// Dropped before the payload, which then finds that it alone has its memory.
+    pub(super) lender: Lender,
     pub(super) payload: Payload,
     label: String,
     pub(in crate::primary) is_pinned: bool,
@@ -194,6 +198,7 @@ impl SnapshotRun {
             awaits_approval: matches!(&payload, Payload::Whole(state) if state.is_lent()),
             withdrawn: None,
             plan,
+            lender: Lender::default(),
             payload,
             label,
             is_pinned: false,

@@ -1,10 +1,9 @@
 //! How the chunks of a streamed snapshot reach the engine.
 
-use bytes::Bytes;
 use outlive_layout::checksum::Checksum;
 
 use super::{Engine, SnapshotRun};
-use crate::primary::payload::{Destination, Payload};
+use crate::primary::payload::{Chunk, Destination, Payload};
 use crate::{Error, Result};
 
 impl Engine {
@@ -20,7 +19,7 @@ impl Engine {
 
     /// Takes the bytes at `offset` of the rewinding snapshot `number`, unless it has started over
     /// since it [wanted](Self::wanted_offset) them.
-    pub(in crate::primary) fn supply(&mut self, number: u64, offset: u64, chunk: Bytes, sum: Checksum) {
+    pub(in crate::primary) fn supply(&mut self, number: u64, offset: u64, chunk: Chunk, sum: Checksum) {
         if let Some(run) = self.stream(number)
             && run.payload.len() as u64 == offset
             && let Payload::Streamed(stream) = &mut run.payload
@@ -38,7 +37,7 @@ impl Engine {
     pub(in crate::primary) fn take_chunk(
         &mut self,
         number: u64,
-        next: &mut Option<(Bytes, Checksum, Destination)>,
+        next: &mut Option<(Chunk, Checksum, Destination)>,
     ) -> Option<Result<()>> {
         if let Some(error) = &self.ended {
             return Some(Err(error.clone()));
