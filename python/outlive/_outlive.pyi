@@ -30,6 +30,7 @@ __all__ = [
     "Receipt",
     "Region",
     "RegionInfo",
+    "Registered",
     "Session",
     "Set",
     "SetInfo",
@@ -314,6 +315,10 @@ class Member:
     def serving(self) -> Call[str]: ...
     def ended(self) -> Call[str]: ...
     def leave(self) -> Call[None]: ...
+
+@final
+class Registered:
+    def __new__(cls, buffer: Buffer) -> Self: ...
 
 @final
 class Receipt:

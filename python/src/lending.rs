@@ -3,10 +3,12 @@
 #![allow(unsafe_code)]
 
 use std::convert::Infallible;
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 
 use outlive::Bytes;
+use outlive_fabric::verbs;
 use pyo3::buffer::PyUntypedBuffer;
 use pyo3::exceptions::PyBufferError;
 use pyo3::prelude::*;
@@ -173,6 +175,28 @@ impl Drop for Loan {
             let _ = ended.recv();
             give_back(objects);
         });
+    }
+}
+
+/// Keeps a buffer exported, and registered with RDMA adapters from one save to the next. Only for
+/// the package's own memory, which keeps its pages.
+#[pyclass(frozen, module = "outlive._outlive")]
+pub(crate) struct Registered {
+    /// Dropped first, so that the loan can end without a thread.
+    _registered: verbs::Registered,
+    _loan: Mutex<Loan>,
+}
+
+#[pymethods]
+impl Registered {
+    #[new]
+    fn new(buffer: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let mut lender = Lender::new();
+        let memory = lender.lend(Exported::new(buffer)?);
+        Ok(Self {
+            _registered: verbs::Registered::new(&memory),
+            _loan: Mutex::new(lender.finish()),
+        })
     }
 }
 

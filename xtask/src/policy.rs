@@ -56,6 +56,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-fabric/src/verbs/sys/domain.rs",
     "crates/outlive-fabric/src/verbs/sys/ffi.rs",
     "crates/outlive-fabric/src/verbs/sys/library.rs",
+    "crates/outlive-fabric/src/verbs/sys/pinned.rs",
     "crates/outlive-fabric/src/verbs/sys/queue.rs",
     "crates/outlive-heap/src/sys/mapping.rs",
     "crates/outlive-heap/src/sys/peek.rs",

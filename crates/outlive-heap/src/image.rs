@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use outlive::{Bytes, Registered, bugs};
+use outlive::{Bytes, bugs};
+use outlive_fabric::verbs::Registered;
 
 use crate::format::{Fault, Header, Kind, PAGE_BYTES, each_run};
 use crate::sys::Mapping;

@@ -17,6 +17,7 @@ import numpy as np
 import torch
 
 import outlive
+from outlive._outlive import Registered
 from outlive._state import _exposing, _image, _memory, _shards
 
 if TYPE_CHECKING:
@@ -72,6 +73,8 @@ class _Block(NamedTuple):
     memory: torch.Tensor
     lease: weakref.ref[Any]
     """The array that was handed out. It lives while anything can read the memory."""
+    registered: Registered | None
+    """Lets an RDMA adapter send the memory again without registering it again."""
 
 
 class _Lent(NamedTuple):
@@ -190,13 +193,16 @@ class Staging:
         while spare and spare[-1].lease() is not None:
             spare.pop()
         if spare:
-            memory = spare.pop().memory
+            memory, _, registered = spare.pop()
         else:
             # Torch would refuse to write it again outside of inference mode.
             with torch.inference_mode(mode=False):
                 memory = _allocate(length) if lane is None else lane.allocate(length)
+            array: Any = memory.numpy()
+            registered = Registered(array) if length >= _memory.SMALL_BYTES else None
         lease = memory.numpy()
-        self._used.setdefault((length, lane), []).append(_Block(memory, weakref.ref(lease)))
+        block = _Block(memory, weakref.ref(lease), registered)
+        self._used.setdefault((length, lane), []).append(block)
         return lease, memory
 
     def _cuda_lane(self, tensor: torch.Tensor) -> Lane | None:

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use outlive_fabric::verbs::{self, AdapterInfo, Binding, VerbsError};
+use outlive_fabric::verbs::{self, AdapterInfo, Binding, Obstacle, VerbsError};
 use outlive_heap::Finder;
 use outlive_media::{DaxInfo, DaxMedia, FileSystem, MediaSpec, Persistence, file_system, persistent_memory};
 use outlive_server::files::home_folder;
@@ -34,6 +34,8 @@ const HAS_RDMA: bool = !cfg!(target_feature = "crt-static");
 /// Properties of this host.
 struct Findings {
     adapters: Result<Vec<AdapterInfo>, VerbsError>,
+    /// Why a client copies all its data for an adapter, if it does.
+    copies: Option<Obstacle>,
     memory: Vec<DaxInfo>,
     /// Bytes that a process may lock in memory; `None` without a limit.
     pinned: Option<u64>,
@@ -57,8 +59,14 @@ struct Promise {
 
 impl Doctor {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let adapters = verbs::adapters();
+        let copies = adapters
+            .iter()
+            .flatten()
+            .find_map(|adapter| verbs::obstacle(adapter.is_iwarp));
         let findings = Findings {
-            adapters: verbs::adapters(),
+            adapters,
+            copies,
             memory: persistent_memory(),
             pinned: getrlimit(Resource::Memlock).maximum,
             descriptors: getrlimit(Resource::Nofile).maximum,
@@ -193,6 +201,12 @@ impl Findings {
             Err(error) => format!("rdma          none: {error}"),
             Ok(adapters) => adapters.iter().map(adapter).collect::<Vec<_>>().join("\n"),
         });
+        if self.obstacle(None).is_none() {
+            parts.push(match self.copies {
+                Some(why) => format!("rdma copies   all data, because {why}"),
+                None => "rdma copies   no large snapshot, unless it is a mapped file".to_owned(),
+            });
+        }
         let limit = |limit: Option<u64>| limit.map_or_else(|| "no limit".to_owned(), size);
         parts.push(format!("pinned memory {}", limit(self.pinned)));
         let most = self
@@ -230,6 +244,7 @@ impl Findings {
                 "atomic_write": adapter.publishes,
             })).collect::<Vec<_>>(),
             "no_adapters": self.adapters.as_ref().err().map(ToString::to_string),
+            "rdma_copies_because": self.copies.map(|why| why.to_string()),
             "build_has_rdma": HAS_RDMA,
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
@@ -282,6 +297,7 @@ mod tests {
                 flushes: false,
                 publishes: false,
             }]),
+            copies: None,
             memory: vec![DaxInfo {
                 path: "/dev/dax0.0".into(),
                 len: Some(1 << 30),
@@ -300,6 +316,20 @@ mod tests {
         assert_eq!(rdma(None), "yes");
         assert_eq!(rdma(Some(1 << 30)), "yes");
         assert!(rdma(Some(8 << 20)).contains("8 MiB may be pinned, and the medium has 1 GiB"));
+    }
+
+    #[test]
+    fn it_says_why_data_is_copied_for_the_adapter() {
+        let limited = Findings {
+            copies: Some(Obstacle::Limit),
+            ..findings(None)
+        };
+        assert!(
+            limited
+                .text()
+                .contains("all data, because the limit on locked memory")
+        );
+        assert!(findings(None).json()["rdma_copies_because"].is_null());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use crate::verbs::Buffer;
 use crate::{Completion, Endpoint, FabricError, OpId, Pulse, RemoteKey, SessionInfo, Ticket};
 
 /// An operation to post: its key, its offset, and its bytes or their number.
@@ -41,6 +42,15 @@ impl Post<'_> {
 pub trait Interpose<E: Endpoint + ?Sized>: Send {
     fn post(&mut self, inner: &mut E, post: Post<'_>) -> Result<OpId, FabricError> {
         post.on(inner)
+    }
+
+    /// Gets the buffers of the next write. The inner endpoint copies the bytes.
+    fn lend(&mut self, buffers: &[Buffer]) {
+        let _ = buffers;
+    }
+
+    fn end_loans(&mut self, inner: &mut E) -> Result<(), FabricError> {
+        inner.end_loans()
     }
 
     fn flush(&mut self, inner: &mut E) -> Result<(), FabricError> {
@@ -88,6 +98,21 @@ impl<E: Endpoint + ?Sized, I: Interpose<E>> Endpoint for Interposed<E, I> {
 
     fn post_write(&mut self, key: RemoteKey, at: u64, parts: &[IoSlice<'_>]) -> Result<OpId, FabricError> {
         self.hooks.post(&mut self.inner, Post::Write(key, at, parts))
+    }
+
+    fn post_write_from(
+        &mut self,
+        key: RemoteKey,
+        at: u64,
+        parts: &[IoSlice<'_>],
+        buffers: &[Buffer],
+    ) -> Result<OpId, FabricError> {
+        self.hooks.lend(buffers);
+        self.post_write(key, at, parts)
+    }
+
+    fn end_loans(&mut self) -> Result<(), FabricError> {
+        self.hooks.end_loans(&mut self.inner)
     }
 
     fn post_read(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
