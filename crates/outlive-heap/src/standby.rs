@@ -21,7 +21,7 @@ const BATCH_BYTES: u64 = 1 << 20;
 /// Pause between two reads while commits arrive. It doubles while there are none.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 /// The longest such pause, and that after a failure. The owner's death ends a pause immediately.
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// How often a standby compares its types with those of roots that the owner may have added.
 const CHECKS_TYPES_EVERY: Duration = Duration::from_secs(1);
 /// How long a takeover waits for the manager's word on damage. The owner asks again later.

@@ -10,6 +10,7 @@ mod gathered;
 mod history;
 mod lost;
 mod progress;
+mod quiet;
 mod ranges;
 mod scrub;
 mod snapshots;
@@ -19,6 +20,8 @@ mod walk;
 
 use gathered::Gathered;
 pub use progress::Progress;
+use quiet::Quiet;
+pub use quiet::{Scope, Sign};
 pub use scrub::{SCRUB_CHUNK_BYTES, Scrubbed};
 use snapshots::Payloads;
 use walk::{Origin, Stop};
@@ -28,7 +31,7 @@ pub use crate::bounds::{FOLLOW_CHUNK_BYTES, READ_CHUNK_BYTES};
 use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::journal::{Journal, JournalPosition};
-use crate::set::{SET_HEADER_BYTES, SetKind};
+use crate::set::SetKind;
 use crate::{Geometry, ReadError, RegionId, Seal, Set, SetHeader, SnapshotCheck, Source};
 
 /// One call of [`Reader::follow`] returns after about this many bytes, so that a backup that is far
@@ -61,14 +64,6 @@ pub struct Reader {
     /// much.
     followed_bytes: u64,
     payloads: Payloads,
-}
-
-/// The bytes behind a place where a follower found nothing new.
-#[derive(Debug)]
-struct Quiet {
-    place: JournalPosition,
-    geometry: u64,
-    header: [u8; SET_HEADER_BYTES],
 }
 
 /// A reader's position: it has seen every set up to here. A plain value that the caller keeps and
@@ -402,34 +397,6 @@ impl Reader {
         Ok(found.map(|found| found.is_behind_set_of(place)))
     }
 
-    /// Whether the journal at `cursor` is unchanged since the last [`follow`](Self::follow) found
-    /// nothing there. Costs one read of one header. `false` means that the caller should follow,
-    /// not that there is a new set.
-    ///
-    /// `true` covers only the header at this place. A new set there is noticed. A snapshot, a
-    /// growth of the region, damage, an overrun, or another history with the same bytes there is
-    /// not. A follower that polls with this method must therefore still call `follow` at regular
-    /// intervals.
-    ///
-    /// # Errors
-    /// Errors of the source.
-    pub fn is_quiet<S: Source>(
-        &mut self,
-        source: &mut S,
-        cursor: &Cursor,
-    ) -> Result<bool, ReadError<S::Error>> {
-        let geometry = self.journal.geometry();
-        let known = self
-            .quiet
-            .as_ref()
-            .filter(|quiet| quiet.place == cursor.place && quiet.geometry == geometry.sequence);
-        let Some(known) = known else {
-            return Ok(false);
-        };
-        let header = self.journal.read_header(source, cursor.place.logical)?;
-        Ok(header == Some(known.header))
-    }
-
     /// Whether the region holds the last set before `cursor`, whole. For a cursor that was reached
     /// in another copy of the region: a copy gets a writer's sets in order, so the sets before that
     /// one are there, too. It says nothing about later generations.
@@ -501,29 +468,6 @@ impl Reader {
         Err(ReadError::Busy {
             attempts: MAX_ATTEMPTS,
         })
-    }
-
-    /// The header bytes at `place`, where a walk has ended, if any new set there must change them.
-    /// `None` for a valid header whose payload is still in flight: that header stays the same when
-    /// the set becomes complete.
-    fn quiet_at<S: Source>(
-        &mut self,
-        source: &mut S,
-        place: JournalPosition,
-    ) -> Result<Option<Quiet>, ReadError<S::Error>> {
-        let Some(header) = self.journal.buffered_header(&place) else {
-            return Ok(None);
-        };
-        // This reads nothing: the walk's last step was made on the same buffer.
-        let may_get_whole = match self.journal.step(source, &place)? {
-            Ok(_) | Err(HeaderFault::Payload { .. }) => true,
-            Err(_) => false,
-        };
-        Ok((!may_get_whole).then(|| Quiet {
-            place,
-            geometry: self.geometry().sequence,
-            header,
-        }))
     }
 
     pub(crate) fn journal(&mut self) -> &mut Journal {

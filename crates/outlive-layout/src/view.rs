@@ -22,6 +22,8 @@ pub const VIEW_OFFSETS: [u64; 2] = [
 ];
 /// Length of a view.
 pub const VIEW_BYTES: usize = size_of::<RawView>();
+/// Where a view has its [order](View::order): generation and number, in eight bytes each.
+pub const ORDER_OFFSET: u64 = std::mem::offset_of!(RawView, generation) as u64;
 /// Bytes from the first copy to the end of the second one, for a read of both.
 #[expect(clippy::cast_possible_truncation, reason = "a block is small")]
 pub const BOTH_VIEWS_BYTES: usize = (VIEW_OFFSETS[1] - VIEW_OFFSETS[0]) as usize + VIEW_BYTES;

@@ -31,8 +31,8 @@ pub struct PairConfig {
     /// Time without a heartbeat after which the backup takes over. It counts only while the
     /// backup's own reads succeed.
     pub suspect_after: Duration,
-    /// How often a backup reads new sets. While there are none it polls less often, down to once a
-    /// heartbeat (or every 50 ms, if that is shorter). The first new set restores this interval.
+    /// How often a backup reads new sets. While there are none it polls less often, down to every
+    /// 100 ms, which does not delay a takeover. The first new set restores this interval.
     /// Sets that it has not read when the primary fails are read by the takeover.
     pub follow_every: Duration,
     /// How long a backup waits for the primary to reconnect after the unit itself was restarted.

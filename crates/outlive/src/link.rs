@@ -12,14 +12,14 @@ use outlive_fabric::{
 };
 use outlive_layout::heartbeat::WORD_OFFSET;
 use outlive_layout::survey::Patches;
-use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
-use outlive_layout::{MetadataPage, ReadError, Source};
+use outlive_layout::{MetadataPage, ReadError};
 
 use crate::mirror::{InFlight, MirrorStatus, Trigger, ViewCheck};
 use crate::{Error, Level, RegionView};
 
 mod ahead;
 mod connect;
+mod pieces;
 mod source;
 
 pub(crate) use ahead::{FirstReads, ReadAhead};
@@ -99,6 +99,8 @@ pub(crate) struct Link {
     pub(crate) is_vouched_for: bool,
     /// For a reader of a mirrored region: tells whether its mirror still is in sync.
     pub(crate) view_check: Option<ViewCheck>,
+    /// The last read has shown the mirror's view unchanged; see [`read_pieces`](Self::read_pieces).
+    has_confirmed_view: bool,
     /// Bytes from other mirrors, while a read that has met damage is repeated.
     pub(crate) patches: Patches,
     /// Set by a read that has succeeded, but may have missed a set because of damage.
@@ -140,6 +142,7 @@ impl Link {
             mirrors: None,
             is_vouched_for: false,
             view_check: None,
+            has_confirmed_view: false,
             patches: Patches::default(),
             doubt: false,
             heartbeat: Duration::ZERO,
@@ -364,23 +367,6 @@ impl Link {
     /// view.
     pub(crate) fn is_busy(&self) -> bool {
         self.mirrors.as_ref().is_some_and(|mirrors| mirrors.is_busy())
-    }
-
-    /// Whether what was read until now was current. Always true for a region on one unit.
-    pub(crate) fn is_current(&mut self) -> std::result::Result<bool, LinkError> {
-        if self.view_check.is_none() {
-            return Ok(true);
-        }
-        let mut bytes = [0; BOTH_VIEWS_BYTES];
-        match self.read(VIEW_OFFSETS[0], &mut bytes) {
-            Err(error) if !Self::is_unreadable(&error) => return Err(error),
-            _ => {}
-        }
-        let (first, second) = bytes.split_at(bytes.len() - VIEW_BYTES);
-        Ok(self
-            .view_check
-            .as_ref()
-            .is_none_or(|view_check| view_check.confirms([first, second])))
     }
 
     /// Writes a few small pieces, makes them persistent if `persist` is set, and waits once for all

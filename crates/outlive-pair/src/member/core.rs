@@ -22,7 +22,6 @@ use crate::{CallError, PairConfig, Role, Service};
 use super::belonging::Belonging;
 use super::flights::Flights;
 use super::growth::Grower;
-use super::pace::{Pace, WHOLE_LOOK};
 use super::region::{fed, is_fatal, journal};
 use super::set_aside::SetAside;
 use super::shared::{Input, Queued, Shared, lock};
@@ -53,7 +52,6 @@ pub(super) struct Core<S> {
     pub(super) link: Link,
     /// Increased whenever a link is dropped, so that late events of the old link are ignored.
     pub(super) epoch: u64,
-    pub(super) pace: Pace,
     pub(super) growth: Grower,
     /// Largest snapshot of the region, as this member last read it as a backup.
     backup_max_snapshot: u64,
@@ -117,7 +115,6 @@ impl<S: Service> Core<S> {
     ) -> std::io::Result<Self> {
         Ok(Self {
             node: Node::new(service, Limits::from(&config)).accepting(config.accept_replay),
-            pace: Pace::new(&config),
             growth: Grower::new(&session, &config, &shared),
             backup_max_snapshot: 0,
             shared,
@@ -189,7 +186,7 @@ impl<S: Service> Core<S> {
             return;
         };
         let since = self.suspects_since.take();
-        match backup.await_failure(self.pace.interval()) {
+        match backup.await_poll(self.config.follow_every) {
             Ok(Some(suspicion)) => {
                 let since = self.suspects_since.insert(since.unwrap_or_else(Instant::now));
                 if self.shared.membership.may_take_over(since.elapsed()) {
@@ -242,9 +239,9 @@ impl<S: Service> Core<S> {
         if !self.has_caught_up {
             return self.read_new();
         }
-        match backup.needs_read(WHOLE_LOOK) {
+        match backup.needs_read() {
             Ok(false) => {
-                self.pace.nothing_new();
+                self.shared.membership.has_followed();
                 self.feed(Event::Fresh(Vec::new()));
             }
             Ok(true) => self.read_new(),
@@ -253,7 +250,6 @@ impl<S: Service> Core<S> {
     }
 
     fn read_new(&mut self) {
-        let mut was_new = false;
         loop {
             let Link::Backup(backup) = &mut self.link else {
                 return;
@@ -267,7 +263,6 @@ impl<S: Service> Core<S> {
                             "sets were overwritten before they were read; went on from a snapshot"
                         );
                     }
-                    was_new |= !fresh.sets.is_empty();
                     let sequence = backup.sequence();
                     self.backup_max_snapshot = backup.max_snapshot().unwrap_or(self.backup_max_snapshot);
                     self.standing.read_in(backup.incarnations());
@@ -284,7 +279,7 @@ impl<S: Service> Core<S> {
                     if !fresh.more {
                         self.has_caught_up |= began.elapsed() < CAUGHT_UP;
                         self.feed(Event::Fresh(Vec::new()));
-                        return self.pace.looked_whole(was_new);
+                        return;
                     }
                 }
                 Err(error) => return self.follow_failed(&error),

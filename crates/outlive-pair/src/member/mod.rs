@@ -14,7 +14,6 @@ mod flights;
 mod growth;
 mod lull;
 mod opening;
-mod pace;
 mod region;
 mod report;
 mod serve;

@@ -572,7 +572,6 @@ impl<S: Service> Core<S> {
         self.link = Link::Backup(Box::new(backup));
         self.has_caught_up = false;
         self.shared.membership.has_followed();
-        self.pace = super::pace::Pace::new(&self.config);
     }
 }
 

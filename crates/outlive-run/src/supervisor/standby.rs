@@ -16,9 +16,6 @@ use crate::relay::Target;
 const BATCH_BYTES: u64 = 4 << 20;
 /// How often a host looks whether a damaged snapshot was replaced.
 const REPAIR_LOOK: Duration = Duration::from_millis(200);
-/// How often an idle standby reads the region's head, which has 24 kB. It always does so before a
-/// takeover.
-const WHOLE_LOOK: Duration = Duration::from_secs(1);
 
 /// Why a host is no longer a standby.
 pub(super) enum End {
@@ -177,7 +174,7 @@ impl Standby<'_> {
         self.follower.look()?;
         host.check_link()?;
         self.announce();
-        let Some(suspicion) = self.backup.await_failure(FOLLOW_EVERY)? else {
+        let Some(suspicion) = self.backup.await_poll(FOLLOW_EVERY)? else {
             self.suspects_since = None;
             return Ok(Step::Follow);
         };
@@ -206,9 +203,9 @@ impl Standby<'_> {
         Ok(Step::Turn(Turn::Due(suspicion)))
     }
 
-    /// As [`read_some`](Self::read_some), but reads only one set's header while the owner is idle.
+    /// As [`read_some`](Self::read_some), but reads nothing more than the poll while the owner is idle.
     fn read_if_needed(&mut self) -> Result<bool, SupervisorError> {
-        if self.follower.sequence() == 0 || self.backup.needs_read(WHOLE_LOOK)? {
+        if self.follower.sequence() == 0 || self.backup.needs_read()? {
             return self.read_some();
         }
         self.apply(Vec::new())?;

@@ -12,7 +12,7 @@ use outlive_directory::{OwnedStatus, lock};
 
 use super::disk::Disk;
 
-/// How often a standby reads new sets, and looks at its orders.
+/// How often a standby reads new sets, and looks at its orders, while sets arrive.
 pub(super) const FOLLOW_EVERY: Duration = Duration::from_millis(20);
 /// The warnings on which other processes act.
 const CONDITIONS: [(Topic, Condition); 2] = [

@@ -56,6 +56,8 @@ struct Watch<'a> {
     unready_at: Instant,
     /// Its lease has ended.
     is_frozen: bool,
+    /// The end of the lease that its init was told last.
+    told_lease: Option<Duration>,
     /// It was said that the disk hangs or fails.
     has_disk_problem: bool,
     mounts: &'a mut Mounts,
@@ -181,6 +183,7 @@ impl<'a> Watch<'a> {
             program,
             unready_at: Instant::now(),
             is_frozen: false,
+            told_lease: None,
             has_disk_problem: false,
             ending: None,
         })
@@ -260,11 +263,15 @@ impl<'a> Watch<'a> {
         }
         // After a broken connection another host takes over without waiting.
         let is_leased = !is_over && held.directory.is_connected();
-        self.program.lease(if is_leased {
+        let until = if is_leased {
             held.leased_until()
         } else {
             Duration::ZERO
-        })?;
+        };
+        // With each lease the init also looks for the signal handlers that a starting program sets.
+        if self.told_lease.replace(until) != Some(until) || self.unready_at.elapsed() < ARRIVES_AFTER {
+            self.program.lease(until)?;
+        }
         Ok(is_leased)
     }
 

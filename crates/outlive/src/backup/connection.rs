@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outlive_fabric::Pulse;
-use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, FloorRecord, WORD_OFFSET};
+use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, FloorRecord};
 use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 
 use crate::control::{Backoff, StandbyReader};
@@ -15,8 +15,8 @@ use crate::{Content, Error, RegionView, Result, Session};
 
 /// How often one read switches to another mirror without a pause, before that counts as a retry.
 const TURNS: u32 = 4;
-/// A reader without heartbeats asks the other members for their views with its first read after
-/// this time. An owner that has lost the mirror cannot write a newer view to it.
+/// A reader asks the other members for their views with its first read after this time, if it has
+/// no earlier reason. An owner that has lost the mirror cannot write a newer view to it.
 const ASK_OTHERS_AFTER: Duration = Duration::from_millis(500);
 
 /// A link and the layout's reader over it. Each new link gets a new reader, because the region may
@@ -210,11 +210,7 @@ impl Connection {
                 Ok(true) if !self.is_confirmed(&mut link) => Ok(None),
                 Ok(true) => done.map(Some),
                 Ok(false) => Ok(None),
-                Err(source) => done.and(Err(ReadError::Source {
-                    offset: 0,
-                    len: 0,
-                    source,
-                })),
+                Err(source) => done.and(Err(failed(source))),
             };
             let reason = match done {
                 Ok(Some(done)) => {
@@ -274,21 +270,16 @@ impl Connection {
         &mut self,
         mut act: impl FnMut(&mut Link) -> std::result::Result<T, LinkError>,
     ) -> Result<T> {
-        self.with(|_, link| {
-            act(link).map_err(|source| ReadError::Source {
-                offset: 0,
-                len: 0,
-                source,
-            })
-        })
+        self.with(|_, link| act(link).map_err(failed))
     }
 
-    pub(super) fn heartbeat(&mut self) -> Result<u64> {
-        let mut word = [0; 8];
-        self.doubt();
-        self.with_link(|link| link.read(WORD_OFFSET, &mut word))?;
+    /// Notes which members answer, and has the next read look for those that do not.
+    pub(super) fn count_members(&mut self) {
         self.note_reach(self.link.as_ref());
-        Ok(u64::from_le_bytes(word))
+        let view_check = self.link.as_ref().and_then(|link| link.view_check.as_ref());
+        if view_check.is_some_and(ViewCheck::misses_member) {
+            self.doubt();
+        }
     }
 
     /// `None` if it is torn.
@@ -382,6 +373,15 @@ impl Connection {
         };
         std::thread::sleep(pause);
         Ok(())
+    }
+}
+
+/// The error of an operation that is not about one range.
+pub(super) fn failed(source: LinkError) -> ReadError<LinkError> {
+    ReadError::Source {
+        offset: 0,
+        len: 0,
+        source,
     }
 }
 

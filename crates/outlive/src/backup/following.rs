@@ -1,7 +1,5 @@
 //! How a backup follows its primary: the sets after a cursor, and the cursor as a stored position.
 
-use std::time::{Duration, Instant};
-
 use outlive_layout::reader::FOLLOW_BATCH_BYTES;
 use outlive_layout::{Cursor, Fresh as Followed, Position, SetHeader, SetKind as Stored, View, bugs};
 
@@ -47,7 +45,8 @@ pub struct Overrun {
 impl Backup {
     /// Returns the sets after the cursor and moves the cursor after them. The first call begins
     /// with the newest snapshot. With [`Follow::Updates`], each call also has the unit sum up to a
-    /// mebibyte of a snapshot that is not returned, until that is verified.
+    /// mebibyte of a snapshot that is not returned, until that is verified. While the region is
+    /// idle, a call takes one round trip and about a kilobyte.
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -103,6 +102,10 @@ impl Backup {
     pub fn read_new_into(&mut self, fresh: &mut Fresh) -> Result<()> {
         self.spare.take_back(&mut fresh.sets);
         fresh.clear();
+        self.read_unless_idle(fresh, Self::next_batch)
+    }
+
+    fn next_batch(&mut self, fresh: &mut Fresh) -> Result<()> {
         let batch_bytes = self.options.batch_bytes;
         if self.ready.is_empty() {
             self.follow(fresh).inspect_err(|_| fresh.clear())?;
@@ -113,7 +116,6 @@ impl Backup {
             fresh.sets.extend(self.ready.drain(..count));
         }
         fresh.more |= !self.ready.is_empty();
-        self.read_at = Instant::now();
         Ok(())
     }
 
@@ -177,6 +179,7 @@ impl Backup {
             ));
         }
         self.ready.clear();
+        self.polling.begin_read();
         self.trail = Trail::settled(
             position.cursor.lineage_from(position.incarnation),
             &position.cursor,
@@ -187,38 +190,6 @@ impl Backup {
         self.confirmed_incarnation = position.incarnation;
         self.snapshot_seen = position.snapshot;
         Ok(())
-    }
-
-    /// Whether the journal seems to hold nothing new since [`read_new`](Self::read_new) last found
-    /// nothing. For callers that poll often: this reads only one set's header, while `read_new`
-    /// also reads the region's head.
-    ///
-    /// After `false`, call `read_new`. `true` covers only the journal at the cursor. It can miss a
-    /// snapshot, growth of the region, damage, and sets that were overwritten or lost, so call
-    /// `read_new` now and then anyway. [`needs_read`](Self::needs_read) says when.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn is_quiet(&mut self) -> Result<bool> {
-        match &self.cursor {
-            Some(cursor) if self.ready.is_empty() => {
-                let verifies = self.options.follow == Follow::Updates;
-                self.connection.with(|reader, link| {
-                    let has_work = verifies && reader.has_to_verify(cursor);
-                    Ok(!has_work && reader.is_quiet(link, cursor)?)
-                })
-            }
-            _ => Ok(false),
-        }
-    }
-
-    /// Whether to call [`read_new`](Self::read_new): the journal is not [quiet](Self::is_quiet), or
-    /// the last call lies `at_least_every` back.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn needs_read(&mut self, at_least_every: Duration) -> Result<bool> {
-        Ok(self.read_at.elapsed() >= at_least_every || !self.is_quiet()?)
     }
 
     /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit

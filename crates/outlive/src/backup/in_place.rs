@@ -3,7 +3,7 @@
 use outlive_layout::reader::MAX_ATTEMPTS;
 use outlive_layout::{Cursor, ReadError};
 
-use super::{Backup, Fresh};
+use super::{Backup, Follow, Fresh};
 use crate::{Result, SnapshotInfo};
 
 impl Backup {
@@ -36,7 +36,15 @@ impl Backup {
     pub fn read_updates_into(&mut self, fresh: &mut Fresh) -> Result<()> {
         self.spare.take_back(&mut fresh.sets);
         fresh.clear();
-        self.follow_journal(fresh, self.options.batch_bytes, true)
+        let read = |backup: &mut Self, fresh: &mut Fresh| {
+            backup.follow_journal(fresh, backup.options.batch_bytes, true)
+        };
+        if self.options.follow == Follow::Updates {
+            return self.read_unless_idle(fresh, read);
+        }
+        // This may pass a snapshot that the next `read_new` must return.
+        self.polling.begin_read();
+        read(self, fresh)
     }
 
     fn behind_newest(&mut self) -> Result<(Cursor, Option<SnapshotInfo>)> {

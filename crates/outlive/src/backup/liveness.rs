@@ -4,6 +4,9 @@
 //! A heartbeat word can stop changing for two reasons: the primary is silent, or the unit's device
 //! is busy and the primary's writes wait in the unit. So while the word is unchanged, the backup
 //! also asks the unit for the primary's [`Pulse`]. Either one is a sign of life.
+//!
+//! An idle standby does not look at each heartbeat. The times in the heartbeats tell it for how
+//! much of its rest the primary was already silent, so it suspects no later for that.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +20,14 @@ use crate::control::Watched;
 /// suspicion costs only a takeover.
 const BLIND_FACTOR: u32 = 5;
 
+/// A heartbeat as it was read.
+#[derive(Clone, Copy)]
+pub(super) struct Beat {
+    pub(super) word: u64,
+    /// Generation and time in nanoseconds from the floor record, if that verifies.
+    pub(super) sent: Option<(u64, u64)>,
+}
+
 /// The signs of life that a backup has seen of its primary.
 pub(super) struct Liveness {
     suspect_after: Duration,
@@ -27,6 +38,12 @@ pub(super) struct Liveness {
     /// be reconnecting.
     grace_until: Instant,
     word: Option<u64>,
+    /// See [`Beat::sent`].
+    sent: Option<(u64, u64)>,
+    /// The last look found a later heartbeat of the same owner.
+    is_beating: bool,
+    /// How long the caller wants to rest between two looks at a primary that is beating.
+    pub(super) rest: Duration,
     /// The generation whose heartbeats are watched. `has_beaten` says whether there was one yet: a
     /// new owner first reads the region and makes it persistent.
     generation: u64,
@@ -57,6 +74,9 @@ impl Liveness {
             incarnation: 0,
             grace_until: now,
             word: None,
+            sent: None,
+            is_beating: false,
+            rest: Duration::ZERO,
             generation: 0,
             has_beaten: false,
             arrivals_while_waiting: 0,
@@ -81,30 +101,72 @@ impl Liveness {
         self.incarnation = incarnation;
     }
 
-    /// The heartbeat word was read.
-    pub(super) fn saw(&mut self, word: u64) {
-        self.saw_at(word, Instant::now());
+    /// Whether reading this heartbeat adds to the primary's silence.
+    pub(super) fn has_seen(&self, beat: Beat) -> bool {
+        self.word == Some(beat.word)
     }
 
-    fn saw_at(&mut self, word: u64, now: Instant) {
-        let since_look = self.last_look.map(|last| now.saturating_duration_since(last));
-        if self.word != Some(word) {
+    /// Whether nothing speaks against the primary so far.
+    pub(super) fn is_calm(&self, known: &Watched) -> bool {
+        self.is_beating && known.owner_lost.is_none() && known.absent.is_none() && !known.closed
+    }
+
+    /// A read of the heartbeat that was `asked` for then has ended `now`.
+    pub(super) fn saw(&mut self, beat: Beat, asked: Instant, now: Instant) {
+        let watched = self.watched(asked, now);
+        let of_one_owner = self
+            .sent
+            .zip(beat.sent)
+            .filter(|(old, new)| old.0 == new.0 && old.1 < new.1);
+        let beaten_for = of_one_owner.map(|(old, new)| Duration::from_nanos(new.1 - old.1));
+        if self.has_seen(beat) {
+            self.silent += watched;
+        } else {
+            // The previous heartbeat was sent before the previous look, so this one is at least so
+            // old. Only the rates of the two clocks matter.
+            let age = beaten_for
+                .filter(|_| self.rests())
+                .map(|time| watched.saturating_sub(time));
+            self.silent = age.unwrap_or_default();
             if self.word.is_some() {
-                self.last_sign = now;
+                self.last_sign = now.checked_sub(self.silent).unwrap_or(now);
                 self.has_beaten = true;
             }
-            self.silent = Duration::ZERO;
             self.pulse = None;
-        } else if let Some(since_look) = since_look {
-            // Silence counts only while the backup itself was polling. A longer gap between two
-            // polls counts as one heartbeat, because the backup may have slept. So if every poll is
-            // late, a silent primary is still suspected, only later.
-            let was_looking = since_look <= self.suspect_after / 2 + self.heartbeat;
-            self.silent += if was_looking { since_look } else { self.heartbeat };
         }
-        self.word = Some(word);
+        self.is_beating = beaten_for.is_some() && !self.has_seen(beat);
+        (self.word, self.sent) = (Some(beat.word), beat.sent);
         self.blind = None;
         self.last_look = Some(now);
+    }
+
+    /// How much of the time since the last look can count as silence. That is only time in which
+    /// the backup itself was polling. A longer gap counts as one heartbeat, because the backup may
+    /// have slept. So if every poll is late, a silent primary is still suspected, only later.
+    fn watched(&self, asked: Instant, now: Instant) -> Duration {
+        let Some(last) = self.last_look else {
+            return Duration::ZERO;
+        };
+        let longest = self.suspect_after / 2 + self.heartbeat;
+        match [now, asked].map(|time| time.saturating_duration_since(last)) {
+            [gap, _] if gap <= longest => gap,
+            // Only the read was slow, as when the mirror has fallen silent with the primary.
+            [_, rested] if rested <= longest && self.rests() => rested,
+            _ => self.heartbeat,
+        }
+    }
+
+    /// Time from the last look to the next one. A rest ends when the first pulse could be due.
+    fn interval(&self) -> Duration {
+        let until_pulse = (self.suspect_after / 2).saturating_sub(self.silent);
+        match self.is_beating {
+            true => self.rest.min(until_pulse).max(self.heartbeat),
+            false => self.heartbeat,
+        }
+    }
+
+    fn rests(&self) -> bool {
+        self.interval() > self.heartbeat
     }
 
     /// Whether to ask the unit for the primary's pulse. This starts early enough to have the pulse
@@ -152,14 +214,11 @@ impl Liveness {
                 "the device cannot read the heartbeat: a silent primary is suspected later than otherwise"
             );
         }
-        let since_look = self
-            .last_look
-            .filter(|_| self.blind.is_some())
-            .map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
-        let was_looking = since_look <= self.suspect_after / 2 + self.heartbeat;
-        let silent = if was_looking { since_look } else { self.heartbeat };
-        self.blind = Some(self.blind.unwrap_or_default() + silent);
-        self.word = None;
+        (self.word, self.sent, self.is_beating) = (None, None, false);
+        self.blind = Some(
+            self.blind
+                .map_or(Duration::ZERO, |blind| blind + self.watched(now, now)),
+        );
         self.silent = Duration::ZERO;
         self.last_look = Some(now);
     }
@@ -177,13 +236,15 @@ impl Liveness {
         let news = known
             .owner_lost
             .is_some_and(|(at, _)| self.last_look.is_none_or(|last| last < at));
-        news || since.is_none_or(|since| since >= self.heartbeat)
+        news || since.is_none_or(|since| since >= self.interval())
     }
 
     /// Time until the next poll is due.
     pub(super) fn next_look(&self) -> Duration {
-        let since = self.last_look.map_or(self.heartbeat, |last| last.elapsed());
-        self.heartbeat.saturating_sub(since).max(Duration::from_millis(1))
+        let since = self.last_look.map_or(Duration::MAX, |last| last.elapsed());
+        self.interval()
+            .saturating_sub(since)
+            .max(Duration::from_millis(1))
     }
 
     /// Decides from the manager's events and the backup's own reads whether the primary is
@@ -256,6 +317,70 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+    const STILL: Beat = Beat { word: 7, sent: None };
+
+    /// Looks whenever that is due at a primary that beats every 20 ms until `last_ms`. Returns the
+    /// looks before that time, and the milliseconds from it to the suspicion.
+    fn watch(rest: Duration, first_look_ms: u32, last_ms: u32) -> (u32, u32) {
+        let mut liveness = Liveness::new(&BackupOptions {
+            suspect_after: 200 * MS,
+            heartbeat: 20 * MS,
+            ..BackupOptions::default()
+        });
+        liveness.rest = rest;
+        let (start, mut at_ms, mut looks) = (Instant::now(), first_look_ms, 0);
+        loop {
+            let (word, now) = (u64::from(at_ms.min(last_ms) / 20), start + at_ms * MS);
+            let sent = Some((1, word * 20_000_000));
+            liveness.saw(Beat { word, sent }, now, now);
+            if liveness.wants_pulse() {
+                liveness.note_pulse(Some(Pulse::default()));
+            }
+            if liveness.suspect(&Watched::default(), true, false).is_some() {
+                return (looks, at_ms - last_ms);
+            }
+            looks += u32::from(at_ms < last_ms);
+            at_ms += u32::try_from(liveness.interval().as_millis()).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_resting_backup_looks_a_fifth_as_often_and_suspects_at_the_same_moment() {
+        for first_look_ms in 0..20 {
+            for last_ms in (2000..2200).step_by(20) {
+                let [awake, resting] =
+                    [Duration::ZERO, 100 * MS].map(|rest| watch(rest, first_look_ms, last_ms));
+                assert_eq!([awake.1, resting.1], [200 + first_look_ms; 2], "{last_ms}");
+                assert!(resting.0 <= awake.0 / 5 + 2, "{resting:?} {awake:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_rest_counts_as_silence_only_if_it_ended_in_time_and_the_clocks_are_comparable() {
+        let silent_ms = |sent, asked_ms: u32, read_ms: u32| {
+            let mut liveness = Liveness::new(&BackupOptions::default());
+            let start = Instant::now();
+            liveness.rest = 250 * MS;
+            for word in [1, 2] {
+                let sent = Some((1, word));
+                liveness.saw(Beat { word, sent }, start, start);
+            }
+            liveness.saw(
+                Beat { word: 3, sent },
+                start + asked_ms * MS,
+                start + read_ms * MS,
+            );
+            liveness.silent.as_millis()
+        };
+        let next = Some((1, 100_000_002));
+        assert_eq!(silent_ms(next, 250, 251), 151);
+        assert_eq!(silent_ms(next, 250, 900), 150, "a slow read");
+        assert_eq!(silent_ms(next, 900, 901), 0, "the backup has slept");
+        assert_eq!(silent_ms(Some((1, 0)), 250, 251), 0, "a clock was set back");
+        assert_eq!(silent_ms(Some((2, 9)), 250, 251), 0, "another owner");
+        assert_eq!(silent_ms(None, 250, 251), 0, "a torn record");
+    }
 
     /// Whether a backup suspects its primary after it has looked at an unchanged heartbeat word,
     /// once after each of these times in milliseconds. It suspects after 200 ms and expects a
@@ -269,10 +394,10 @@ mod tests {
         let mut liveness = Liveness::new(&options);
         liveness.connected(1);
         let mut now = Instant::now();
-        liveness.saw_at(7, now);
+        liveness.saw(STILL, now, now);
         for after_ms in looks {
             now += after_ms * MS;
-            liveness.saw_at(7, now);
+            liveness.saw(STILL, now, now);
         }
         let known = Watched {
             region: Some(Region {
@@ -317,7 +442,7 @@ mod tests {
         };
         let mut now = Instant::now();
         (0..50).zip(after_ms.iter().cycle()).any(|(look, after_ms)| {
-            liveness.saw_at(7, now);
+            liveness.saw(STILL, now, now);
             if liveness.wants_pulse() {
                 liveness.note_pulse(pulse(look));
             }

@@ -8,6 +8,7 @@ mod lineage;
 mod liveness;
 mod marks;
 mod options;
+mod polling;
 mod snapshots;
 mod spare;
 mod takeover;
@@ -19,7 +20,7 @@ pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
 pub use takeover::TakenOver;
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use outlive_layout::{Cursor, Finding, ReadError, ReadOptions, Reader, Reading, View};
 use outlive_proto::v1;
@@ -27,6 +28,7 @@ use outlive_proto::v1;
 use self::connection::Connection;
 use self::lineage::Trail;
 use self::liveness::Liveness;
+use self::polling::Polling;
 use self::spare::Spare;
 use crate::control::{Watch, Watched};
 use crate::link::{Link, LinkError};
@@ -79,8 +81,7 @@ pub struct Backup {
     /// Sets that were read but not returned yet, because one read brought more than a batch.
     ready: VecDeque<Set>,
     spare: Spare,
-    /// When `read_new` last returned.
-    read_at: Instant,
+    polling: Polling,
 }
 
 impl Backup {
@@ -115,7 +116,7 @@ impl Backup {
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),
             spare: Spare::default(),
-            read_at: Instant::now(),
+            polling: Polling::default(),
         })
     }
 
@@ -201,24 +202,8 @@ impl Backup {
     /// [`Error::NoSuchRegion`] if the region was deleted; [`Error::Unreachable`] if the backup
     /// itself cannot read for longer than `retry_for`: then it cannot judge the primary.
     pub fn await_failure(&mut self, timeout: Duration) -> Result<Option<Suspicion>> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            let known = self.known_owner();
-            if known.deleted {
-                return Err(Error::NoSuchRegion {
-                    region: self.name.clone(),
-                });
-            }
-            if self.liveness.wants_look(&known) {
-                self.look()?;
-            }
-            let suspicion = self.liveness.judge(&known);
-            let left = deadline.saturating_duration_since(Instant::now());
-            if suspicion.is_some() || left.is_zero() {
-                return Ok(suspicion);
-            }
-            self.watch.wait(known.events, left.min(self.liveness.next_look()));
-        }
+        self.liveness.rest = Duration::ZERO;
+        self.watch_primary(timeout, false)
     }
 
     /// Like [`await_failure`](Self::await_failure), and returns the generation whose owner has
@@ -381,6 +366,7 @@ impl Backup {
         if reading.cursor.sequence() > self.cursor.as_ref().map_or(0, Cursor::sequence) {
             self.liveness.sign_of_life();
         }
+        self.polling.begin_read();
         self.begin_at(reading.cursor.clone())?;
         if let Some(snapshot) = &reading.snapshot {
             self.snapshot_seen = (snapshot.generation, snapshot.sequence);
@@ -401,23 +387,6 @@ impl Backup {
             return self.watch.now();
         }
         known
-    }
-
-    /// Reads the heartbeat word. Reconnects if the connection is lost; until then nothing is known
-    /// about the primary.
-    fn look(&mut self) -> Result<()> {
-        self.cursor.iter().for_each(|cursor| self.marks.note(cursor));
-        let word = self.connection.heartbeat();
-        self.liveness.connected(self.connection.incarnation_of_primary());
-        match word {
-            Err(Error::Unreadable { .. }) => self.liveness.blind(),
-            word => self.liveness.saw(word?),
-        }
-        if self.liveness.wants_pulse() {
-            let pulse = self.connection.pulse()?;
-            self.liveness.note_pulse(pulse);
-        }
-        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ use outlive_layout::checksum::Checksum;
 use outlive_layout::{Batch, Cursor, Reader};
 
 /// Offset and length of some bytes.
-type Range = (u64, u32);
+pub(super) type Range = (u64, u32);
 
 /// What a reader reads first.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +42,10 @@ impl FirstReads {
             reads: reads.into_iter().filter_map(range).collect(),
             blank: range(blank),
         }
+    }
+
+    pub(super) fn of(reads: Vec<Range>) -> Self {
+        Self { reads, blank: None }
     }
 
     /// Makes the reads, if there are any. A range that the unit refuses is left out: a later read
@@ -99,12 +103,22 @@ impl ReadAhead {
         })
     }
 
+    /// These bytes, if they were read.
+    pub(crate) fn bytes(&self, offset: u64, len: usize) -> Option<&[u8]> {
+        self.pieces.iter().find_map(|(start, bytes)| {
+            let from = usize::try_from(offset.checked_sub(*start)?).ok()?;
+            bytes.get(from..)?.get(..len)
+        })
+    }
+
+    /// Whether the unit has answered so many reads.
+    pub(super) fn has_pieces(&self, count: usize) -> bool {
+        self.pieces.len() == count
+    }
+
     /// Copies these bytes, if they were read.
     pub(crate) fn read(&self, offset: u64, into: &mut [u8]) -> bool {
-        let found = self.pieces.iter().find_map(|(start, bytes)| {
-            let from = usize::try_from(offset.checked_sub(*start)?).ok()?;
-            bytes.get(from..)?.get(..into.len())
-        });
+        let found = self.bytes(offset, into.len());
         if let Some(found) = found {
             into.copy_from_slice(found);
         }

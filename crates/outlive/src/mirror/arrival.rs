@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive_fabric::{AccessInfo, Endpoint, ExposedPart, FabricError, Outcome, Refusal};
+use outlive_fabric::{AccessInfo, Completion, Endpoint, ExposedPart, FabricError, Outcome, Refusal};
 use outlive_layout::heartbeat::{FLOOR_BYTES, floor_offset};
 use outlive_layout::reader::Progress;
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
@@ -34,6 +34,8 @@ pub(super) struct Arrival {
     pub(super) progress: Option<Progress>,
     /// When the outstanding read of the view was posted, if there is one.
     asked: Option<Instant>,
+    /// The answers to it so far, one for each of the [`records`].
+    answers: Vec<Completion>,
     /// The shortest time that reading the view has taken.
     pub(super) round_trip: Duration,
     /// The bytes that were prefetched from a mirror.
@@ -139,6 +141,7 @@ impl Arrival {
             floor,
             progress: None,
             asked: None,
+            answers: Vec::new(),
             round_trip: begun.elapsed(),
             ahead,
             address: opened.data_address,
@@ -161,6 +164,7 @@ impl Arrival {
             floor: None,
             progress: None,
             asked: None,
+            answers: Vec::new(),
             round_trip,
             ahead: None,
         }
@@ -207,25 +211,27 @@ impl Arrival {
     /// Rereads the member's view, and waits for at most `patience`. Returns whether it has arrived.
     /// Only one such read is outstanding at a time, so nothing piles up for a silent member.
     pub(super) fn ask_for_view(&mut self, patience: Duration) -> Result<bool, LinkError> {
-        let mut answers = Vec::new();
         if self.endpoint.outstanding() > 0 {
-            self.endpoint.wait(&mut answers, patience)?;
+            self.endpoint.wait(&mut self.answers, patience)?;
         }
         if self.endpoint.outstanding() > 0 {
             return Ok(false);
         }
-        let Some((asked, answer)) = self.asked.take().zip(answers.pop()) else {
-            let len = u32::try_from(records_len(self.role)).expect("two blocks");
-            self.endpoint.post_read(self.data.key, VIEW_OFFSETS[0], len)?;
+        let answers = std::mem::take(&mut self.answers);
+        let Some(asked) = self.asked.take().filter(|_| !answers.is_empty()) else {
+            for (offset, len) in records(self.role) {
+                let len = u32::try_from(len).expect("less than a block");
+                self.endpoint.post_read(self.data.key, offset, len)?;
+            }
             self.endpoint.flush()?;
             self.asked = Some(Instant::now());
             return Ok(false);
         };
         self.round_trip = self.round_trip.min(asked.elapsed());
         self.progress = None;
-        (self.views, self.floor) = match &answer.result {
-            Ok(Outcome::Read(bytes)) => decode_records(&self.data, self.role, bytes),
-            _ => read_records(&mut *self.endpoint, &self.data, self.role)?,
+        (self.views, self.floor) = match assemble(self.role, answers) {
+            Some(bytes) => decode_records(&self.data, self.role, &bytes),
+            None => read_records(&mut *self.endpoint, &self.data, self.role)?,
         };
         Ok(true)
     }
@@ -269,6 +275,25 @@ pub(super) fn member_role(role: v1::MemberRole) -> MemberRole {
 /// Both copies of a member's view, and its floor record.
 type Records = ([Option<View>; 2], Option<FloorRecord>);
 
+/// Offset and length of each of the [`Records`].
+fn records(role: MemberRole) -> [(u64, usize); 3] {
+    let [first, second] = VIEW_OFFSETS.map(|offset| (offset, VIEW_BYTES));
+    [first, second, (floor_offset(role), FLOOR_BYTES)]
+}
+
+/// Puts the [`records`] where one long read would have them. `None` if the unit refused one.
+fn assemble(role: MemberRole, mut answers: Vec<Completion>) -> Option<Vec<u8>> {
+    answers.sort_unstable_by_key(|answer| answer.op);
+    let (mut answers, mut bytes) = (answers.into_iter(), vec![0; records_len(role)]);
+    for (offset, len) in records(role) {
+        match answers.next()?.result {
+            Ok(Outcome::Read(record)) => bytes[index_of(offset)..][..len].copy_from_slice(record.get(..len)?),
+            _ => return None,
+        }
+    }
+    Some(bytes)
+}
+
 /// Bytes from the first copy of the view to the end of the last of the [`Records`].
 fn records_len(role: MemberRole) -> usize {
     BOTH_VIEWS_BYTES.max(index_of(floor_offset(role)) + FLOOR_BYTES)
@@ -292,8 +317,7 @@ fn read_records(
     // All in one read, if the device can read what lies between them.
     let mut bytes = vec![0; records_len(role)];
     if !read(VIEW_OFFSETS[0], &mut bytes)? {
-        let views = VIEW_OFFSETS.map(|offset| (offset, VIEW_BYTES));
-        for (offset, len) in views.into_iter().chain([(floor_offset(role), FLOOR_BYTES)]) {
+        for (offset, len) in records(role) {
             let record = &mut bytes[index_of(offset)..][..len];
             if !read(offset, record)? {
                 record.fill(0);

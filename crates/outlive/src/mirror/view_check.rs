@@ -98,7 +98,17 @@ impl ViewCheck {
         let mut views = copies
             .into_iter()
             .filter_map(|copy| View::decode(self.region, copy));
-        views.all(|view| view.order() <= self.view.order())
+        views.all(|view| self.knows(view.order()))
+    }
+
+    /// Whether a view of this order is no newer than the one by which the unit was chosen.
+    pub(crate) fn knows(&self, order: (u64, u64)) -> bool {
+        order <= self.view.order()
+    }
+
+    /// Whether a member of the region is not connected, or has long been silent.
+    pub(crate) fn misses_member(&self) -> bool {
+        self.answering().count() < self.view.members.len()
     }
 
     /// Asks the other members for their views, since an owner that has dropped the unit which is

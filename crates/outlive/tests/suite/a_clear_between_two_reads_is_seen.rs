@@ -33,7 +33,7 @@ fn whichever_two_reads_they_are() {
     let server = Server::in_memory("16MiB");
     let (follower, interruption) = Interrupted::session(&server);
     let mut reached = 0;
-    for read in 1..12 {
+    for read in 1..20 {
         let region = format!("r{read}");
         let (_, primary) = primary_of(&server, &region);
         let primary = Arc::new(primary);
