@@ -88,6 +88,15 @@ pub(super) const TESTS: &[Test] = &[
         short: true,
     },
     Test {
+        name: "bench-by-rdma",
+        proves: "bench finds the adapter and compares with raw verbs, never over TCP, and status shows each member's transport",
+        net: Net::Rxe,
+        dax: Dax::Device,
+        programs: &[OUTLIVE],
+        steps: Steps::Guest(". testing/vm/bench.sh"),
+        short: false,
+    },
+    Test {
         name: "fence-by-rdma",
         proves: "nothing lands of a primary that writes by RDMA without a pause once it was taken over from, and it is told",
         net: Net::Rxe,

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use outlive::Rdma;
 use outlive_server::daemon::process;
 use serde_json::{Value, json};
 
@@ -75,7 +76,11 @@ impl Bench {
             &self.groups
         };
         let folder = self.folder.clone().unwrap_or_else(std::env::temp_dir);
-        let rig = Rig::new(self.effort(), named(invocation)?, &folder, &interrupt)?;
+        let rdma = match invocation.rdma {
+            Rdma::Auto if self.groups.contains(&Group::Rdma) => Rdma::Require,
+            chosen => chosen,
+        };
+        let rig = Rig::new(self.effort(), rdma, named(invocation)?, &folder, &interrupt)?;
         let (rows, failed) = bench::measure(groups, &rig);
         drop(rig);
         let values: Vec<Value> = rows.iter().map(Row::json).collect();

@@ -63,6 +63,8 @@ fn every_group_gives_whole_rows_and_nothing_stays_behind() {
     let rows: Vec<Value> = serde_json::from_slice(&output.stdout).expect("one array");
     let mut groups: Vec<&str> = rows.iter().map(|row| row["group"].as_str().unwrap()).collect();
     groups.dedup();
+    // That group depends on the host's adapter, and has no rows without one.
+    groups.retain(|group| *group != "rdma" || !outlive_fabric::verbs::has_adapter());
     assert_eq!(groups, GROUPS);
     for row in &rows {
         let case = row["case"].as_str().unwrap();

@@ -1,7 +1,9 @@
 //! The messages on a host without RDMA adapters. `cargo xtask vm` tests the rest with an adapter.
 
-use crate::support::World;
+use crate::support::site::eventually;
+use crate::support::{Process, World};
 use outlive_fabric::verbs::has_adapter;
+use serde_json::json;
 
 #[test]
 fn rdma_that_was_asked_for_and_cannot_be_had_is_an_error_that_says_why() {
@@ -42,6 +44,27 @@ fn a_client_that_wants_rdma_from_a_unit_without_is_told() {
     let status = world.json(&["status"]);
     assert!(status[0]["units"][0]["rdma"]["binding"].is_null());
     assert!(status[0]["units"][0]["rdma"]["reason"].is_string());
+}
+
+#[test]
+fn without_an_adapter_members_show_tcp_and_the_benchmark_measures_nothing() {
+    if has_adapter() {
+        println!("SKIPPED: this host has an RDMA adapter");
+        return;
+    }
+    let world = World::with_media("128MiB");
+    let _serve = world.serve();
+    let member = Process::start(world.member("32MiB"));
+    member.await_role("primary");
+    let tcp = json!([{"kind": "tcp", "fallback": null, "units": []}]);
+    eventually(|| world.json(&["status"])[0]["pairs"][0]["members"][0]["transports"] == tcp);
+    let text = world.run(&["status", "cache"]).text();
+    assert!(text.contains(" TCP") && !text.contains("RDMA"), "{text}");
+
+    let bench = world.command(["bench", "rdma", "--json"]).output().unwrap();
+    let said = String::from_utf8_lossy(&bench.stderr);
+    assert!(said.contains("rdma: this host has no RDMA adapter"), "{said}");
+    assert_eq!((bench.status.code(), &bench.stdout[..]), (Some(1), &b"[]\n"[..]));
 }
 
 #[test]

@@ -13,6 +13,7 @@
 
 mod adapter_side;
 mod attachment;
+mod baseline;
 mod connect;
 mod endpoint;
 mod lending;
@@ -25,6 +26,7 @@ mod target;
 mod totals;
 
 pub(crate) use adapter_side::AdapterSide;
+pub use baseline::{Baseline, adapter_at};
 pub use connect::Unattached;
 pub use endpoint::{Counts, VerbsEndpoint};
 pub use lending::{Block, Buffer, Lender, Obstacle, Registered, SpareBlocks, obstacle};

@@ -1,9 +1,11 @@
 //! On the unit's host, writes and long reads take a shorter way. The unit's counters show that they
 //! pass none of its code.
 
-use outlive::{Error, OpenOptions, Primary, RegionSpec, Session, TakeoverOptions};
+use outlive::{
+    Error, MemberReport, OpenOptions, Primary, RegionSpec, Role, Session, TakeoverOptions, TransportKind,
+};
 
-use crate::support::{Server, primary_of};
+use crate::support::{Server, eventually, primary_of};
 
 fn commit_each(primary: &Primary, count: u32) {
     for number in 0..count {
@@ -36,6 +38,40 @@ fn commits_pass_the_unit_by_and_a_successor_has_them_all() {
     let sets = without_sharing(&server).backup("r").unwrap().read_all().unwrap();
     assert_eq!(sets.snapshot.unwrap().bytes, vec![7; 100_000]);
     assert_eq!(sets.updates.len(), 1100);
+}
+
+#[test]
+fn the_status_shows_the_transport_that_a_member_uses_now() {
+    let server = Server::in_memory("16MiB,shared");
+    let shown = |session: &Session| -> Vec<TransportKind> {
+        let report = MemberReport {
+            pair: "r".to_owned(),
+            id: vec![1; 16],
+            address: "a:1".to_owned(),
+            role: Role::Backup,
+            generation: 1,
+            sequence: 0,
+            state_bytes: 0,
+            max_state_bytes: 0,
+            journal_used_bytes: 0,
+            journal_capacity_bytes: 0,
+            takeover: None,
+            leaving: false,
+        };
+        session.report_member(&report).unwrap();
+        let member = session.status().unwrap().pairs.remove(0).members.remove(0);
+        member.transports.iter().map(|it| it.kind).collect()
+    };
+    let (session, primary) = primary_of(&server, "r");
+    commit_each(&primary, 100);
+    assert_eq!(shown(&session), [TransportKind::SharedMemory]);
+
+    let (other, _of_another_region) = primary_of(&server, "s");
+    assert!(shown(&other).is_empty());
+    let backup = other.backup("r").unwrap();
+    assert_eq!(shown(&other), [TransportKind::Tcp]);
+    drop(backup);
+    eventually(|| shown(&other).is_empty().then_some(()));
 }
 
 #[test]

@@ -3,18 +3,18 @@
 
 use std::time::Instant;
 
-use outlive::Level;
+use outlive::{Level, Primary};
 use outlive_fabric::tcp::frame::ANSWER_HEADER_BYTES;
 use outlive_harness::{Row, Samples, Target, Unit};
 
 use super::peer::Contact;
-use super::race::{Baseline, Case};
+use super::race::{Baseline, Case, Round};
 use super::raw::{AROUND_SET_BYTES, Exchange, SetWriter};
 use super::rig::{Rig, Unit as MeasuredUnit, make_room, write_first_lap};
 use crate::failure::Failure;
 use crate::output::size;
 
-const PAYLOADS_BYTES: [usize; 3] = [8, 64, 4096];
+pub(super) const PAYLOADS_BYTES: [usize; 3] = [8, 64, 4096];
 const TARGET: Target = Target::Times {
     p50: 1.15,
     p99: Some(1.5),
@@ -73,21 +73,18 @@ fn on(rig: &Rig<'_>, unit: &MeasuredUnit, way: Way, rows: &mut Vec<Row>) -> Resu
             name: format!("{} {name}", size(payload_bytes as u64)),
             unit: Unit::Microseconds,
         };
-        rows.extend(case.race(
-            rig,
-            rounds,
-            Box::new(|samples| {
-                make_room(
-                    &primary,
-                    (WAKE_UPS + commits) * (AROUND_SET_BYTES + payload_bytes),
-                )?;
-                time_each(commits, samples, || Ok(primary.append(&payload)?.wait()?))
-            }),
-            baselines,
-        )?);
+        rows.extend(case.race(rig, rounds, commits_of(&primary, &payload, commits), baselines)?);
     }
     primary.close()?;
     Ok(())
+}
+
+/// A round of so many commits, one after the other.
+pub(super) fn commits_of<'a>(primary: &'a Primary, payload: &'a [u8], commits: usize) -> Round<'a> {
+    Box::new(move |samples| {
+        make_room(primary, (WAKE_UPS + commits) * (AROUND_SET_BYTES + payload.len()))?;
+        time_each(commits, samples, || Ok(primary.append(payload)?.wait()?))
+    })
 }
 
 /// Raw TCP where the sender sums each set, and the peer stores it in a memory like the journal.
@@ -107,7 +104,7 @@ fn stored_raw<'a>(
 }
 
 /// Records the time of so many commits, after the wake-ups.
-fn time_each<T>(
+pub(super) fn time_each<T>(
     commits: usize,
     samples: &mut Samples,
     mut commit: impl FnMut() -> Result<T, Failure>,

@@ -23,6 +23,7 @@ mod pipelined;
 mod plot;
 mod race;
 mod raw;
+mod rdma;
 mod rig;
 mod scale;
 mod snapshot;
@@ -57,6 +58,8 @@ pub(crate) enum Group {
     Snapshot,
     /// Loading it again
     Restore,
+    /// A commit and a save by RDMA, against raw verbs; needs an adapter
+    Rdma,
     /// Saving a state of which a hundredth has changed
     Delta,
     /// Commits and takeovers of a heap
@@ -92,6 +95,7 @@ impl Group {
             Self::PersistentWriters => writers::measure(rig, rows),
             Self::Snapshot => snapshot::save(rig, rows),
             Self::Restore => snapshot::restore(rig, rows),
+            Self::Rdma => rdma::measure(rig, rows),
             Self::Delta => delta::measure(rig, rows),
             Self::Heap => heap::measure(rig, rows),
             Self::Backups => backups::measure(rig, rows),

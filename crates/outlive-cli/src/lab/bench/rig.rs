@@ -3,14 +3,14 @@
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use outlive::{AccessRight, Context, IssueOptions, Level, OpenOptions, Primary, RegionSpec, Session};
+use outlive::{AccessRight, Context, IssueOptions, Level, OpenOptions, Primary, Rdma, RegionSpec, Session};
 use outlive_harness::Samples;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tempfile::TempDir;
@@ -51,6 +51,8 @@ pub(crate) struct Named {
 /// Everything that a group needs to measure.
 pub(crate) struct Rig<'a> {
     pub(super) effort: Effort,
+    /// Whether the group `rdma` may be left out.
+    pub(super) rdma: Rdma,
     pub(super) interrupt: &'a Interrupt,
     /// An existing unit to measure. Without one, each group starts its own.
     named: Option<Named>,
@@ -62,7 +64,7 @@ pub(crate) struct Rig<'a> {
 /// A unit to measure.
 pub(super) struct Unit {
     pub(super) session: Session,
-    context: PathBuf,
+    pub(super) context: PathBuf,
     /// Its process, if the benchmark started it.
     started: Option<ServerProcess>,
 }
@@ -89,6 +91,7 @@ impl<'a> Rig<'a> {
     /// because no process answers raw TCP at the other end of that unit's network.
     pub(crate) fn new(
         effort: Effort,
+        rdma: Rdma,
         named: Option<Named>,
         folder: &Path,
         interrupt: &'a Interrupt,
@@ -97,6 +100,7 @@ impl<'a> Rig<'a> {
             .map_err(|error| Failure::file("make a folder in", folder, &error))?;
         let mut rig = Self {
             effort,
+            rdma,
             interrupt,
             named,
             folder: made,
@@ -180,6 +184,30 @@ impl<'a> Rig<'a> {
             media
         };
         self.unit(media, bytes)
+    }
+
+    /// As [`unit_on_memory`](Self::unit_on_memory), with a session that connects by RDMA or not at
+    /// all. A new unit listens at the address that `adapter` returns.
+    pub(super) fn unit_by_rdma(
+        &self,
+        bytes: u64,
+        adapter: impl FnOnce() -> Result<IpAddr, Failure>,
+    ) -> Result<Unit, Failure> {
+        let (context, started) = match &self.named {
+            Some(named) => (named.context.clone(), None),
+            None => {
+                let media = format!("memory:size={}", size_with_catalog(bytes)).into();
+                let (more, folder) = (["--rdma".into(), "on".into()], self.new_folder()?);
+                let server = ServerProcess::start(media, adapter()?, more, &folder, self.interrupt)?;
+                (server.context.clone(), Some(server))
+            }
+        };
+        let session = Session::connect(&Context::load(&context)?.with_rdma(Rdma::Require))?;
+        Ok(Unit {
+            session,
+            context,
+            started,
+        })
     }
 
     /// Three units in memory, of which two have `bytes` for regions each.

@@ -113,6 +113,10 @@ impl Queue {
         Err(last("no queue pair"))
     }
 
+    pub(crate) fn domain(&self) -> &Arc<Domain> {
+        &self.domain
+    }
+
     pub(crate) fn id(&self) -> &Id {
         &self.id
     }
