@@ -118,6 +118,16 @@ fn mistakes_get_their_codes() {
 }
 
 #[test]
+fn the_environment_chooses_rdma() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/opens.c");
+    for (choice, expected) in [("maybe", "auto, on or off"), ("off", "opened"), ("on", "RDMA")] {
+        let said = bench.run(&format!("OUTLIVE_RDMA={choice} ./program {choice}"));
+        assert!(said.contains(expected), "{choice}: {said}");
+    }
+}
+
+#[test]
 fn no_trap_loses_a_write() {
     let bench = Bench::new();
     bench.compile("tests/programs/traps.c");

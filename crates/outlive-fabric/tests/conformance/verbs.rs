@@ -4,14 +4,16 @@
 use std::io::IoSlice;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use outlive_fabric::conformance::{Harness, Line, Settings, Unable};
 use outlive_fabric::tcp::handshake::messages::Reply;
 use outlive_fabric::tcp::{ConnectOptions, Limits, Listener, connect};
 use outlive_fabric::testing::{KEY, Memory, TestTarget, noise, raw};
-use outlive_fabric::verbs::{Adapters, VerbsEndpoint};
+use outlive_fabric::verbs::{Adapters, Lender, VerbsEndpoint};
 use outlive_fabric::{Admission, Endpoint, FabricError, Rights, Ticket};
 
 /// The environment variable with the address of this host's adapter. Without it, the provider is
@@ -143,4 +145,69 @@ fn a_region_that_needs_too_many_windows_says_so() {
         matches!(&refused, Some(FabricError::Adapter(why)) if why.to_string().contains("memory windows")),
         "{refused:?}"
     );
+}
+
+fn post_lent(endpoint: &mut VerbsEndpoint, lender: &mut Lender, state: &Bytes, range: Range<usize>) {
+    let parts = [IoSlice::new(&state[range.clone()])];
+    let posted = endpoint.post_write_from(KEY, range.start as u64, &parts, lender.lend([(state, range)]));
+    posted.expect("posted");
+}
+
+fn await_all(endpoint: &mut VerbsEndpoint) {
+    let mut completions = Vec::new();
+    while endpoint.outstanding() > 0 {
+        endpoint
+            .wait(&mut completions, Duration::from_secs(1))
+            .expect("the connection lives");
+    }
+    assert!(completions.iter().all(|completion| completion.result.is_ok()));
+}
+
+#[test]
+fn lent_memory_crosses_segments_and_windows_both_ways() {
+    let Some((target, verbs)) = served(9 << 20) else {
+        return;
+    };
+    let mut endpoint = verbs.connect(&target.issue(Rights::ReadWrite)).expect("admitted");
+    assert!(endpoint.borrows());
+    let (state, mut lender) = (Bytes::from(noise(2, 9_000_000)), Lender::default());
+    for at in (0..state.len()).step_by(1_000_000) {
+        post_lent(&mut endpoint, &mut lender, &state, at..at + 1_000_000);
+    }
+    drop(lender);
+    await_all(&mut endpoint);
+    assert!(state.is_unique() && target.memory().placed().starts_with(&state));
+
+    let (mut found, mut shown) = (vec![0; state.len() - 7], Vec::new());
+    let read = endpoint.read(KEY, 7, &mut found, &mut |bytes| shown.extend_from_slice(bytes));
+    assert!(matches!(read, Ok(Ok(()))) && found == state[7..] && shown == found);
+    let beyond = endpoint.read(KEY, 1 << 20, &mut found, &mut |_| {});
+    assert!(matches!(beyond, Ok(Err(_))));
+    verbs.shut_down();
+    assert!(endpoint.read(KEY, 0, &mut found, &mut |_| {}).is_err());
+}
+
+#[test]
+fn a_loan_ends_by_a_copy_or_with_the_connection() {
+    let Some((target, verbs)) = served(2 << 20) else {
+        return;
+    };
+    let mut endpoint = verbs.connect(&target.issue(Rights::ReadWrite)).expect("admitted");
+    endpoint.keep_unsent();
+    let state = Bytes::from(noise(3, 2 << 20));
+    // These overfill the staging memory, so the adapter does not get the write yet.
+    for _ in 0..3 {
+        endpoint.post_checksum(KEY, 0, 1 << 20).expect("posted");
+    }
+    for is_held in [true, false] {
+        post_lent(&mut endpoint, &mut Lender::default(), &state, 0..100_000);
+        assert!(!state.is_unique());
+        assert_eq!(endpoint.end_loans().is_ok(), is_held);
+        assert!(state.is_unique());
+        if is_held {
+            await_all(&mut endpoint);
+            assert!(target.memory().placed().starts_with(&state[..100_000]));
+        }
+    }
+    assert!(endpoint.poll(&mut Vec::new()).is_err());
 }

@@ -3,6 +3,7 @@
 mod deafness;
 mod joining;
 mod keeping;
+mod lending;
 mod silence;
 
 use std::io::IoSlice;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use outlive_fabric::tcp::{self, ConnectOptions, TcpEndpoint};
 use outlive_fabric::testing::{Interpose, Interposed, TestTarget};
+use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{Completion, Endpoint, FabricError, Ticket};
 
 use super::Unit;
@@ -52,11 +53,15 @@ impl Drop for Paused {
     }
 }
 
-struct Ear(String);
+struct Ear {
+    address: String,
+    /// Held as by an adapter, until the unit has answered.
+    borrowed: Vec<Buffer>,
+}
 
 impl Ear {
     fn hears(&self) -> bool {
-        !UNHEARD.lock().unwrap().contains(&self.0)
+        !UNHEARD.lock().unwrap().contains(&self.address)
     }
 
     fn await_hearing(&self) {
@@ -67,9 +72,24 @@ impl Ear {
 }
 
 impl Interpose<TcpEndpoint> for Ear {
+    fn lend(&mut self, buffers: &[Buffer]) {
+        self.borrowed.extend_from_slice(buffers);
+    }
+
+    fn end_loans(&mut self, _: &mut TcpEndpoint) -> Result<(), FabricError> {
+        match self.borrowed.is_empty() {
+            true => Ok(()),
+            false => Err(FabricError::Lost(std::io::Error::other("it is still sending"))),
+        }
+    }
+
     fn poll(&mut self, inner: &mut TcpEndpoint, into: &mut Vec<Completion>) -> Result<usize, FabricError> {
         match self.hears() {
-            true => inner.poll(into),
+            true => inner.poll(into).inspect(|count| {
+                if *count > 0 {
+                    self.borrowed.clear();
+                }
+            }),
             false => inner.flush().map(|()| 0),
         }
     }
@@ -99,7 +119,10 @@ pub(super) fn connect(
     ticket: &Ticket,
     options: &ConnectOptions,
 ) -> Result<Box<dyn Endpoint>, FabricError> {
-    let hooks = Ear(address.to_owned());
+    let hooks = Ear {
+        address: address.to_owned(),
+        borrowed: Vec::new(),
+    };
     hooks.await_hearing();
     let inner = Box::new(tcp::connect(address, ticket, options)?);
     Ok(Box::new(Interposed { hooks, inner }))
