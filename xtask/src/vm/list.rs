@@ -134,12 +134,21 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test {
         name: "counts-by-rdma",
-        proves: "a small commit is one inline post, and reads no socket",
+        proves: "a small commit is one inline post, and reads no socket; lent memory arrives, and is given back",
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[test("outlive-fabric", "conformance")],
         steps: Steps::Guest("OUTLIVE_RDMA_ADDRESS=10.1.1.1 $conformance verbs::"),
         short: true,
+    },
+    Test {
+        name: "copies-by-rdma",
+        proves: "sets, snapshots and heaps reach all mirrors without a copy for the adapter, or else through the ring",
+        net: Net::Rxe,
+        dax: Dax::Device,
+        programs: &[OUTLIVE, test("outlive-heap", "rdma")],
+        steps: Steps::Guest(". testing/vm/copies.sh"),
+        short: false,
     },
     Test {
         name: "conformance-verbs",
