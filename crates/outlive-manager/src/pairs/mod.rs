@@ -27,6 +27,7 @@ mod jobs;
 pub(crate) mod lines;
 mod member;
 mod orders;
+mod rest;
 mod succession;
 
 /// Concurrent long polls of one member: the one that waits, one that a lost connection left behind,
@@ -106,8 +107,9 @@ impl Pairs {
         let wait = Duration::from_millis(request.wait_ms).min(limits::MEMBER_WAIT);
         let name = request.pair.clone();
         if request.asks {
-            let id = request.member.map(|member| member.id).unwrap_or_default();
-            return Ok(self.answer(&name, &id));
+            let member = request.member.unwrap_or_default();
+            self.watch_orders(&name, &member, wait).await;
+            return Ok(self.answer(&name, &member.id));
         }
         let until = Instant::now() + wait;
         let Some(Reporter { id, changed }) = self.record(request, self.lines.of(source))? else {
@@ -243,6 +245,7 @@ impl Pairs {
             reported_at: Instant::now(),
             heard: Instant::now(),
             polls: 0,
+            rests: false,
             line,
             has_stopped: request.leaving,
         });
@@ -297,6 +300,7 @@ impl Pair {
             let (polls, first_heard) = (member.polls, member.first_heard);
             *member = Member {
                 polls,
+                rests: member.rests,
                 first_heard,
                 ..new
             };

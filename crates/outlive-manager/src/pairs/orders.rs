@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::member::PRESENT;
+use super::rest::REST_MS;
 use super::{Member, Pair, Pairs, age, forget_ended, invalid};
 use crate::limits;
 
@@ -244,6 +245,7 @@ impl Pairs {
         let pair = pairs.get_mut(name).ok_or_else(|| unknown(name))?;
         if let (PairOrder::Pause, false) | (PairOrder::Resume, true) = (order, pair.is_paused()) {
             pair.pause = pair.pause.wrapping_add(1);
+            pair.changed.notify_waiters();
         }
         Ok(addresses(pair.living()))
     }
@@ -338,7 +340,9 @@ impl Pair {
             Some(Asking::Stop) => {
                 orders.stop = !me.is(Role::Primary) || others.all(|other| other.is(Role::Primary))
             }
-            None => {}
+            // A delay ends when a fitter backup falls silent, which notifies nobody.
+            None if orders.takeover_delay_ms > 0 => {}
+            None => orders.rest_ms = REST_MS,
         }
         orders
     }

@@ -627,3 +627,35 @@ async fn a_stop_tells_a_killed_member_from_one_whose_connection_has_timed_out() 
     let stopped = pairs.direct("p", PairOrder::Stop, Duration::ZERO).await;
     assert_eq!(stopped.unwrap().silent, ["member-2"]);
 }
+
+/// Returns how long the manager lets the primary of [`pair`] watch its orders.
+async fn watch_orders(pairs: &Pairs) -> Duration {
+    let (mut watch, begun) = (report(1, Role::Primary, 4, 10_000), Instant::now());
+    watch.asks = true;
+    pairs.report(watch, None).await.unwrap();
+    begun.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resting_member_is_woken_for_each_order() {
+    for order in [PairOrder::Pause, PairOrder::Stop] {
+        let pairs = pair().await;
+        let (watched, _) = tokio::join!(watch_orders(&pairs), pairs.direct("p", order, PRESENT));
+        assert!((limits::MEMBERS_REPORT..PRESENT).contains(&watched), "{order:?}");
+    }
+    let pairs = pair().await;
+    let (watched, _) = tokio::join!(watch_orders(&pairs), pairs.switchover("p", "", PRESENT));
+    assert_eq!(watched, Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rest_is_no_silence_and_a_watch_is_no_sign_of_life() {
+    let pairs = pair().await;
+    let look = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let members = pairs.status(|_| true).remove(0).members;
+        assert_eq!(members[1].silent_ms - members[0].silent_ms, rest::REST_MS);
+    };
+    tokio::join!(watch_orders(&pairs), look);
+    assert!(pairs.status(|_| true)[0].members.is_empty());
+}

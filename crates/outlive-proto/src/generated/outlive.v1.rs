@@ -1942,8 +1942,9 @@ pub struct ReportMemberRequest {
     /// immediately.
     #[prost(uint64, tag = "5")]
     pub wait_ms: u64,
-    /// Record nothing, and only return what the other members have. Of the report, only `pair` and
-    /// `member.id` are used.
+    /// Record nothing, and only return what the other members have. Of the report, only `pair`,
+    /// `member.id` and `member.pause` are used. With `wait_ms`, the answer comes when the member has
+    /// a reason to report.
     #[prost(bool, tag = "6")]
     pub asks: bool,
 }
@@ -1992,6 +1993,11 @@ pub struct ReportMemberResponse {
     /// How many other members follow as backups, and are not stuck.
     #[prost(uint32, optional, tag = "13")]
     pub backups: ::core::option::Option<u32>,
+    /// How much longer than usual the member may wait before it repeats an unchanged report, while it
+    /// watches its orders with `asks` and `wait_ms`. 0: orders are under way, or the manager is of an
+    /// earlier release.
+    #[prost(uint64, tag = "14")]
+    pub rest_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverRequest {

@@ -6,6 +6,7 @@
 mod archive_report;
 mod console_link;
 mod managers;
+mod orders;
 mod renewal;
 mod retry;
 mod site_backup;
@@ -13,6 +14,7 @@ mod takeover_report;
 mod watch;
 
 pub(crate) use managers::learn_managers;
+pub(crate) use orders::OrderWatch;
 pub(crate) use renewal::authority_marks;
 pub(crate) use retry::{Answer, Backoff, UNIT_OF_MANAGER};
 pub(crate) use watch::{StandbyReader, Watch, Watched};
@@ -34,6 +36,7 @@ use outlive_proto::v1::takeovers_client::TakeoversClient;
 use outlive_proto::v1::units_client::UnitsClient;
 use outlive_proto::v1::{Successor, WatchRegionRequest};
 use tokio::runtime::{Handle, Runtime};
+use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Response, Status};
 use tower::service_fn;
@@ -71,6 +74,8 @@ pub(crate) struct Control {
     address: String,
     /// The manager or its authorities have changed, so the context file may need a renewal.
     renewal_due: Arc<AtomicBool>,
+    /// A permit for each further [`OrderWatch`].
+    order_watches: Arc<Semaphore>,
 }
 
 impl Control {
@@ -115,6 +120,7 @@ impl Control {
             transport,
             address: address.to_owned(),
             renewal_due: Arc::default(),
+            order_watches: Arc::new(Semaphore::new(orders::WATCHES)),
         })
     }
 

@@ -51,6 +51,7 @@
 mod handle;
 mod permission;
 mod reporter;
+mod rest;
 mod standing;
 
 pub use handle::Membership;

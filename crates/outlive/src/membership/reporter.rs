@@ -4,10 +4,12 @@ use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
 use super::handle::{Membership, Phase};
+use super::rest::Rest;
 use super::standing::{Member, Profile, Standing};
-use crate::{Error, MemberNotes, MemberReport, MemberState, Role, Session, TakeoverView};
+use crate::{Error, MemberNotes, MemberOrders, MemberReport, MemberState, Role, Session, TakeoverView};
 
-/// Bounds how old the output of `status` is, and how long a switchover waits to begin.
+/// Bounds how old the output of `status` is, and how long a switchover waits to begin. An idle
+/// member looks for news as often, but may [leave the report out](Rest).
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 /// How long a leaving process waits for its last report. The manager also notices a silent member.
 const LAST_REPORT: Duration = Duration::from_millis(500);
@@ -33,6 +35,7 @@ impl Reporter {
             membership: membership.clone(),
             member: Box::new(member),
             served: None,
+            rest: Rest::default(),
         };
         let thread = thread::Builder::new().name("outlive-member".to_owned());
         thread.spawn(move || reporting.run())?;
@@ -60,13 +63,16 @@ struct Reporting {
     member: Box<dyn Member>,
     /// When the process last reported that it serves.
     served: Option<Instant>,
+    rest: Rest,
 }
 
 impl Reporting {
     fn run(mut self) {
         let failure = loop {
             let mut state = self.membership.wait(REPORT_EVERY, |state| state.is_due);
-            state.is_due = false;
+            if mem::take(&mut state.is_due) {
+                self.rest.allow(Duration::ZERO);
+            }
             if let Phase::Leaving(failure) = &mut state.phase {
                 break mem::take(failure);
             }
@@ -98,9 +104,20 @@ impl Reporting {
         }
         let (state, held) = (standing.state, standing.held);
         let notes = self.notes(standing);
-        match self.session.report_notes(&report, state, held, &notes) {
+        let request = self.session.compose_report(&report, state, held, &notes);
+        if self.rest.covers(&request, self.session.control()) {
+            return;
+        }
+        self.rest.allow(Duration::ZERO);
+        match self.session.send_report(request) {
             Ok(_) if is_last => {}
-            Ok(orders) => {
+            Ok(answer) => {
+                if matches!(state, MemberState::Primary | MemberState::Backup) {
+                    // The rest ends between two looks, so that their exact times do not matter.
+                    self.rest
+                        .allow(Duration::from_millis(answer.rest_ms) + REPORT_EVERY / 2);
+                }
+                let orders = MemberOrders::from(answer);
                 // First, so that an order to stop arrives before the permission to take over.
                 self.member.obey(&orders);
                 self.membership.change(|state| {
@@ -110,6 +127,7 @@ impl Reporting {
             }
             Err(error) => {
                 tracing::debug!(%error, "the manager did not take the report");
+                self.rest = Rest::default();
                 let mut state = self.membership.lock();
                 state.takeover = state.takeover.take().or(report.takeover);
                 if matches!(error, Error::NoAccess { .. }) {

@@ -157,7 +157,8 @@ impl Session {
     pub fn report_member_and_wait(&self, report: &MemberReport, wait: Duration) -> Result<bool> {
         let mut request = v1::ReportMemberRequest::from(report);
         request.wait_ms = millis(wait);
-        self.report(request).map(|orders| orders.switchover)
+        self.send_report(self.with_host(request))
+            .map(|orders| orders.switchover)
     }
 
     /// Like [`report_member`](Self::report_member), with more details: what the member does, the
@@ -190,6 +191,17 @@ impl Session {
         held: Option<HeldState>,
         notes: &MemberNotes,
     ) -> Result<MemberOrders> {
+        self.send_report(self.compose_report(report, state, held, notes))
+            .map(MemberOrders::from)
+    }
+
+    pub(crate) fn compose_report(
+        &self,
+        report: &MemberReport,
+        state: MemberState,
+        held: Option<HeldState>,
+        notes: &MemberNotes,
+    ) -> v1::ReportMemberRequest {
         let mut request = v1::ReportMemberRequest::from(report);
         if let Some(member) = &mut request.member {
             member.state = state.to_proto().into();
@@ -200,7 +212,7 @@ impl Session {
                 member.role = v1::Role::Unspecified.into();
             }
         }
-        self.report(request)
+        self.with_host(request)
     }
 
     /// The states that the other members of a pair have reported. `id` is the member that asks.
@@ -230,7 +242,8 @@ impl Session {
         &self.reaches
     }
 
-    fn report(&self, mut request: v1::ReportMemberRequest) -> Result<MemberOrders> {
+    /// Adds what the session knows about its host and its connections.
+    fn with_host(&self, mut request: v1::ReportMemberRequest) -> v1::ReportMemberRequest {
         let pair = request.pair.clone();
         if let Some(member) = &mut request.member {
             member.boot_id = outlive_proto::boot_id().to_owned();
@@ -248,6 +261,11 @@ impl Session {
                 member.reached = self.reaches.of(&pair);
             }
         }
+        request
+    }
+
+    pub(crate) fn send_report(&self, request: v1::ReportMemberRequest) -> Result<v1::ReportMemberResponse> {
+        let pair = request.pair.clone();
         let answer = self.control.call(&pair, Duration::ZERO, |mut client| async move {
             client.report_member(request).await
         });
@@ -257,7 +275,7 @@ impl Session {
             // The status cannot name the cause, such as a certificate that is refused.
             tracing::error!(pair, %error, "no manager takes this member's reports");
         }
-        answer.result.inspect(|it| self.probe(it)).map(MemberOrders::from)
+        answer.result.inspect(|it| self.probe(it))
     }
 
     fn probe(&self, named: &v1::ReportMemberResponse) {

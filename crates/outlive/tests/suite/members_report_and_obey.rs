@@ -17,14 +17,18 @@ const LONG: Duration = Duration::from_secs(60);
 struct Scripted {
     standing: Arc<Mutex<Standing>>,
     orders: Arc<Mutex<MemberOrders>>,
+    /// How often its standing was asked for since the last answer.
+    looks: Arc<Mutex<u32>>,
 }
 
 impl Member for Scripted {
     fn standing(&mut self, _is_last: bool) -> Option<Standing> {
+        *self.looks.lock().unwrap() += 1;
         Some(self.standing.lock().unwrap().clone())
     }
 
     fn obey(&mut self, orders: &MemberOrders) {
+        *self.looks.lock().unwrap() = 0;
         self.orders.lock().unwrap().clone_from(orders);
     }
 }
@@ -33,6 +37,7 @@ fn join(session: &Session) -> (Scripted, Membership, Reporter) {
     let member = Scripted {
         standing: Arc::new(Mutex::new(Standing::new(MemberState::Backup, 1))),
         orders: Arc::default(),
+        looks: Arc::default(),
     };
     let (profile, membership) = (
         Profile::new("r", "a:1", MemberKind::Service),
@@ -96,4 +101,15 @@ fn orders_arrive_and_a_pause_outlives_the_manager() {
         reporter.leave(None);
     });
     assert!(shown_as(&session, MemberState::Stopped).has(Condition::Left));
+}
+
+#[test]
+fn an_idle_member_leaves_reports_out_and_still_obeys() {
+    let server = Server::in_memory("16MiB");
+    let (session, _primary) = primary_of(&server, "r");
+    let (member, membership, _reporter) = join(&session);
+    shown_as(&session, MemberState::Backup);
+    eventually(|| (*member.looks.lock().unwrap() >= 3).then_some(()));
+    session.direct("r", PairOrder::Pause, LONG).unwrap();
+    assert!(membership.is_paused());
 }
