@@ -44,8 +44,9 @@ pub(crate) struct Patrol {
     has_aside_inside: bool,
     /// The thread that finds the next value of `linked`.
     following: Option<JoinHandle<Option<String>>>,
-    /// The thread that searches for writers. It also returns when the next search is due.
-    searching: Option<JoinHandle<(Writers, Instant)>>,
+    /// The thread that searches for writers. It also returns how long it took.
+    searching: Option<JoinHandle<(Writers, Duration)>>,
+    search_rest: Duration,
     search_due: Option<Instant>,
     has_found_writer: bool,
     /// A search has found no writer, or has confirmed one.
@@ -94,19 +95,18 @@ impl Patrol {
     /// Searches on a thread of its own, since reading about a process that hangs may hang, too.
     fn look_for_writers(&mut self, replica: &Replica) -> io::Result<()> {
         let ended = self.searching.take_if(|thread| thread.is_finished());
-        if let Some((writers, due)) = ended.and_then(|thread| thread.join().ok()) {
+        if let Some((writers, took)) = ended.and_then(|thread| thread.join().ok()) {
             // One finding may be of another file, whose inode has just been used again.
             let found = replica.warning_of(&writers);
             let is_confirmed = std::mem::replace(&mut self.has_found_writer, found.is_some());
             self.knows_writers |= is_confirmed || found.is_none();
+            self.search_rest = processes::rest_after(took, found.is_none().then_some(self.search_rest));
+            let due = Instant::now() + self.search_rest;
             (self.open, self.search_due) = (found.filter(|_| is_confirmed), Some(due));
         }
         if self.searching.is_none() && self.search_due.is_none_or(|due| due <= Instant::now()) {
             let device = replica.device();
-            let search = move || {
-                let (writers, rest) = processes::paced(|| Writers::on(device));
-                (writers, Instant::now() + rest)
-            };
+            let search = move || processes::timed(|| Writers::on(device));
             let thread = thread::Builder::new().name("outlive-writers".to_owned());
             self.searching = Some(thread.spawn(search)?);
         }

@@ -16,6 +16,8 @@ use rustix::time::{ClockId, clock_gettime};
 const REST: Duration = Duration::from_secs(1);
 /// On a host with many processes, the pause is so many times as long as the search.
 const REST_FACTOR: u32 = 30;
+/// While searches find nothing, the pause grows to so many times their length, within this time.
+const CALM_REST: (u32, Duration) = (4000, Duration::from_secs(15));
 
 /// A regular file that a process has open for writing.
 pub struct WrittenFile {
@@ -94,6 +96,13 @@ fn descriptors(id: u32) -> impl Iterator<Item = fs::DirEntry> {
 pub fn listening_ports(ids: &[u32]) -> Vec<u16> {
     let links = ids.iter().copied().flat_map(descriptors);
     let open: HashSet<_> = links.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+    // Reading a table takes the kernel milliseconds, however few sockets it has.
+    if !open
+        .iter()
+        .any(|link| link.as_os_str().as_bytes().starts_with(b"socket:"))
+    {
+        return Vec::new();
+    }
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(fs::File::open);
     // The kernel lists the listeners first, and a busy host has very many other sockets.
     let listeners = |table| {
@@ -136,17 +145,34 @@ fn mapping(line: &[u8], device: u64) -> Option<(u64, PathBuf)> {
     Some((inode, OsStr::from_bytes(path).into()))
 }
 
-/// Returns what a search finds, and how long to rest before the next.
-pub fn paced<T>(search: impl FnOnce() -> T) -> (T, Duration) {
+/// Returns what a search finds, and the processor time that it took.
+pub fn timed<T>(search: impl FnOnce() -> T) -> (T, Duration) {
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let before = used();
     let found = search();
-    (found, REST.max(used().saturating_sub(before) * REST_FACTOR))
+    (found, used().saturating_sub(before))
+}
+
+/// How long to rest after a search that `took` so long. `calm` is the rest before it, if it has
+/// found nothing.
+pub fn rest_after(took: Duration, calm: Option<Duration>) -> Duration {
+    let calm = calm.unwrap_or_default();
+    let grown = (calm + calm / 4).min(took * CALM_REST.0).min(CALM_REST.1);
+    grown.max(took * REST_FACTOR).max(REST)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn searches_that_find_nothing_become_rare() {
+        for (took_ms, first_s, last_s) in [(0, 1, 1), (1, 1, 4), (100, 3, 15), (1000, 30, 30)] {
+            let next = |calm, _| rest_after(Duration::from_millis(took_ms), Some(calm));
+            let rests = [1, 20].map(|searches| (0..searches).fold(Duration::ZERO, next).as_secs());
+            assert_eq!(rests, [first_s, last_s]);
+        }
+    }
 
     #[test]
     fn only_a_shared_and_writable_mapping_changes_its_file() {

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use outlive_directory::{NOT_KEPT, is_expendable, lock, processes};
 
@@ -37,14 +38,15 @@ impl Outside {
         let shown = Arc::downgrade(&outside.0);
         let (init, directory) = (program.init(), program.directory().to_owned());
         spawn("run-outside", move || {
-            let mut before = BTreeSet::new();
+            let (mut before, mut rest) = (BTreeSet::new(), Duration::ZERO);
             while let Some(shown) = shown.upgrade() {
-                let (now, rest) = processes::paced(|| {
+                let (now, took) = processes::timed(|| {
                     let family = processes::family(init);
                     inspect(&family);
                     data_files(init, family.into_iter(), &directory)
                 });
                 *lock(&shown) = now.intersection(&before).next().map(|it| warning(it, &directory));
+                rest = processes::rest_after(took, now.is_empty().then_some(rest));
                 before = now;
                 thread::sleep(rest);
             }

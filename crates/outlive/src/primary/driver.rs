@@ -87,6 +87,7 @@ fn drive(shared: &Arc<PrimaryShared>) {
             });
         }
     }
+    shared.is_over.send_replace(true);
 }
 
 /// Has a thread ask the manager for the members of a mirrored region that are missing. Both the

@@ -415,6 +415,13 @@ impl Primary {
         self.shared.lock().ended.clone()
     }
 
+    /// Completes within a heartbeat after the primary has [ended](Self::ended). It needs no
+    /// particular runtime.
+    pub async fn ending(&self) {
+        // Cannot fail: the sender lives as long as the primary.
+        let _ = self.shared.is_over.subscribe().wait_for(|is_over| *is_over).await;
+    }
+
     /// Commits outstanding sets and gives up ownership, so that any process can open the region.
     ///
     /// # Errors

@@ -45,6 +45,8 @@ pub(super) struct PrimaryShared {
     /// See [`Primary::outlast_outages`](super::Primary::outlast_outages).
     pub(super) outlasts_outages: AtomicBool,
     pub(super) damage: DamagePoll,
+    /// Turns true when the driver has ended.
+    pub(super) is_over: tokio::sync::watch::Sender<bool>,
 }
 
 /// The engine, locked. Dropping it releases the lock and then wakes threads and futures.
@@ -101,6 +103,7 @@ impl PrimaryShared {
             waiting: AtomicUsize::new(0),
             driver: OnceLock::new(),
             damage: DamagePoll::default(),
+            is_over: tokio::sync::watch::Sender::new(false),
             closing: AtomicBool::new(false),
             outlasts_outages: AtomicBool::new(false),
         }

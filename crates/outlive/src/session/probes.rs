@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::locks::lock;
 
-/// Pause after a probe that has connected.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Pause after a probe that has connected. Each member of a site probes each of its hosts.
+const PAUSE: Duration = Duration::from_secs(8);
 /// Pause after one that has not. A server that returns is reached before the site counts on it.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long probes must fail. That allows for a lost packet, and a server that has died is known

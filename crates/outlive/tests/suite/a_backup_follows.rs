@@ -184,7 +184,7 @@ fn a_read_that_fails_anywhere_loses_no_set() {
     let mut backup = session.backup("r").expect("opened");
     assert!(backup.read_new().expect("read").sets.is_empty());
     let mut failures = 0;
-    for round in 1..=8_u8 {
+    for round in 1..=16_u8 {
         let number = u32::from(round);
         primary.append([round]).expect("sent").wait().expect("committed");
         // Unlike after a lost connection, the same call does not reconnect.
