@@ -32,12 +32,12 @@ member() {
     done
 }
 
-# Three commits, and a save with two baselines, on a unit that the benchmark starts.
-compares 5
+# Three commits, and two saves with two baselines each, on a unit that the benchmark starts.
+compares 7
 
 # Persistent memory has them for both levels.
 serve dax dax:/dev/dax0.0,format on
-compares 10
+compares 14
 kill $unit
 wait $unit
 

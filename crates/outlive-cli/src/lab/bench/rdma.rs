@@ -1,4 +1,4 @@
-//! A commit and a save by RDMA, against raw verbs that write to the same unit.
+//! A commit and a save by RDMA, against raw verbs that write to a unit, too.
 //!
 //! Both sides require RDMA, so no figure here can come from a fallback to TCP. No case has a
 //! target, because none was measured on a real adapter.
@@ -80,7 +80,9 @@ fn compare(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
         for payload_bytes in PAYLOADS_BYTES {
             rows.extend(commit(rig, &primary, &raw, &state[..payload_bytes])?);
         }
-        rows.extend(save(rig, &primary, &raw, &state)?);
+        rows.extend(save(rig, &primary, &raw, &state, "")?);
+        let _registered = verbs::Registered::new(&state);
+        rows.extend(save(rig, &primary, &raw, &state, ", kept registered")?);
         primary.close()?;
     }
     Ok(())
@@ -102,11 +104,17 @@ fn commit(rig: &Rig<'_>, primary: &Primary, raw: &RawVerbs, payload: &[u8]) -> R
     case.race(rig, rounds, commits_of(primary, payload, commits), vec![baseline])
 }
 
-fn save(rig: &Rig<'_>, primary: &Primary, raw: &RawVerbs, state: &Bytes) -> Result<Vec<Row>, Failure> {
+fn save(
+    rig: &Rig<'_>,
+    primary: &Primary,
+    raw: &RawVerbs,
+    state: &Bytes,
+    remark: &str,
+) -> Result<Vec<Row>, Failure> {
     let (level, len) = (primary.level(), state.len());
     let case = Case {
         group: "rdma",
-        name: format!("save of {}, {level}", size(len as u64)),
+        name: format!("save of {}, {level}{remark}", size(len as u64)),
         unit: Unit::BytesPerSecond,
     };
     let baselines = vec![
