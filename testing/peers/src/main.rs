@@ -27,6 +27,8 @@ mod patroni;
 #[cfg(target_os = "linux")]
 mod postgres;
 #[cfg(target_os = "linux")]
+mod raw_store;
+#[cfg(target_os = "linux")]
 mod redis_server;
 #[cfg(target_os = "linux")]
 mod replicated;

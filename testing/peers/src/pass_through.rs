@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind};
+use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{
     DirBuilderExt, DirEntryExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown,
@@ -21,12 +22,15 @@ use fuser::{
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::raw_store;
+
 const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// As many as `outlive run` has.
 const THREADS: usize = 12;
 
-/// Mounts over a directory, until the result is dropped.
-pub(crate) fn mount(directory: &Path) -> io::Result<BackgroundSession> {
+/// Mounts over a directory, until the result is dropped. With a [`raw_store`], a sync commits the
+/// written bytes there, and leaves the files below unflushed, as `outlive run` does.
+pub(crate) fn mount(directory: &Path, store: Option<TcpStream>) -> io::Result<BackgroundSession> {
     if !rustix::process::geteuid().is_root() {
         return Err(io::Error::other("this group mounts file systems: run it as root"));
     }
@@ -42,11 +46,19 @@ pub(crate) fn mount(directory: &Path) -> io::Result<BackgroundSession> {
     config.mount_options = vec![MountOption::DefaultPermissions, MountOption::NoAtime];
     (config.acl, config.n_threads) = (SessionACL::All, Some(THREADS));
     let nodes = HashMap::from([(INodeNo::ROOT, Node::of(File::open(directory)?))]);
-    Session::new(PassThrough(nodes.into()), directory, &config)?.spawn()
+    let files = PassThrough {
+        nodes: nodes.into(),
+        store: store.map(|link| Mutex::new((link, Vec::new()))),
+    };
+    Session::new(files, directory, &config)?.spawn()
 }
 
-/// The files that the kernel knows, all of them open.
-struct PassThrough(Mutex<HashMap<INodeNo, Node>>);
+struct PassThrough {
+    /// The files that the kernel knows, all of them open.
+    nodes: Mutex<HashMap<INodeNo, Node>>,
+    /// The connection to the store, and the bytes that were written since the last sync.
+    store: Option<Mutex<(TcpStream, Vec<u8>)>>,
+}
 
 struct Node {
     file: Arc<File>,
@@ -77,7 +89,7 @@ macro_rules! answer {
 
 impl PassThrough {
     fn nodes(&self) -> MutexGuard<'_, HashMap<INodeNo, Node>> {
-        self.0.lock().expect("no panic")
+        self.nodes.lock().expect("no panic")
     }
 
     fn file(&self, number: INodeNo) -> Arc<File> {
@@ -274,11 +286,20 @@ impl Filesystem for PassThrough {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        if let Some(store) = &self.store {
+            store.lock().expect("no panic").1.extend_from_slice(bytes);
+        }
         let written = self.file(file).write_at(bytes, offset);
         answer!(reply, written, count => reply.written(count.try_into().unwrap_or(0)));
     }
 
     fn fsync(&self, _: &Request, file: INodeNo, _: FileHandle, only_data: bool, reply: ReplyEmpty) {
+        if let Some(store) = &self.store {
+            let (link, unsynced) = &mut *store.lock().expect("no panic");
+            let committed = raw_store::exchange(std::slice::from_ref(link), unsynced);
+            unsynced.clear();
+            return answer!(reply, committed, () => reply.ok());
+        }
         let sync = if only_data {
             File::sync_data
         } else {

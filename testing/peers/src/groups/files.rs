@@ -2,52 +2,142 @@
 //! work in a file system that only passes through shows how much of the cost is FUSE's.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use fuser::BackgroundSession;
 use outlive_harness::{Row, Samples, Summary, Target, Unit as Counts};
 
 use crate::error::Result;
 use crate::server::Server;
 use crate::stage::{Stage, summary};
 use crate::unit::Unit;
-use crate::{file_work, pass_through};
+use crate::{file_work, pass_through, raw_store};
 
-/// In the order of [`round`], each with its target.
-const CASES: [(&str, Counts, f64); 7] = [
-    ("8 threads append 100 B and sync", Counts::PerSecond, 0.9),
-    ("writes of 100 B without sync", Counts::PerSecond, 0.5),
-    ("untar of small files", Counts::PerSecond, 0.4),
-    ("rm -rf of them", Counts::PerSecond, 0.4),
-    ("500 MB written and synced", Counts::BytesPerSecond, 0.8),
-    ("500 MB read", Counts::BytesPerSecond, 0.9),
-    ("500 MB read again", Counts::BytesPerSecond, 0.9),
-];
+const PLAIN: &str = "the plain directory";
 
-pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let [kept, passed, plain] = ["kept", "passed", "plain"].map(|name| stage.folder_of(name));
-    let folders = [kept?, passed?, plain?];
-    // This needs root, and so does a mount of `outlive run` that this process can see.
-    let _mounted = pass_through::mount(&folders[1])?;
-    let unit = Unit::start(stage, "files", "4GiB")?;
-    let mut idle = Command::new("sleep");
-    let command = unit.keep("files", "persistent", &folders[0], idle.arg("infinity"));
-    let _owner = Server::start("files", stage.folder, &command, "runs the program")?;
-    let _standby = unit.stand_by(stage, "files", &idle)?;
-    let sizes = if stage.quick { (500, 50) } else { (5000, 477) };
-    file_work::pack(stage.folder, sizes.0)?;
-    let mut found = CASES.map(|_| <[Samples; 3]>::default());
+/// A case's name, its unit, and its target.
+type Case = (&'static str, Counts, f64);
+
+/// The directory of `outlive run`, one in FUSE alone, and a plain one.
+struct Places {
+    folders: [PathBuf; 3],
+    _hosts: [Server; 2],
+    _unit: Unit,
+    _mounted: BackgroundSession,
+}
+
+impl Places {
+    /// See [`pass_through::mount`] for `store`.
+    fn start(stage: &Stage<'_>, group: &str, store: Option<TcpStream>) -> Result<Self> {
+        let [kept, passed, plain] =
+            ["kept", "passed", "plain"].map(|name| stage.folder_of(&format!("{group}-{name}")));
+        let folders = [kept?, passed?, plain?];
+        // This needs root, and so does a mount of `outlive run` that this process can see.
+        let mounted = pass_through::mount(&folders[1], store)?;
+        let unit = Unit::start(stage, group, "4GiB")?;
+        let mut idle = Command::new("sleep");
+        let command = unit.keep(group, "persistent", &folders[0], idle.arg("infinity"));
+        let owner = Server::start(group, stage.folder, &command, "runs the program")?;
+        Ok(Self {
+            folders,
+            _hosts: [unit.stand_by(stage, group, &idle)?, owner],
+            _unit: unit,
+            _mounted: mounted,
+        })
+    }
+}
+
+/// One writer that syncs each append, as a database does with its log.
+pub(super) fn measure_append(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let places = Places::start(stage, "append", Some(raw_store::start(stage.folder)?))?;
+    // A round is short, and the disk's flushes vary much.
+    let (rounds, unit) = (3 * stage.rounds(), Counts::PerSecond);
+    let [ours, raw, plain] = stage.compare(places.folders.each_ref(), rounds, unit, |folder| {
+        file_work::append(folder, 1, true, stage.round_time())
+    })?;
+    let row = |baseline, target| Row {
+        group: "append",
+        case: "1 thread appends 100 B and syncs".to_owned(),
+        unit,
+        ours,
+        baseline: Some(baseline),
+        target,
+    };
+    Ok(vec![
+        row(
+            ("FUSE alone and a raw persistent commit", raw),
+            Some(Target::times(0.85)),
+        ),
+        row((PLAIN, plain), None),
+    ])
+}
+
+pub(super) fn measure_small(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let files = if stage.quick { 500 } else { 5000 };
+    file_work::pack(stage.folder, files)?;
+    let cases = [
+        ("8 threads append 100 B and sync", Counts::PerSecond, 0.9),
+        ("writes of 100 B without sync", Counts::PerSecond, 0.5),
+        ("untar of small files", Counts::PerSecond, 0.4),
+        ("rm -rf of them", Counts::PerSecond, 0.4),
+    ];
+    measure(stage, "files", cases, |folder| {
+        let flushed = |rate: Result<f64>| flush(stage, folder).and(rate);
+        let run = |program, arguments: [&str; 2]| {
+            file_work::command(Command::new(program).args(arguments).current_dir(folder), files)
+        };
+        Ok([
+            flushed(file_work::append(folder, 8, true, 2 * stage.round_time()))?,
+            flushed(file_work::append(folder, 1, false, stage.round_time()))?,
+            flushed(run("tar", ["xf", "../tree.tar"]))?,
+            flushed(run("rm", ["-rf", "tree"]))?,
+        ])
+    })
+}
+
+pub(super) fn measure_bulk(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let pieces = if stage.quick { 50 } else { 477 };
+    let cases = [
+        ("500 MB written and synced", Counts::BytesPerSecond, 0.8),
+        ("500 MB read", Counts::BytesPerSecond, 0.9),
+        ("500 MB read again", Counts::BytesPerSecond, 0.9),
+    ];
+    measure(stage, "bulk", cases, |folder| {
+        let large = folder.join("large");
+        let written = file_work::write(&large, pieces)?;
+        flush(stage, folder)?;
+        let rates = [
+            written,
+            file_work::read(&large, pieces)?,
+            file_work::read(&large, pieces)?,
+        ];
+        fs::remove_file(large)?;
+        flush(stage, folder).map(|()| rates)
+    })
+}
+
+/// `round` works in one folder, and returns a rate for each case.
+fn measure<const N: usize>(
+    stage: &Stage<'_>,
+    group: &'static str,
+    cases: [Case; N],
+    round: impl Fn(&Path) -> Result<[f64; N]>,
+) -> Result<Vec<Row>> {
+    let places = Places::start(stage, group, None)?;
+    let mut found = cases.map(|_| <[Samples; 3]>::default());
     for _ in 0..stage.rounds() {
-        for (side, folder) in folders.iter().enumerate() {
-            for (samples, rate) in found.iter_mut().zip(round(stage, folder, sizes)?) {
+        for (side, folder) in places.folders.iter().enumerate() {
+            for (samples, rate) in found.iter_mut().zip(round(folder)?) {
                 samples[side].push(rate);
             }
         }
     }
-    let cases = CASES.into_iter().zip(found);
+    let cases = cases.into_iter().zip(found);
     let rows = cases.flat_map(|((case, unit, target), sides)| {
         rows(
-            "files",
+            group,
             case,
             unit,
             sides.map(|samples| summary(samples, unit)),
@@ -70,7 +160,7 @@ pub(super) fn rows(
         case,
         unit,
         ours,
-        baseline: Some(("the plain directory", plain)),
+        baseline: Some((PLAIN, plain)),
         target,
     };
     [
@@ -79,26 +169,9 @@ pub(super) fn rows(
     ]
 }
 
-fn round(stage: &Stage<'_>, folder: &Path, (files, pieces): (u32, u32)) -> Result<[f64; CASES.len()]> {
-    // No case pays for what the one before has left to write.
-    let settled = |rate: Result<f64>| {
-        File::create(folder.join("settled"))?.sync_all()?;
-        rustix::fs::syncfs(File::open(stage.folder)?).map_err(std::io::Error::from)?;
-        stage.check().and(rate)
-    };
-    let run = |program, arguments: [&str; 2]| {
-        file_work::command(Command::new(program).args(arguments).current_dir(folder), files)
-    };
-    let large = folder.join("large");
-    let rates = [
-        settled(file_work::append(folder, 8, true, 2 * stage.round_time()))?,
-        settled(file_work::append(folder, 1, false, stage.round_time()))?,
-        settled(run("tar", ["xf", "../tree.tar"]))?,
-        settled(run("rm", ["-rf", "tree"]))?,
-        settled(file_work::write(&large, pieces))?,
-        file_work::read(&large, pieces)?,
-        file_work::read(&large, pieces)?,
-    ];
-    fs::remove_file(large)?;
-    settled(Ok(0.0)).map(|_| rates)
+/// Keeps a case from paying for what the one before has left to write.
+fn flush(stage: &Stage<'_>, folder: &Path) -> Result<()> {
+    File::create(folder.join("flushed"))?.sync_all()?;
+    rustix::fs::syncfs(File::open(stage.folder)?).map_err(std::io::Error::from)?;
+    stage.check()
 }

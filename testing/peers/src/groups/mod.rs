@@ -27,13 +27,19 @@ pub(crate) enum Group {
     Failover,
     /// Unmodified programs under `outlive run`, against the same programs on the local disk
     Run,
-    /// Work on files under `outlive run`, against the plain directory and plain FUSE; needs root
+    /// Small files under `outlive run`, against the plain directory and plain FUSE; needs root
     Files,
+    /// The same for one large file
+    Bulk,
+    /// The same for synced appends, where plain FUSE makes one raw persistent commit for each
+    Append,
     /// The same for pgbench
     Pgbench,
     /// PostgreSQL on a mirrored region, against a synchronous standby; needs the packages patroni
     /// and python3-etcd
     Patroni,
+    /// The same two, from the silence of a host to the next write
+    PatroniGap,
     /// Small durable state: `append` against etcd and PostgreSQL
     State,
     /// How long a request waits while a snapshot of a large state is saved: against Redis
@@ -49,9 +55,9 @@ impl Group {
             Self::Redis | Self::Waits => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
-            Self::Heap | Self::Files => return Vec::new(),
+            Self::Heap | Self::Files | Self::Bulk | Self::Append => return Vec::new(),
             Self::Run => [redis_server::PROGRAMS, postgres::PROGRAMS],
-            Self::State | Self::Patroni => [etcd::PROGRAMS, postgres::PROGRAMS],
+            Self::State | Self::Patroni | Self::PatroniGap => [etcd::PROGRAMS, postgres::PROGRAMS],
         };
         of.concat()
     }
@@ -64,9 +70,12 @@ impl Group {
         match self {
             Self::Redis => redis::measure(stage),
             Self::Failover => failover::measure(stage),
-            Self::Files => files::measure(stage),
+            Self::Files => files::measure_small(stage),
+            Self::Bulk => files::measure_bulk(stage),
+            Self::Append => files::measure_append(stage),
             Self::Pgbench => pgbench::measure(stage),
-            Self::Patroni => patroni::measure(stage),
+            Self::Patroni => patroni::measure_speed(stage),
+            Self::PatroniGap => patroni::measure_gap(stage),
             Self::Heap => heap::measure(stage),
             Self::Run => run::measure(stage),
             Self::State => state::measure(stage),

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use outlive_harness::{Row, Samples, Target, Unit as Counts};
+use outlive_harness::{Row, Samples, Summary, Target, Unit as Counts};
 
 use crate::error::Result;
 use crate::patroni::Cluster;
@@ -12,44 +12,82 @@ use crate::server::Server;
 use crate::stage::{Stage, summary};
 use crate::unit::Unit;
 
-pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let (mut rows, mut gaps) = (Vec::new(), <[Samples; 2]>::default());
-    let row = |case, unit, [ours, theirs]: [_; 2], target| Row {
-        group: "patroni",
-        case,
-        unit,
-        ours,
-        baseline: Some(("Patroni, synchronous standby", theirs)),
-        target: Some(Target::times(target)),
-    };
-    // Each host of the site dies once together with the program's.
-    for dying in 0..stage.rounds().min(3) {
-        let theirs = Cluster::start(stage, &format!("patroni-{dying}"))?;
-        let (name, site) = (format!("mirrored-{dying}"), format!("site-{dying}"));
-        let site = Unit::start_site(stage, &site, "2GiB")?;
+/// Both systems, running.
+struct Rivals {
+    _standby: Server,
+    owner: Server,
+    /// The databases of Outlive's owner and standby.
+    ours: [Database; 2],
+    site: Unit,
+    theirs: Cluster,
+}
+
+impl Rivals {
+    fn start(stage: &Stage<'_>, trial: &str) -> Result<Self> {
+        let theirs = Cluster::start(stage, &format!("patroni-{trial}"))?;
+        let name = format!("mirrored-{trial}");
+        let site = Unit::start_site(stage, &format!("site-{trial}"), "2GiB")?;
         let first = Database::create(stage, &name, CLIENTS[1])?;
         let command = site.keep(&name, "persistent", &first.data, &first.command(stage));
         let owner = Server::start(&name, stage.folder, &command, "ready to accept connections")?;
         let second = Database::vacant(stage, &format!("{name}-second"), CLIENTS[1])?;
-        let _standby = site.stand_by(stage, &name, &second.command(stage))?;
-        let primaries = [&first, &theirs.databases[0]];
+        Ok(Self {
+            _standby: site.stand_by(stage, &name, &second.command(stage))?,
+            owner,
+            ours: [first, second],
+            site,
+            theirs,
+        })
+    }
+
+    fn primaries(&self) -> [&Database; 2] {
+        [&self.ours[0], &self.theirs.databases[0]]
+    }
+
+    fn fill(&self, stage: &Stage<'_>) -> Result<()> {
+        self.primaries()
+            .iter()
+            .try_for_each(|database| database.fill(stage))
+    }
+}
+
+pub(super) fn measure_speed(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let rivals = Rivals::start(stage, "speed")?;
+    rivals.fill(stage)?;
+    let measure = |clients| {
+        let sides = stage.compare(
+            rivals.primaries(),
+            stage.rounds(),
+            Counts::PerSecond,
+            |database| database.transactions(stage, READ_WRITE, clients),
+        )?;
+        Ok(row(
+            format!("{READ_WRITE}, clients: {clients}"),
+            Counts::PerSecond,
+            sides,
+            1.1,
+        ))
+    };
+    CLIENTS.into_iter().map(measure).collect()
+}
+
+pub(super) fn measure_gap(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let mut gaps = <[Samples; 2]>::default();
+    // Each host of the site dies once together with the program's.
+    for dying in 0..stage.rounds().min(3) {
+        let rivals = Rivals::start(stage, &dying.to_string())?;
         if dying == 0 {
-            primaries.iter().try_for_each(|database| database.fill(stage))?;
-            for clients in CLIENTS {
-                let sides = stage.compare(primaries, stage.rounds(), Counts::PerSecond, |database| {
-                    database.transactions(stage, READ_WRITE, clients)
-                })?;
-                rows.push(row(
-                    format!("{READ_WRITE}, clients: {clients}"),
-                    Counts::PerSecond,
-                    sides,
-                    1.0,
-                ));
-            }
+            rivals.fill(stage)?;
         }
-        let hosts = [vec![&owner, &site.hosts[dying]], vec![&theirs.members[0]]];
-        for (side, successor) in [&second, &theirs.databases[1]].into_iter().enumerate() {
-            primaries[side].ask(stage, "CHECKPOINT; CREATE TABLE acknowledged ()")?;
+        let hosts = [
+            vec![&rivals.owner, &rivals.site.hosts[dying]],
+            vec![&rivals.theirs.members[0]],
+        ];
+        for (side, successor) in [&rivals.ours[1], &rivals.theirs.databases[1]]
+            .into_iter()
+            .enumerate()
+        {
+            rivals.primaries()[side].ask(stage, "CHECKPOINT; CREATE TABLE acknowledged ()")?;
             let _silent: Vec<_> = hosts[side].iter().map(|server| server.silence()).collect();
             let died = Instant::now();
             successor.await_success(stage, "INSERT INTO acknowledged DEFAULT VALUES")?;
@@ -57,11 +95,17 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
         }
     }
     let gaps = gaps.map(|samples| summary(samples, Counts::Microseconds));
-    rows.push(row(
-        "a host falls silent, until the next write".to_owned(),
-        Counts::Microseconds,
-        gaps,
-        0.2,
-    ));
-    Ok(rows)
+    let case = "a host falls silent, until the next write".to_owned();
+    Ok(vec![row(case, Counts::Microseconds, gaps, 0.2)])
+}
+
+fn row(case: String, unit: Counts, [ours, theirs]: [Summary; 2], target: f64) -> Row {
+    Row {
+        group: "patroni",
+        case,
+        unit,
+        ours,
+        baseline: Some(("Patroni, synchronous standby", theirs)),
+        target: Some(Target::times(target)),
+    }
 }

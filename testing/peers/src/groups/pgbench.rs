@@ -12,7 +12,7 @@ use crate::unit::Unit;
 pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let create = |name| Database::create(stage, name, CLIENTS[1]);
     let (kept, passed, plain) = (create("pg-kept")?, create("pg-passed")?, create("pg-plain")?);
-    let _mounted = pass_through::mount(&passed.data)?;
+    let _mounted = pass_through::mount(&passed.data, None)?;
     let unit = Unit::start(stage, "pgbench", "2GiB")?;
     let programs = [&kept, &passed, &plain].map(|database| database.command(stage));
     let command = unit.keep("pgbench", "persistent", &kept.data, &programs[0]);
