@@ -39,6 +39,7 @@ pub mod medium;
 pub mod memory;
 mod page_cache;
 mod pages;
+mod read_ahead;
 pub mod redo;
 #[doc(hidden)]
 pub mod simulated;

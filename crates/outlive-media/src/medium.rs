@@ -11,6 +11,7 @@ use outlive_layout::checksum::Checksum;
 use crate::deferred::Deferred;
 use crate::media::check_range;
 use crate::page_cache::Distrusted;
+use crate::read_ahead;
 use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence, Superblock};
 
 /// Whether a medium existed when it was opened.
@@ -67,7 +68,9 @@ impl Medium {
     /// The same, and [`MediaError::Poisoned`].
     pub fn store(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError> {
         self.write_deferred(at, bytes.len() as u64)?;
-        self.media.store(at, bytes)
+        self.media.store(at, bytes)?;
+        read_ahead::after_store(&(at..at + bytes.len() as u64), || self.local_file(false));
+        Ok(())
     }
 
     /// Like [`store`](Self::store), for a few bytes that change all the time, and whose earlier
