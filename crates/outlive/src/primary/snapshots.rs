@@ -292,8 +292,8 @@ impl Primary {
             let (sequence, ending) = (plan.sequence(), Arc::new(Ending::default()));
             let mut run = SnapshotRun::new(plan, payload, options.label.clone(), Arc::clone(&ending));
             run.is_pinned = options.is_pinned;
-            let is_shared = engine.appends_go_on();
-            let number = engine.saves.begin(run, is_shared);
+            let (is_shared, journal_free) = (engine.appends_go_on(), engine.journal_free());
+            let number = engine.saves.begin(run, is_shared, journal_free);
             engine.turn();
             let needs_driver = engine.waiters.watch.ask();
             drop(engine);

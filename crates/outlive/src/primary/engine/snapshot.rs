@@ -85,8 +85,19 @@ impl Engine {
         Ok(())
     }
 
+    /// Bytes of the journal that appends can still take.
+    pub(in crate::primary) fn journal_free(&self) -> u64 {
+        let usage = self.writer.usage();
+        usage.capacity.saturating_sub(usage.used)
+    }
+
+    /// Whether the save takes small steps, so that commits wait little behind it.
+    pub(in crate::primary) fn save_gives_way(&self) -> bool {
+        self.appends_go_on() && !self.saves.is_urgent(self.journal_free())
+    }
+
     fn post_payload(&mut self, run: &mut SnapshotRun) -> std::result::Result<(), LinkError> {
-        let most = if self.appends_go_on() {
+        let most = if self.save_gives_way() {
             SHARED_STEPS_IN_FLIGHT
         } else {
             SNAPSHOT_STEPS_IN_FLIGHT
@@ -199,7 +210,7 @@ impl Engine {
         step: SnapshotStep,
         outcome: Outcome,
     ) -> std::result::Result<(), LinkError> {
-        let is_shared = self.appends_go_on();
+        let is_shared = self.save_gives_way();
         let Some(mut run) = self.saves.run.take() else {
             return Ok(());
         };

@@ -68,13 +68,21 @@ pub(in crate::primary) struct Saves {
     last: Arc<Ending>,
     /// What the last save that ended has found out about the device.
     pub(super) pieces: Pieces,
+    /// Free bytes of the journal when the last save began.
+    free_at_begin: u64,
     pub(in crate::primary) pool: ChunkPool,
 }
 
 impl Saves {
     /// Begins a save. No other may be running. Returns the save's number. `is_shared`: sets are
     /// being appended, which would wait for a large first piece.
-    pub(in crate::primary) fn begin(&mut self, mut run: SnapshotRun, is_shared: bool) -> u64 {
+    pub(in crate::primary) fn begin(
+        &mut self,
+        mut run: SnapshotRun,
+        is_shared: bool,
+        journal_free: u64,
+    ) -> u64 {
+        self.free_at_begin = journal_free;
         let before = std::mem::take(&mut self.pieces);
         if !is_shared {
             run.pieces = before.for_next_save();
@@ -83,6 +91,12 @@ impl Saves {
         self.run = Some(run);
         self.begun += 1;
         self.begun
+    }
+
+    /// Whether appends have taken half of the journal's room since the save began. Only its end makes
+    /// new room, so a save that still gave way to them would soon stop them altogether.
+    pub(in crate::primary) fn is_urgent(&self, journal_free: u64) -> bool {
+        journal_free < self.free_at_begin / 2
     }
 
     /// Why the last save has failed, if its caller does not know that.
