@@ -221,6 +221,12 @@ pub fn is_followed_attribute(name: &[u8]) -> bool {
     name.starts_with(b"user.") || name.starts_with(b"trusted.")
 }
 
+/// Compares slices, which is many times as fast as a loop over bytes.
+pub(crate) fn is_zero(bytes: &[u8]) -> bool {
+    const ZEROS: &[u8] = &[0; 512];
+    bytes.chunks(ZEROS.len()).all(|piece| ZEROS.starts_with(piece))
+}
+
 /// The set with which an owner leaves a note to the next one.
 pub(crate) fn note_set(note: &[u8]) -> Vec<u8> {
     [&NOTE[..], note].concat()
@@ -320,7 +326,7 @@ impl<'a> Change<'a> {
                 offset,
                 bytes,
                 time,
-            } if bytes.iter().all(|byte| *byte == 0) => Self::Zero {
+            } if is_zero(bytes) => Self::Zero {
                 file,
                 offset,
                 length: bytes.len() as u64,

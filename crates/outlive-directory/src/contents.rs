@@ -14,15 +14,15 @@ use outlive::{Error, Saving};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-use crate::change::FileId;
+use crate::change::{FileId, is_zero};
 use crate::chunks::{Chunk, Free, Table, sum};
 use crate::journal::Journal;
 use crate::replica::{ALTERED, Replica, read_full};
 use crate::snapshot::{Changes, Outline};
 
 /// So much of a file is read in one call, unless a chunk is larger. The file cannot change
-/// meanwhile.
-const READ_BYTES: u64 = 256 << 10;
+/// meanwhile. The library sends as much in one step of a save.
+const READ_BYTES: u64 = 512 << 10;
 
 const FULL: &str = "the region has no room for what has changed since its last snapshot: it goes on when the region has grown";
 
@@ -116,24 +116,22 @@ impl<'a> Contents<'a> {
                 if self.replica.is_only_copy() {
                     self.replica.check_stop()?;
                 }
+                let mut places = Vec::new();
                 for (bytes, index) in read.bytes.chunks(self.length()).zip(read.index..) {
                     left.start = index + 1;
-                    if bytes.iter().all(|byte| *byte == 0) {
+                    if is_zero(bytes) {
+                        places.push(None);
                         continue;
                     }
                     let sum = sum(bytes);
                     // The same bytes may have been written again, or it is not known what changed.
                     let there = old.binary_search_by_key(&index, |chunk| chunk.index);
                     let same = there.ok().map(|there| old[there]).filter(|old| old.sum == sum);
-                    chunks.push(match same {
-                        Some(same) => same,
-                        None => Chunk {
-                            index,
-                            place: self.add(bytes)?,
-                            sum,
-                        },
-                    });
+                    let place = same.map_or_else(|| self.free_place(), |same| Ok(same.place))?;
+                    places.push(same.is_none().then_some(place));
+                    chunks.push(Chunk { index, place, sum });
                 }
+                self.add(read.bytes, &places)?;
             }
         }
         // What was read is the program's only if nobody else has written to the file.
@@ -146,22 +144,43 @@ impl<'a> Contents<'a> {
         usize::try_from(self.chunk_bytes).unwrap_or(usize::MAX)
     }
 
-    /// Puts a chunk in a free place.
-    fn add(&mut self, bytes: &[u8]) -> io::Result<u32> {
+    fn free_place(&mut self) -> io::Result<u32> {
         let full = || Error::Invalid {
             reason: FULL.to_owned(),
         };
-        let place = self.free.take().ok_or_else(|| io::Error::other(full()))?;
-        let next = self.first as usize + self.pending.len() / self.length();
-        if place as usize != next || self.pending.len() as u64 >= READ_BYTES {
+        self.free.take().ok_or_else(|| io::Error::other(full()))
+    }
+
+    /// Writes each of these chunks that has a place.
+    fn add(&mut self, chunks: Vec<u8>, places: &[Option<u32>]) -> io::Result<()> {
+        // A whole read that goes to neighbouring places needs no copy.
+        if let Some(&Some(first)) = places.first()
+            && chunks.len() as u64 >= READ_BYTES
+            && places
+                .iter()
+                .zip(first..)
+                .all(|(place, next)| *place == Some(next))
+        {
             self.flush()?;
-            self.first = place;
+            (self.first, self.pending) = (first, chunks);
+            return self.flush();
         }
-        self.pending.extend_from_slice(bytes);
-        Ok(place)
+        for (bytes, place) in chunks.chunks(self.length()).zip(places) {
+            let Some(place) = *place else { continue };
+            let next = self.first as usize + self.pending.len() / self.length();
+            if place as usize != next || self.pending.len() as u64 >= READ_BYTES {
+                self.flush()?;
+                self.first = place;
+            }
+            self.pending.extend_from_slice(bytes);
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
         let bytes = std::mem::take(&mut self.pending);
         let offset = u64::from(self.first) * self.chunk_bytes;
         self.written += bytes.len() as u64;

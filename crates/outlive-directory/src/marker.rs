@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
@@ -89,7 +89,8 @@ pub(crate) enum Found {
 /// The marker of a directory that this process keeps or follows.
 pub(crate) struct Marker {
     file: File,
-    region: RegionId,
+    /// Formatted once, because each sync of the program rewrites the marker.
+    first_line: String,
     state: Mutex<State>,
     /// Until then changes need no further word.
     renew_at_us: AtomicU64,
@@ -228,7 +229,7 @@ impl Marker {
             };
             let marker = Self {
                 file,
-                region,
+                first_line: first_line(region),
                 state: Mutex::new(state),
                 renew_at_us: AtomicU64::new(0),
             };
@@ -321,13 +322,16 @@ impl Marker {
 
     fn store(&self, state: &State) -> io::Result<()> {
         let json = serde_json::to_string(state)?;
-        let text = format!(
+        let mut sector = Vec::with_capacity(BYTES);
+        write!(
+            sector,
             "{}\n{STATE}{:016x} {json}\n\nKept by `outlive run`: direct changes are set aside.",
-            first_line(self.region),
+            self.first_line,
             sum(json.as_bytes())
-        );
-        self.file
-            .write_all_at(format!("{text:<0$.0$}\n", BYTES - 1).as_bytes(), 0)
+        )?;
+        sector.resize(BYTES - 1, b' ');
+        sector.push(b'\n');
+        self.file.write_all_at(&sector, 0)
     }
 
     /// Writes a stamp into this slot. If that fails, as on a full disk, a start after a kill only

@@ -9,6 +9,7 @@ mod cache;
 mod filesystem;
 mod listings;
 mod numbers;
+mod sync_forecast;
 
 use std::collections::HashMap;
 use std::io;
@@ -30,6 +31,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use self::cache::Cache;
 use self::listings::Listings;
 use self::numbers::Numbers;
+use self::sync_forecast::SyncForecast;
 
 /// Most bytes of one read or write, the kernel's own limit.
 const READ_BYTES: u32 = 1 << 20;
@@ -92,6 +94,7 @@ pub(crate) fn serve(directory: &Owned, device: OwnedFd) -> io::Result<Mounted> {
         numbers: Numbers::random(),
         lookups: Mutex::default(),
         listings: Listings::default(),
+        forecast: Mutex::default(),
     };
     let session = Session::from_fd(files, device, SessionACL::All, config)?;
     cache.connect(session.notifier());
@@ -110,6 +113,7 @@ struct Files {
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,
     listings: Listings,
+    forecast: Mutex<SyncForecast>,
 }
 
 impl Files {
@@ -255,6 +259,10 @@ impl Files {
         // The kernel ignores the count, and would take all of its pages for written.
         if is_gathered && written < bytes.len() {
             return Err(rustix::io::Errno::NOSPC.into());
+        }
+        if lock(&self.forecast).note_write(file) {
+            // An error has ended the owner, which the sync reports.
+            drop(self.recorder.journal.sync_within(Duration::ZERO));
         }
         Ok(written)
     }

@@ -13,7 +13,7 @@ use fuser::{
 };
 use outlive_directory::{
     BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
-    is_followed_attribute,
+    is_followed_attribute, lock,
 };
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
 
@@ -446,7 +446,8 @@ impl Filesystem for Files {
         reply.error(Errno::ENOSYS);
     }
 
-    fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsync(&self, _: &Request, file: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        lock(&self.forecast).note_sync(self.id(file));
         self.reply_committed(reply);
     }
 
