@@ -16,6 +16,7 @@ mod direct;
 mod early_flush;
 mod extents;
 mod fill;
+mod folios;
 mod length;
 mod room;
 mod unshare;
@@ -52,9 +53,7 @@ use crate::mapping::{Access, Mapping};
 use crate::media::check_range;
 use crate::{Media, MediaError, Persistence, Stored, Trap};
 
-/// Zeros are written in aligned pieces of this length. The kernel caches in one unit of memory (a
-/// large folio) what was first written in one piece, and then always flushes it as one. A mebibyte
-/// that was written page by page takes nearly three times as long (`docs/internals/decisions.md`).
+/// Bytes that are zeroed or copied in one aligned step.
 const ZEROS_BYTES: usize = 1 << 20;
 
 /// Concurrent flushes: one that callers share, one that makes room in the redo log, and some long
@@ -380,7 +379,12 @@ impl Media for FileMedia {
     fn zero(&self, at: u64, len: u64) -> Result<(), MediaError> {
         check_range(at, len, self.len())?;
         let _turn = self.filler.changing(len);
-        zeros(at, len, |zeros, at| self.write(zeros, at)).map_err(|source| self.not_written(at, len, source))
+        let write = |zeros: &[u8], at| match self.direct {
+            // Each direct write has a high fixed cost.
+            Some(_) => self.write(zeros, at),
+            None => folios::write(zeros, at, |zeros, at| self.write(zeros, at)),
+        };
+        zeros(at, len, write).map_err(|source| self.not_written(at, len, source))
     }
 
     fn clear(&self, at: u64, len: u64) -> Result<bool, MediaError> {

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::SeekFrom;
 
 use super::clear::find;
-use super::{Flusher, ZEROS_BYTES, unshare};
+use super::{Flusher, ZEROS_BYTES, folios, unshare};
 
 /// Bytes between two flushes. Few enough that no client's flush waits long behind them.
 const BYTES_PER_FLUSH: u64 = 8 << 20;
@@ -209,7 +209,9 @@ impl Shared {
                 };
                 let next = next_unwritten(&file.file, &rest)?;
                 let len = usize::try_from(next.end - next.start).expect("a piece at most");
-                file.file.write_all_at(&zeros[..len], next.start)?;
+                folios::write(&zeros[..len], next.start, |zeros, at| {
+                    file.file.write_all_at(zeros, at)
+                })?;
                 drop(turn);
                 if written.is_empty() {
                     written.start = next.start;
