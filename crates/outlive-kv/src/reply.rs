@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::error::CommandError;
 
 /// Bytes counted for each item of an array, beside its strings.
-const ITEM_BYTES: usize = 16;
+pub(crate) const ITEM_BYTES: usize = 16;
 
 /// A reply in RESP2's types.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,20 +83,36 @@ impl Reply {
             // A line break would end the error early and desynchronise the client.
             Self::Error(text) => line(out, b'-', &text.replace(['\r', '\n'], " ")),
             Self::Int(n) => line(out, b':', &n.to_string()),
-            Self::Bulk(bytes) => {
-                out.reserve(bytes.len() + 32);
-                line(out, b'$', &bytes.len().to_string());
-                out.extend_from_slice(bytes);
-                out.extend_from_slice(b"\r\n");
-            }
+            Self::Bulk(bytes) => write_bulk(out, bytes.len(), [&bytes[..]]),
             Self::Nil => line(out, b'$', "-1"),
             Self::NilArray => line(out, b'*', "-1"),
             Self::Array(items) => {
-                line(out, b'*', &items.len().to_string());
+                length(out, b'*', items.len());
                 items.iter().for_each(|item| item.write(out));
             }
         }
     }
+}
+
+/// Appends a bulk string whose parts have `len` bytes in all.
+pub(crate) fn write_bulk<'a>(out: &mut Vec<u8>, len: usize, parts: impl IntoIterator<Item = &'a [u8]>) {
+    out.reserve(len + ITEM_BYTES);
+    length(out, b'$', len);
+    parts.into_iter().for_each(|part| out.extend_from_slice(part));
+    out.extend_from_slice(b"\r\n");
+}
+
+/// As [`line()`] for a length, without allocating its text.
+fn length(out: &mut Vec<u8>, kind: u8, len: usize) {
+    fn digits(out: &mut Vec<u8>, number: usize) {
+        if number >= 10 {
+            digits(out, number / 10);
+        }
+        out.push(b"0123456789"[number % 10]);
+    }
+    out.push(kind);
+    digits(out, len);
+    out.extend_from_slice(b"\r\n");
 }
 
 fn line(out: &mut Vec<u8>, kind: u8, text: &str) {

@@ -149,6 +149,7 @@ pub(crate) fn first_words<'a>(bytes: &'a [u8], words: &mut Vec<&'a [u8]>) -> Opt
 }
 
 /// The content range of the bulk string that begins at `at`; `None` if it is incomplete.
+#[inline]
 fn word(buffer: &[u8], at: usize) -> Result<Option<Range<usize>>, ProtocolError> {
     match buffer.get(at) {
         None => return Ok(None),
@@ -188,20 +189,30 @@ pub fn encode<T: AsRef<[u8]>>(words: &[T]) -> Bytes {
 
 /// The number after the type byte at `at`, and the end of its line; `None` if the line is
 /// incomplete.
+#[inline]
 fn length(
+    buffer: &[u8],
+    at: usize,
+    errors: (ProtocolError, ProtocolError),
+) -> Result<Option<(i64, usize)>, ProtocolError> {
+    // Nearly all lengths have one or two digits, and each request has several.
+    match buffer[at + 1..] {
+        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => Ok(Some((i64::from(ones - b'0'), at + 4))),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Ok(Some((i64::from((tens - b'0') * 10 + (ones - b'0')), at + 5)))
+        }
+        _ => any_length(buffer, at, errors),
+    }
+}
+
+/// The rest of [`length`], kept apart so that the usual cases need no call.
+#[inline(never)]
+fn any_length(
     buffer: &[u8],
     at: usize,
     (invalid, too_big): (ProtocolError, ProtocolError),
 ) -> Result<Option<(i64, usize)>, ProtocolError> {
     let line = &buffer[at + 1..];
-    // Nearly all lengths have one or two digits, and each request has several.
-    match *line {
-        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => return Ok(Some((i64::from(ones - b'0'), at + 4))),
-        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            return Ok(Some((i64::from((tens - b'0') * 10 + (ones - b'0')), at + 5)));
-        }
-        _ => {}
-    }
     let Some(len) = line.iter().take(MAX_LINE_BYTES).position(|&byte| byte == b'\r') else {
         return if line.len() >= MAX_LINE_BYTES {
             Err(too_big)

@@ -3,9 +3,15 @@
 //! The way through the pair's queues costs several times as much as a small read itself. A series
 //! is never journalled, so no other member needs to know this form.
 
-use crate::commands::{Call, Outcome};
-use crate::reply::Reply;
+use crate::commands::{Args, Call, Outcome};
+use crate::error::CommandError;
+use crate::reply::{ITEM_BYTES, Reply, write_bulk};
 use crate::request::first_words;
+use crate::store::View;
+use crate::value::{Kind, Text};
+
+/// Most reads in a series. More would save little.
+pub(crate) const MAX_READS: u32 = 32;
 
 /// The first byte of a series. No client can send it, because each request begins with `*`.
 const MARK: u8 = b'R';
@@ -17,15 +23,56 @@ pub(crate) fn encode(database: usize, first: &[u8], further: &[u8]) -> Vec<u8> {
 }
 
 /// The replies to all reads, one after the other. `None` if the request is not a series.
-pub(crate) fn replies(request: &[u8], read: impl Fn(Call<'_>) -> Outcome) -> Option<Vec<u8>> {
+///
+/// Consecutive `GET`s are answered together from the `view` of their database.
+pub(crate) fn replies<'a>(
+    request: &[u8],
+    view: impl FnOnce(usize) -> Option<View<'a>>,
+    read: impl Fn(Call<'_>) -> Outcome,
+) -> Option<Vec<u8>> {
     let (database, mut rest) = request.strip_prefix(&[MARK])?.split_first()?;
-    let (mut words, mut replies) = (Vec::new(), Vec::with_capacity(request.len()));
+    let database = usize::from(*database);
+    let view = view(database)?;
+    let (mut words, mut replies) = (Vec::new(), Vec::new());
+    let mut keys = Vec::with_capacity(MAX_READS as usize);
     loop {
         rest = &rest[first_words(rest, &mut words)?..];
-        let outcome = Call::resolve_in(usize::from(*database), &words).and_then(&read);
-        outcome.unwrap_or_else(Reply::from).write(&mut replies);
+        if let Some(key) = key_of_get(&words) {
+            keys.push(key);
+        } else {
+            write_values(view, &keys, &mut replies);
+            keys.clear();
+            let outcome = Call::resolve_in(database, &words).and_then(&read);
+            outcome.unwrap_or_else(Reply::from).write(&mut replies);
+        }
         if rest.is_empty() {
+            write_values(view, &keys, &mut replies);
             return Some(replies);
+        }
+    }
+}
+
+/// The key, if the command is a `GET`.
+pub(crate) fn key_of_get<'a>(words: &[&'a [u8]]) -> Option<&'a [u8]> {
+    match *words {
+        [[b'G' | b'g', b'E' | b'e', b'T' | b't'], key] => Some(key),
+        _ => None,
+    }
+}
+
+/// Appends the reply to a `GET` of each key. A value is copied straight from the store.
+fn write_values(view: View<'_>, keys: Args<'_>, replies: &mut Vec<u8>) {
+    let entries = view.entries(keys);
+    let texts = entries
+        .iter()
+        .map(|entry| entry.map(|entry| Text::of(&entry.value)));
+    let bytes: usize = texts.clone().flatten().flatten().map(Text::len).sum();
+    replies.reserve(bytes + keys.len() * ITEM_BYTES);
+    for text in texts {
+        match text {
+            Some(Some(text)) => write_bulk(replies, text.len(), text.parts()),
+            Some(None) => Reply::from(CommandError::WrongType).write(replies),
+            None => Reply::Nil.write(replies),
         }
     }
 }

@@ -266,7 +266,8 @@ impl Service for Kv {
     }
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
-        if let Some(replies) = series::replies(request, |call| self.read(call, at.unix_ms)) {
+        let view = |database: usize| Some(self.databases.get(database)?.view_at(at.unix_ms));
+        if let Some(replies) = series::replies(request, view, |call| self.read(call, at.unix_ms)) {
             return replies;
         }
         let reply = words(request).and_then(|words| self.read(Call::resolve(&words)?, at.unix_ms));

@@ -113,7 +113,7 @@ impl Text {
         slice.into()
     }
 
-    fn parts(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let (short, long) = match self {
             Self::Short(blob) => (Some(&**blob), None),
             Self::Long(long) => (None, Some(&long.pieces)),

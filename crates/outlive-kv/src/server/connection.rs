@@ -34,6 +34,7 @@ use crate::commands::{Call, address, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::request::{Framer, encode, words};
+use crate::series::MAX_READS;
 
 /// Commands of one client in progress. A deeper pipeline gains nothing: commands already share
 /// commits at a much smaller depth. Each command may hold a large reply that the client does not
@@ -180,7 +181,7 @@ impl Reader {
 
     /// Waits until another command or series can be in progress.
     async fn await_room(&mut self, buffer: &mut BytesMut) -> io::Result<()> {
-        if self.owe.capacity() > 0 && self.in_series.available_permits() >= pipeline::MAX_READS as usize {
+        if self.owe.capacity() > 0 && self.in_series.available_permits() >= MAX_READS as usize {
             return Ok(());
         }
         let most = match auth::is_given(&self.shared, &self.peer) {
@@ -190,7 +191,7 @@ impl Reader {
         let room = async {
             (
                 self.owe.reserve().await,
-                self.in_series.acquire_many(pipeline::MAX_READS).await,
+                self.in_series.acquire_many(MAX_READS).await,
             )
         };
         tokio::select! {

@@ -10,11 +10,9 @@ use super::resp3::Shape;
 use super::shared::Shared;
 use crate::commands::{Args, Command};
 use crate::request::first_words;
-use crate::series;
+use crate::series::{self, MAX_READS};
 
-/// Most reads in a series. More would save little.
-pub(super) const MAX_READS: u32 = 32;
-/// Most bytes of their requests. A pair with the smallest journal refuses a request of 2 KiB.
+/// Most bytes in a series. A pair with the smallest journal refuses a request of 2 KiB.
 const MAX_BYTES: usize = 1536;
 
 /// Joins the read `first` with the reads at the start of `buffer`, and removes those. `None` if
@@ -36,8 +34,7 @@ pub(super) fn take_series(
     let (mut words, mut reads, mut end) = (Vec::new(), 1, 0);
     while reads < MAX_READS
         && let Some(length) = first_words(&ahead[end..], &mut words)
-        && Command::resolve(&words).is_ok_and(Command::is_plain_read)
-        && local::find(words[0]).is_none()
+        && is_read(&words)
         && shape_of(&words) == shape
     {
         reads += 1;
@@ -46,4 +43,9 @@ pub(super) fn take_series(
     let body = (reads > 1).then(|| series::encode(peer.database, first, &ahead[..end]))?;
     buffer.advance(end);
     Some(Answer::Series(Request::plain(body), reads))
+}
+
+fn is_read(words: Args<'_>) -> bool {
+    series::key_of_get(words).is_some()
+        || Command::resolve(words).is_ok_and(Command::is_plain_read) && local::find(words[0]).is_none()
 }

@@ -91,6 +91,11 @@ async fn send_all(
         };
         if let Some(reply) = reply {
             (0..mem::take(&mut unanswered)).for_each(|_| gathered.extend_from_slice(&refusal()));
+            if gathered.is_empty() && owed.is_empty() {
+                // A single reply needs no copy.
+                send_bytes(output, &reply).await?;
+                continue;
+            }
             gathered.extend_from_slice(&reply);
         } else {
             unanswered += commands;
@@ -106,15 +111,22 @@ async fn send_all(
 }
 
 async fn send(output: &mut (impl AsyncWrite + Unpin), gathered: &mut BytesMut) -> io::Result<()> {
-    output.write_all(gathered).await?;
-    // TLS keeps the last bytes until it is told that no more follow soon.
-    output.flush().await?;
+    if gathered.is_empty() {
+        return Ok(());
+    }
+    send_bytes(output, gathered).await?;
     // Do not keep the memory of a single large reply for the rest of the connection.
     if gathered.capacity() > 4 * WRITE_BYTES {
         *gathered = BytesMut::new();
     }
     gathered.clear();
     Ok(())
+}
+
+async fn send_bytes(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    output.write_all(bytes).await?;
+    // TLS keeps the last bytes until it is told that no more follow soon.
+    output.flush().await
 }
 
 #[cfg(test)]

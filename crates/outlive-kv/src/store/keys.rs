@@ -4,6 +4,7 @@
 //! table, with the speed of one.
 
 use std::hash::{BuildHasher, RandomState};
+use std::hint::black_box;
 
 use hashbrown::HashTable;
 use serde::ser::SerializeMap;
@@ -11,6 +12,7 @@ use serde::{Serialize, Serializer};
 
 use super::Entry;
 use crate::cow::{Blob, Pages};
+use crate::value::{Text, Value};
 
 /// The keys, their entries and the index.
 #[derive(Clone, Debug, Default)]
@@ -69,6 +71,32 @@ impl Keys {
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
         self.entries.get(self.find(key)?).map(|(_, entry)| entry)
+    }
+
+    /// As [`get`](Self::get) for each key. A lookup mostly waits for memory: for the index, then
+    /// the entry, then its bytes. Each step is taken for all keys, so that those waits overlap.
+    pub(super) fn get_each<'a>(&'a self, keys: &[&[u8]]) -> impl Iterator<Item = Option<&'a Entry>> {
+        let hashes: Vec<u32> = keys.iter().map(|key| self.hash(key)).collect();
+        let candidate = |hash: u32| {
+            let slot = self.index.find(Slot::spread(hash), |slot| slot.hash == hash)?;
+            self.entries.get(slot.place as usize)
+        };
+        let candidates: Vec<_> = hashes.into_iter().map(candidate).collect();
+        for (key, entry) in candidates.iter().flatten() {
+            prefetch(key);
+            if let Value::Text(Text::Short(value)) = &entry.value {
+                prefetch(value);
+            }
+        }
+        candidates.into_iter().zip(keys).map(|(candidate, key)| {
+            let (there, entry) = candidate?;
+            // Another key may have the same hash.
+            if **there == **key {
+                Some(entry)
+            } else {
+                self.get(key)
+            }
+        })
     }
 
     pub(super) fn get_index(&self, place: usize) -> Option<(&Blob, &Entry)> {
@@ -133,6 +161,11 @@ impl Keys {
         let hash = self.hasher.hash_one(key);
         u32::try_from(hash >> 32).expect("32 bits")
     }
+}
+
+/// Brings both ends of the bytes into the processor's cache.
+fn prefetch(bytes: &[u8]) {
+    black_box((bytes.first().copied(), bytes.last().copied()));
 }
 
 impl Serialize for Frozen {

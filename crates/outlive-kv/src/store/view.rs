@@ -52,6 +52,14 @@ impl<'a> View<'a> {
             .filter(|entry| !entry.is_expired(self.now_ms))
     }
 
+    /// The [`entry`](Self::entry) of each key, found faster than one by one.
+    pub(crate) fn entries(self, keys: &[&[u8]]) -> Vec<Option<&'a Entry>> {
+        let found = self.store.keys.get_each(keys);
+        found
+            .map(|entry| entry.filter(|entry| !entry.is_expired(self.now_ms)))
+            .collect()
+    }
+
     /// The key's value, if it exists.
     ///
     /// # Errors
