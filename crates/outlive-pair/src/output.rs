@@ -126,7 +126,11 @@ impl Output {
         while let Some(held) = self.held.pop_front_if(|held| {
             held.after <= self.committed && held.confirm.is_none_or(|confirm| confirm <= self.confirmed)
         }) {
-            free.extend(held.answers);
+            if free.is_empty() {
+                free = held.answers;
+            } else {
+                free.extend(held.answers);
+            }
         }
         self.answers -= free.len();
         free

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-/// How long to poll: about the cost of being woken.
-pub(super) const LOOK: Duration = Duration::from_micros(60);
+/// How long to poll: about the cost of waking the client, and then this thread.
+pub(super) const LOOK: Duration = Duration::from_micros(100);
 
 /// The time from the last reply to the next call.
 #[derive(Default)]

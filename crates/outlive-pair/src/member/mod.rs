@@ -20,6 +20,7 @@ mod serve;
 mod set_aside;
 mod shared;
 mod standing;
+mod turns;
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};

@@ -12,18 +12,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
-use tokio::task::yield_now;
-use tokio::time::{Sleep, sleep_until};
+use tokio::time::{Sleep, sleep_until, timeout};
 
 use crate::machine::{Ask, Effect, Event};
 use crate::{Role, Service};
 
 use super::core::{Core, Due, Link};
 use super::shared::{Input, Queued};
+use super::turns::Turns;
 
 /// How often an idle primary checks whether it was fenced. No reply depends on this check. It keeps
 /// the published role up to date.
 const IDLE_CHECK: Duration = Duration::from_millis(50);
+/// After so many checks without a call, a primary waits for its fence instead.
+const CHECKS_BEFORE_REST: u32 = 20;
+/// It then checks so often for damage, and for a snapshot that is due.
+const REST: Duration = Duration::from_millis(800);
 
 /// What ended a wait.
 enum Woken {
@@ -58,6 +62,8 @@ impl<S: Service> Core<S> {
     async fn serve(&mut self, is_among_clients: bool) -> Due {
         // One timer for all waits, because setting it again costs a system call.
         let mut alarm = pin!(sleep_until(self.deadline().into()));
+        let mut checks_left = CHECKS_BEFORE_REST;
+        let turns = Turns::of_this_runtime();
         loop {
             if let Ok(input) = self.inputs.try_recv() {
                 return Due::Input(input);
@@ -68,18 +74,22 @@ impl<S: Service> Core<S> {
                     return event.into();
                 }
                 alarm.as_mut().reset(self.deadline().into());
+                checks_left = checks_left.saturating_sub(1);
             }
             if let Some(due) = self.take_waiting() {
                 return due;
             }
             let in_flight = self.in_flight();
+            if in_flight > 0 || self.tick_at.is_some() {
+                checks_left = CHECKS_BEFORE_REST;
+            }
             if let Some(event) = self.land() {
                 return event.into();
             }
             let polls = matches!(&self.link, Link::Primary(_, flights)
                 if flights.is_near() || is_among_clients && flights.expects_call());
             if !polls {
-                match self.wait(alarm.as_mut()).await {
+                match self.wait(alarm.as_mut(), checks_left == 0).await {
                     Woken::Input(Some(input)) => return Due::Input(input),
                     Woken::Input(None) | Woken::Call(None) => return Due::Dropped,
                     Woken::Call(Some(call)) => self.gathered.push(call),
@@ -88,8 +98,17 @@ impl<S: Service> Core<S> {
             } else if self.in_flight() == in_flight {
                 // There is no reply to send, and the unit or a client may need this processor.
                 thread::yield_now();
+                if turns.x & 2 == 0
+                    && let Some(event) = self.land()
+                {
+                    return event.into();
+                }
+                if self.in_flight() == in_flight {
+                    turns.after_sockets().await;
+                    continue;
+                }
             }
-            yield_now().await;
+            turns.after_ready_tasks().await;
         }
     }
 
@@ -142,14 +161,24 @@ impl<S: Service> Core<S> {
         self.tick_at.unwrap_or_else(|| Instant::now() + IDLE_CHECK)
     }
 
-    async fn wait(&mut self, alarm: Pin<&mut Sleep>) -> Woken {
+    async fn wait(&mut self, alarm: Pin<&mut Sleep>, rests: bool) -> Woken {
         let takes_calls = self.gathered.is_empty() && self.takes_calls();
-        let link = &mut self.link;
+        let (primary, flights) = match &mut self.link {
+            Link::Primary(primary, flights) => (Some(&*primary), Some(flights)),
+            _ => (None, None),
+        };
         let landing = async {
-            match link {
-                Link::Primary(_, flights) => flights.landing().await,
-                _ => std::future::pending().await,
+            match flights {
+                Some(flights) => flights.landing().await,
+                None => std::future::pending().await,
             }
+        };
+        let alarm = async {
+            if let Some(primary) = primary.filter(|_| rests) {
+                // Either way, the next check is due.
+                let _ = timeout(REST, primary.ending()).await;
+            }
+            alarm.await;
         };
         tokio::select! {
             biased;
