@@ -80,6 +80,19 @@ fn bytes_that_are_there_already_are_not_written_again() {
 }
 
 #[test]
+fn whole_reads_and_reads_with_gaps_reach_their_places() {
+    let site = crate::testing::Site::new();
+    let mut bytes = vec![0; (3 << 19) + 5000];
+    fastrand::Rng::with_seed(1).fill(&mut bytes);
+    // The second read has chunks of zeros, and the fourth is short.
+    bytes[600_000..620_000].fill(0);
+    std::fs::write(site.folder("owner").join("file"), &bytes).expect("a file");
+    let _owner = site.adopt("owner");
+    site.follower().apply(site.sets()).expect("a snapshot");
+    assert!(std::fs::read(site.folder("dir").join("file")).expect("the copy") == bytes);
+}
+
+#[test]
 fn a_first_snapshot_fails_and_moves_nothing_if_another_process_writes() {
     for name in ["file", "added"] {
         let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));

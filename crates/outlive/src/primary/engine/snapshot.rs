@@ -92,7 +92,7 @@ impl Engine {
     }
 
     /// Whether the save takes small steps, so that commits wait little behind it.
-    pub(in crate::primary) fn save_gives_way(&self) -> bool {
+    fn save_gives_way(&self) -> bool {
         self.appends_go_on() && !self.saves.is_urgent(self.journal_free())
     }
 

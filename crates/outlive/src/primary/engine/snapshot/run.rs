@@ -395,8 +395,7 @@ mod tests {
     use super::*;
     use crate::primary::payload::{Destination, Stream};
 
-    #[test]
-    fn a_connection_that_is_lost_while_chunks_are_in_doubt_takes_none_back() {
+    fn save_of_three_chunks() -> SnapshotRun {
         let empty = |slot| SlotState {
             slot,
             seal: None,
@@ -421,7 +420,22 @@ mod tests {
             let sum = Checksum::unseeded().with(&[byte]);
             stream.push(vec![byte].into(), sum, Destination::Payload);
         }
-        let mut run = SnapshotRun::new(plan, Payload::Streamed(stream), String::new(), Arc::default());
+        SnapshotRun::new(plan, Payload::Streamed(stream), String::new(), Arc::default())
+    }
+
+    #[test]
+    fn a_save_is_urgent_once_appends_have_taken_half_of_the_room_that_it_found() {
+        let mut saves = Saves::default();
+        for free in [1 << 30, 1000] {
+            saves.begin(save_of_three_chunks(), true, free);
+            let urgent = [free, free / 2, free / 2 - 1].map(|left| saves.is_urgent(left));
+            assert_eq!(urgent, [false, false, true]);
+        }
+    }
+
+    #[test]
+    fn a_connection_that_is_lost_while_chunks_are_in_doubt_takes_none_back() {
+        let mut run = save_of_three_chunks();
         let sum = |run: &SnapshotRun, chunk| run.payload.sum(chunk).value();
         for chunk in 0..3 {
             run.checked(chunk, sum(&run, chunk));
