@@ -32,8 +32,8 @@ pub struct PairConfig {
     /// backup's own reads succeed.
     pub suspect_after: Duration,
     /// How often a backup reads new sets. While there are none it polls less often, down to every
-    /// 100 ms, which does not delay a takeover. The first new set restores this interval.
-    /// Sets that it has not read when the primary fails are read by the takeover.
+    /// 100 ms, which does not delay a takeover. The first new set restores this interval. Sets that
+    /// it has not read when the primary fails are read by the takeover.
     pub follow_every: Duration,
     /// How long a backup waits for the primary to reconnect after the unit itself was restarted.
     pub restart_grace: Duration,

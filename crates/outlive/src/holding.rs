@@ -139,7 +139,7 @@ impl MemberNotes {
 
 /// Says that a backup is stuck, if it last followed its region too long ago.
 pub(crate) fn stall(ago: Duration) -> Option<String> {
-    /// Ten idle rounds of a backup, or several retransmissions of a packet.
+    /// Twenty idle rounds of a backup, or several retransmissions of a packet.
     const STUCK_AFTER: Duration = Duration::from_secs(2);
     (ago >= STUCK_AFTER).then(|| format!("it has not followed its region for {} s", ago.as_secs()))
 }

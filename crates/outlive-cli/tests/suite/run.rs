@@ -464,9 +464,11 @@ fn an_idle_standby_reads_little() {
         let unit = hosts.world.json(&["status"]).remove(0)["units"][0].take();
         ["reads", "bytes_read"].map(|name| unit[name].as_u64().unwrap())
     };
-    let ([reads, bytes], began) = (counts(), Instant::now());
-    eventually(|| counts()[0] > reads + 300);
-    // A busy machine only lowers the rate. Reading the head at every poll takes 1.2 MB/s.
-    let rate = u128::from(counts()[1] - bytes) / began.elapsed().as_millis();
-    assert!(rate < 100, "{rate} kB/s");
+    // The head is read a few times at the start. A busy machine only lowers the rate.
+    eventually(|| {
+        let ([reads, bytes], began) = (counts(), Instant::now());
+        eventually(|| counts()[0] > reads + 60);
+        let kb_per_s = u128::from(counts()[1] - bytes) / began.elapsed().as_millis();
+        kb_per_s < 10
+    });
 }

@@ -570,6 +570,24 @@ fn a_member_with_a_later_view_does_not_count_for_a_choice_made_without_it() {
 }
 
 #[test]
+fn small_reads_end_with_a_newer_view_but_not_with_a_damaged_one() {
+    let units = units();
+    let mut reader = open(&units, Rights::Read).expect("all members are there");
+    let mut is_current = || {
+        reader.read_pieces(vec![(0, 8)]).unwrap();
+        reader.is_current().unwrap()
+    };
+    assert!(is_current());
+    for unit in &units {
+        write_at(unit, &VIEW_OFFSETS[..1], &[0xff; VIEW_BYTES]);
+    }
+    assert!(is_current());
+    let mut owner = owner(&units);
+    await_copies(&mut owner, 2);
+    assert!(!is_current());
+}
+
+#[test]
 fn a_reader_does_not_trust_a_member_that_has_forgotten_everything() {
     let units = units();
     let mut reader = open(&units, Rights::Read).expect("all members are there");
