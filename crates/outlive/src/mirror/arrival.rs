@@ -36,6 +36,8 @@ pub(super) struct Arrival {
     asked: Option<Instant>,
     /// The answers to it so far, one for each of the [`records`].
     answers: Vec<Completion>,
+    /// When such a read was last answered.
+    answered: Option<Instant>,
     /// The shortest time that reading the view has taken.
     pub(super) round_trip: Duration,
     /// The bytes that were prefetched from a mirror.
@@ -142,6 +144,7 @@ impl Arrival {
             progress: None,
             asked: None,
             answers: Vec::new(),
+            answered: None,
             round_trip: begun.elapsed(),
             ahead,
             address: opened.data_address,
@@ -165,6 +168,7 @@ impl Arrival {
             progress: None,
             asked: None,
             answers: Vec::new(),
+            answered: None,
             round_trip,
             ahead: None,
         }
@@ -203,6 +207,11 @@ impl Arrival {
         self.incarnation() ^ (unit | 1 << 63)
     }
 
+    /// The time since it last showed its view when [asked](Self::ask_for_view); zero before that.
+    pub(super) fn unheard_for(&self) -> Duration {
+        self.answered.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
     /// Discards the outstanding read of the view: its answer would be too old to count.
     pub(super) fn forget_question(&mut self) {
         self.asked = None;
@@ -228,7 +237,7 @@ impl Arrival {
             return Ok(false);
         };
         self.round_trip = self.round_trip.min(asked.elapsed());
-        self.progress = None;
+        (self.progress, self.answered) = (None, Some(Instant::now()));
         (self.views, self.floor) = match assemble(self.role, answers) {
             Some(bytes) => decode_records(&self.data, self.role, &bytes),
             None => read_records(&mut *self.endpoint, &self.data, self.role)?,

@@ -11,7 +11,7 @@ use outlive_layout::bugs::is_made;
 use outlive_proto::v1;
 
 use super::arrival::{Arrival, MemberEvent, dial_all, members_of};
-use super::timeouts::{LATE, LONG_SILENCE, READER_SILENCE, SILENCE};
+use super::timeouts::{LATE, LONG_SILENCE, READER_SILENCE, SILENCE, takeover_patience};
 use crate::Transport;
 use crate::link::{FirstReads, LinkError, describe};
 
@@ -42,17 +42,17 @@ impl Member {
     fn new(grant: &v1::Opened, connected: &[Arrival], now: Instant) -> Self {
         let is_this =
             |known: &&Arrival| known.unit == *grant.unit && known.incarnation() == grant.incarnation;
-        let silent = connected
-            .iter()
-            .find(is_this)
-            .map(|known| known.endpoint.silent_for());
+        let known = connected.iter().find(is_this);
+        let silent = known.map(|known| known.endpoint.silent_for());
         let is_heard = silent.is_some_and(|silent| silent < LATE);
         // Without connections this is an open, for which the manager has just reached the member.
         // In a takeover clients are waiting, and a member that is not heard may have died with the
         // primary.
         let patience = match is_heard || connected.is_empty() {
             true => LONG_SILENCE,
-            false => SILENCE.saturating_sub(silent.unwrap_or_default()),
+            false => known.map_or(SILENCE, |it| {
+                takeover_patience(it.endpoint.silent_for(), it.unheard_for())
+            }),
         };
         Self {
             unit: grant.unit.clone(),

@@ -582,8 +582,11 @@ fn small_reads_end_with_a_newer_view_but_not_with_a_damaged_one() {
         write_at(unit, &VIEW_OFFSETS[..1], &[0xff; VIEW_BYTES]);
     }
     assert!(is_current());
-    let mut owner = owner(&units);
-    await_copies(&mut owner, 2);
+    let mut newer = View::first(units.iter().map(|unit| (unit.id, unit.role)));
+    newer.number += 1;
+    for unit in &units {
+        write_at(unit, &VIEW_OFFSETS[1..], &newer.encode(RegionId(REGION.0)));
+    }
     assert!(!is_current());
 }
 

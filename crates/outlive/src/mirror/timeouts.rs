@@ -28,6 +28,14 @@ pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How long an owner waits for a live mirror before it commits on one mirror instead. A disk that
 /// takes this long has failed.
 pub(super) const SLOWEST: Duration = Duration::from_secs(10);
+/// An idle standby asks the other members only so long after its primary's last heartbeat.
+const UNASKED: Duration = Duration::from_millis(100);
+
+/// How much longer a takeover waits for a member that has owed an answer for `silent`, and gave its
+/// last one `unheard` ago. It has probably died with the primary, before it was asked.
+pub(super) fn takeover_patience(silent: Duration, unheard: Duration) -> Duration {
+    SILENCE.saturating_sub(unheard.clamp(silent, silent.saturating_add(UNASKED)))
+}
 
 /// A mirror in sync that has not completed an operation which others have.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +66,14 @@ mod tests {
 
     fn lag(late: Duration, silent: Duration, others: u32) -> Lag {
         Lag { late, silent, others }
+    }
+
+    #[test]
+    fn a_takeover_waits_no_longer_for_a_dead_member_that_was_asked_late() {
+        let dead_for = LATE + UNASKED;
+        assert_eq!(takeover_patience(dead_for, dead_for), SILENCE - dead_for);
+        assert_eq!(takeover_patience(LATE, LONG_SILENCE), SILENCE - dead_for);
+        assert_eq!(takeover_patience(LATE, LATE), SILENCE - LATE);
     }
 
     #[test]
