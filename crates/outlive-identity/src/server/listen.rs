@@ -29,8 +29,9 @@ const SWEEP: Duration = Duration::from_secs(1);
 const SWEEPS_PER_LOOK: u64 = 2;
 /// Open connections in total. Each takes a few tens of KiB of buffers.
 const MAX_CONNECTIONS: usize = 4096;
-/// Number of identities that can fill all connections together.
-const IDENTITIES_THAT_FILL: usize = 16;
+/// Number of identities that can fill all connections together. The members of a hundred pairs may
+/// share one, and those of a rebooted host connect while their old connections still count.
+const IDENTITIES_THAT_FILL: usize = 8;
 /// Pause after a failed accept. The usual cause is too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 

@@ -8,13 +8,14 @@
 use std::time::Duration;
 
 use outlive_manager::{Manager, limits};
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 /// Delay of a new connection. A client tries a further manager every 100 ms.
 const LATE: Duration = Duration::from_millis(500);
 /// How long a connection lasts without the units. A call has got its answer by then.
 const KEPT: Duration = limits::UNIT_AWAY.saturating_add(CHECK);
-/// How often a connection's manager is checked.
+/// How often the manager is checked.
 const CHECK: Duration = Duration::from_secs(1);
 
 /// Decides when a manager's connections begin and end.
@@ -22,13 +23,25 @@ const CHECK: Duration = Duration::from_secs(1);
 pub(super) struct Shedding {
     /// `None` for a single manager, whose clients have no choice.
     manager: Option<Manager>,
+    /// Changes whenever a check finds the units unreachable. Idle connections need no timer then.
+    alarms: watch::Receiver<()>,
 }
 
 impl Shedding {
+    /// Must be called inside a tokio runtime.
     pub(super) fn new(manager: &Manager, has_peers: bool) -> Self {
-        Self {
-            manager: has_peers.then(|| manager.clone()),
+        let (alarm, alarms) = watch::channel(());
+        let manager = has_peers.then(|| manager.clone());
+        if let Some(manager) = manager.clone() {
+            tokio::spawn(async move {
+                while timeout(CHECK, alarm.closed()).await.is_err() {
+                    if !manager.reaches_units() {
+                        alarm.send_replace(());
+                    }
+                }
+            });
         }
+        Self { manager, alarms }
     }
 
     /// Returns when a new connection may be served.
@@ -39,17 +52,20 @@ impl Shedding {
     }
 
     /// Returns when a connection should end.
-    pub(super) async fn sheds(self) {
+    pub(super) async fn sheds(mut self) {
         let Some(manager) = self.manager else {
             return std::future::pending().await;
         };
         let mut cut_off = Duration::ZERO;
         while cut_off <= KEPT {
             sleep(CHECK).await;
-            cut_off = match manager.reaches_units() {
-                true => Duration::ZERO,
-                false => cut_off + CHECK,
-            };
+            if manager.reaches_units() {
+                self.alarms.mark_unchanged();
+                // It fails only when the runtime ends.
+                let _ = self.alarms.changed().await;
+                cut_off = Duration::ZERO;
+            }
+            cut_off += CHECK;
         }
     }
 }
