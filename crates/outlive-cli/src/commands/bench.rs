@@ -12,7 +12,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::lab::bench::{self, Effort, Group, Named, Peer, Rig, Row};
+use crate::lab::bench::{self, Effort, Group, IdleOptions, Named, Peer, Rig, Row};
 
 /// Measure a unit against what one would write by hand
 ///
@@ -40,6 +40,8 @@ pub(crate) struct Bench {
     /// Exit with code 16 if a target is missed
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    idle: IdleOptions,
 }
 
 /// What `outlive bench` starts as processes of their own
@@ -80,7 +82,14 @@ impl Bench {
             Rdma::Auto if self.groups.contains(&Group::Rdma) => Rdma::Require,
             chosen => chosen,
         };
-        let rig = Rig::new(self.effort(), rdma, named(invocation)?, &folder, &interrupt)?;
+        let rig = Rig::new(
+            self.effort(),
+            self.idle.clone(),
+            rdma,
+            named(invocation)?,
+            &folder,
+            &interrupt,
+        )?;
         let (rows, failed) = bench::measure(groups, &rig);
         drop(rig);
         let values: Vec<Value> = rows.iter().map(Row::json).collect();

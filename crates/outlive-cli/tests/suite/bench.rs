@@ -82,6 +82,10 @@ fn every_group_gives_whole_rows_and_nothing_stays_behind() {
             "{row}"
         );
     }
+    let outages = rows
+        .iter()
+        .filter(|row| row["group"] == "idle" && row["unit"] == "us");
+    assert_eq!(outages.count(), 2, "all pairs have served after each silence");
     assert!(pictures.path().join("takeover.svg").exists());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }

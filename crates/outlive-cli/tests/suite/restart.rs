@@ -277,5 +277,18 @@ fn an_idle_server_is_idle() {
     let serve = world.serve();
     world.ok(&["region", "create", "orders", "--size", "1MiB"]);
     world.ok_with_input(&["save", "orders"], b"whole");
+    let wake_ups = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", serve.process.id())).unwrap();
+        let mut threads =
+            threads.filter_map(|it| std::fs::read_to_string(it.ok()?.path().join("status")).ok());
+        let status = threads.find(|it| it.contains("outlive-ahead")).unwrap();
+        let count = status
+            .lines()
+            .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"));
+        count.unwrap().trim().parse::<u64>().unwrap()
+    };
+    let before = wake_ups();
     crate::support::assert_idle(serve.process.id(), Duration::from_secs(3));
+    // A timer would wake it 150 times.
+    assert!(wake_ups() - before < 30);
 }

@@ -7,6 +7,7 @@ mod audited;
 mod controlled;
 mod encrypted;
 mod fence;
+mod idle;
 mod network;
 mod poison;
 mod protection;

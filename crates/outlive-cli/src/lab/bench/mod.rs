@@ -37,6 +37,7 @@ use crate::failure::Failure;
 
 pub(crate) use accounts::available_bytes;
 pub(crate) use heap::serve as serve_heap;
+pub(crate) use idle::IdleOptions;
 pub(crate) use outlive_harness::{Row, comparison as table};
 pub(crate) use parts::{follow, own};
 pub(crate) use peer::Peer;
@@ -74,7 +75,7 @@ pub(crate) enum Group {
     Mirrored,
     /// Many connections, many regions
     Scale,
-    /// A hundred idle pairs on three hosts, one of which falls silent
+    /// Many idle pairs on three hosts, one of which falls silent
     Idle,
     /// The CPU that the unit takes
     Cpu,

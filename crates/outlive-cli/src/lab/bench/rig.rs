@@ -16,6 +16,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tempfile::TempDir;
 
 use super::accounts::available_bytes;
+use super::idle::IdleOptions;
 use super::peer::Contact;
 use super::raw::AROUND_SET_BYTES;
 use crate::failure::Failure;
@@ -51,6 +52,7 @@ pub(crate) struct Named {
 /// Everything that a group needs to measure.
 pub(crate) struct Rig<'a> {
     pub(super) effort: Effort,
+    pub(super) idle: IdleOptions,
     /// Whether the group `rdma` may be left out.
     pub(super) rdma: Rdma,
     pub(super) interrupt: &'a Interrupt,
@@ -91,6 +93,7 @@ impl<'a> Rig<'a> {
     /// because no process answers raw TCP at the other end of that unit's network.
     pub(crate) fn new(
         effort: Effort,
+        idle: IdleOptions,
         rdma: Rdma,
         named: Option<Named>,
         folder: &Path,
@@ -100,6 +103,7 @@ impl<'a> Rig<'a> {
             .map_err(|error| Failure::file("make a folder in", folder, &error))?;
         let mut rig = Self {
             effort,
+            idle,
             rdma,
             interrupt,
             named,

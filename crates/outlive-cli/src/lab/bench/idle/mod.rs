@@ -22,11 +22,26 @@ const OUTAGE_US: f64 = 1e6;
 /// Memory for the two members of a pair, and for its mirrors in the page cache.
 const PAIR_BYTES: u64 = 32 << 20;
 
+/// The three hosts share this machine. More pairs would measure how overloaded it is.
+const PAIRS_PER_CORE: usize = 25;
+
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct IdleOptions {
+    /// Pairs in the group `idle`; default: 100, but at most 25 for each core
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    pairs: Option<u8>,
+    /// How often their primaries send a heartbeat; default: as for `outlive kv`
+    #[arg(long, value_name = "TIME")]
+    heartbeat: Option<String>,
+}
+
 /// A row's case, its unit, and the most that is wanted.
 type Case = (&'static str, Unit, Option<f64>);
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
-    let pairs = rig.effort.pick(100, 20, 2);
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let fitting = (cores * PAIRS_PER_CORE).min(rig.effort.pick(100, 20, 2));
+    let pairs = rig.idle.pairs.map_or(fitting, usize::from);
     if !rig.starts_units() {
         rig.tell("idle: left out, it stops hosts of its own");
         return Ok(());

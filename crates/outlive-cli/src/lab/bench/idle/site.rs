@@ -1,5 +1,4 @@
-//! Three hosts with `outlive serve`, and key-value pairs whose members are spread over them. All
-//! timeouts are the default ones.
+//! Three hosts with `outlive serve`, and key-value pairs whose members are spread over them.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -17,6 +16,8 @@ use crate::lab::host::Host;
 use crate::lab::status::{await_status, members_in};
 
 pub(super) const HOSTS: usize = 3;
+/// Members that start at the same time.
+const STARTED_TOGETHER: usize = 10;
 const REGION_BYTES: u64 = 4 << 20;
 /// Longest delay until Ctrl-C is noticed.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -53,11 +54,10 @@ impl<'a> Site<'a> {
         for pair in 0..pairs {
             site.session.create(&name(pair), &spec)?;
         }
-        for pair in 0..pairs {
-            let primary = site.start_member(pair, pair % HOSTS, "primary")?;
-            let standby = site.start_member(pair, (pair + 1 + pair / HOSTS % 2) % HOSTS, "backup")?;
-            site.pairs.push([primary, standby]);
-        }
+        let primaries = site.start_members((0..pairs).map(|pair| (pair, pair % HOSTS)), "primary")?;
+        let elsewhere = |pair: usize| (pair, (pair + 1 + pair / HOSTS % 2) % HOSTS);
+        let standbys = site.start_members((0..pairs).map(elsewhere), "backup")?;
+        site.pairs = primaries.into_iter().zip(standbys).map(Into::into).collect();
         site.await_whole()?;
         Ok(site)
     }
@@ -148,21 +148,54 @@ impl<'a> Site<'a> {
             .filter(|member| member.host == host);
         members.for_each(|member| member.process.kill());
         self.hosts[host].start(&[], self.rig.interrupt)?;
-        for pair in 0..self.pairs.len() {
-            if let Some(at) = self.pairs[pair].iter().position(|member| member.host == host) {
-                self.pairs[pair][at] = self.start_member(pair, host, "backup")?;
-            }
-        }
+        let pairs = (0..self.pairs.len()).filter(|pair| self.pairs[*pair].iter().any(|it| it.host == host));
+        let started = self.start_members(pairs.map(|pair| (pair, host)), "backup")?;
+        let killed = self
+            .pairs
+            .iter_mut()
+            .flatten()
+            .filter(|member| member.host == host);
+        killed
+            .zip(started)
+            .for_each(|(killed, started)| *killed = started);
         self.await_whole()
     }
 
-    /// Returns when the member has the `wanted` role.
-    fn start_member(&self, pair: usize, host: usize, wanted: &str) -> Result<Member, Failure> {
+    /// Starts a member for each pair and host. Returns when all of them have the `role`.
+    fn start_members(
+        &self,
+        places: impl Iterator<Item = (usize, usize)>,
+        role: &str,
+    ) -> Result<Vec<Member>, Failure> {
+        let mut members = Vec::new();
+        for places in places.collect::<Vec<_>>().chunks(STARTED_TOGETHER) {
+            let started = places
+                .iter()
+                .map(|&(pair, host)| Ok((host, self.spawn(pair, host)?)));
+            for (host, process) in started.collect::<Result<Vec<_>, Failure>>()? {
+                let address = self.await_role(&process, role)?;
+                members.push(Member {
+                    host,
+                    address,
+                    process,
+                });
+            }
+        }
+        Ok(members)
+    }
+
+    fn spawn(&self, pair: usize, host: usize) -> Result<ChildProcess, Failure> {
         let (pair, ip) = (name(pair), self.hosts[host].ip);
         let mut arguments = outlive_harness::member(&pair, &REGION_BYTES.to_string(), &format!("{ip}:0"));
         arguments.extend(["--context".into(), self.hosts[2].context().into()]);
+        let heartbeat = self.rig.idle.heartbeat.as_ref();
+        arguments.extend(heartbeat.map(|time| format!("--heartbeat={time}").into()));
         let log = self.folder.join(format!("{pair}-{ip}.log"));
-        let process = ChildProcess::start(&format!("{pair} on {ip}"), &arguments, &log)?;
+        ChildProcess::start(&format!("{pair} on {ip}"), &arguments, &log)
+    }
+
+    /// Returns the member's address.
+    fn await_role(&self, process: &ChildProcess, wanted: &str) -> Result<String, Failure> {
         let (mut address, mut has_role) = (String::new(), false);
         while address.is_empty() || !has_role {
             match process.event(&format!("become {wanted}"), self.rig.interrupt)?.1 {
@@ -171,11 +204,7 @@ impl<'a> Site<'a> {
                 Event::Ready | Event::StandingBy => {}
             }
         }
-        Ok(Member {
-            host,
-            address,
-            process,
-        })
+        Ok(address)
     }
 
     fn host_at(&self, address: &str) -> Option<usize> {
