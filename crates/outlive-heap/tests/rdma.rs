@@ -114,7 +114,6 @@ fn a_heap_registers_its_image_once_and_again_after_it_has_grown() {
     };
     let mut heap = own();
     rewrite(&mut heap, 1);
-    heap.trim().unwrap();
     assert_direct(rewrite(&mut heap, 2), 0);
     heap.slice::<u8>("more", 2 << 20).unwrap();
     assert!(rewrite(&mut heap, 3).1 > 0, "the image may have moved");
