@@ -22,6 +22,8 @@ impl Reach {
         let mut known = lock(&self.0);
         known.clear();
         known.extend(units);
+        // Another order of the answers must not make the next report look like news.
+        known.sort_unstable();
     }
 }
 
