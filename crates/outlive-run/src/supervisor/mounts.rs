@@ -108,6 +108,7 @@ fn touching(directory: &Path, table: &str) -> Vec<Mount> {
         let (number, at) = (fields.next()?, fields.nth(3)?);
         let at = escapes
             .iter()
+            .filter(|_| at.contains('\\'))
             .fold(at.to_owned(), |at, (from, to)| at.replace(from, to));
         Some((number.to_owned(), PathBuf::from(at)))
     });

@@ -13,7 +13,7 @@ use outlive_layout::{FloorRecord, MemberRole, ReadError, Reader, RegionId, Sourc
 use outlive_proto::v1;
 
 use super::timed::TimedEndpoint;
-use super::timeouts::LONG_SILENCE;
+use super::timeouts::{LATE, LONG_SILENCE, SILENCE};
 use crate::Transport;
 use crate::link::{FirstReads, Link, LinkError, ReadAhead, broken, dial};
 
@@ -210,6 +210,16 @@ impl Arrival {
     /// The time since it last showed its view when [asked](Self::ask_for_view); zero before that.
     pub(super) fn unheard_for(&self) -> Duration {
         self.answered.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    /// Awaits the answer of a mirror that an idle standby has only just asked again. It may have
+    /// died in between, and a takeover would then wait for it as long as for a live one.
+    pub(super) fn await_sign_of_life(&mut self) {
+        let is_unknown = self.unheard_for() >= LATE && self.endpoint.silent_for() < LATE;
+        if self.is_mirror() && is_unknown && self.endpoint.outstanding() > 0 {
+            // The next poll finds a connection that has failed.
+            drop(self.endpoint.wait(&mut self.answers, SILENCE));
+        }
     }
 
     /// Discards the outstanding read of the view: its answer would be too old to count.

@@ -76,6 +76,7 @@ impl Dialling {
         first_reads: &FirstReads,
     ) -> Self {
         let mut grants = members_of(opened);
+        connected.iter_mut().for_each(Arrival::await_sign_of_life);
         // Silence is known as of the last poll.
         connected.retain_mut(|member| member.endpoint.poll(&mut Vec::new()).is_ok());
         let now = Instant::now();
