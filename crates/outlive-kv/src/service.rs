@@ -307,6 +307,21 @@ mod tests {
     }
 
     #[test]
+    fn a_series_answers_each_get_as_a_single_one() {
+        let (mut kv, at) = (Kv::default(), Moment { unix_ms: 1 });
+        kv.apply(&encode(&["MSET", "empty", "", "long", &"x".repeat(100_000)]), at);
+        kv.apply(&encode(&["SET", "brief", "value", "PXAT", "100"]), at);
+        kv.apply(&encode(&["RPUSH", "list", "item"]), at);
+        let mut reads = ["empty", "long", "brief", "list", "none"].map(|key| encode(&["Get", key])).to_vec();
+        reads.insert(2, encode(&["LLEN", "list"]));
+        let joined = series::encode(0, &reads.concat(), &[]);
+        for at in [at, Moment { unix_ms: 200 }] {
+            let singly: Vec<u8> = reads.iter().flat_map(|read| kv.query(read, at)).collect();
+            assert!(kv.query(&joined, at) == singly);
+        }
+    }
+
+    #[test]
     fn a_full_pair_weighs_a_transaction_whatever_it_watches() {
         let words = [
             "outlive.exec",

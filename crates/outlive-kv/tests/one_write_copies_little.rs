@@ -1,7 +1,8 @@
 //! A write copies only a small part of the state while a snapshot holds it, whatever the state's
-//! size.
+//! size. A pipelined `GET` allocates nothing of its own.
 
 use std::alloc::System;
+use std::sync::Mutex;
 
 use outlive_kv::{Kv, request};
 use outlive_pair::{Moment, Service};
@@ -9,6 +10,9 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// The allocator counts for all threads, so one test runs at a time.
+static ALONE: Mutex<()> = Mutex::new(());
 
 const MEMBERS: usize = 30_000;
 /// Most bytes that a request may allocate: some pages of a few kilobytes each, and the longest
@@ -46,6 +50,7 @@ fn large() -> Kv {
 
 #[test]
 fn one_request_copies_little_of_a_state_that_is_being_saved() {
+    let _alone = ALONE.lock();
     let mut kv = large();
     let before = kv.snapshot();
     let requests: &[&[&str]] = &[
@@ -83,4 +88,24 @@ fn one_request_copies_little_of_a_state_that_is_being_saved() {
     let mut written = Vec::new();
     frozen.write_to(&mut written).expect("written");
     assert!(written == after, "the state changed under its snapshot");
+}
+
+#[test]
+fn a_long_series_of_gets_allocates_as_often_as_a_short_one() {
+    let _alone = ALONE.lock();
+    let mut kv = Kv::default();
+    ask(&mut kv, &["SET", "key", "value"]);
+    let allocations = |reads: usize| {
+        let series = [b"R\0".to_vec(), request::encode(&["GET", "key"]).repeat(reads)].concat();
+        let count = |_| {
+            let region = Region::new(ALLOCATOR);
+            let replies = kv.query(&series, NOW);
+            let change = region.change();
+            assert_eq!(replies, b"$5\r\nvalue\r\n".repeat(reads));
+            change.allocations + change.reallocations
+        };
+        // The test harness may allocate meanwhile.
+        (0..100).map(count).min()
+    };
+    assert_eq!(allocations(32), allocations(2));
 }

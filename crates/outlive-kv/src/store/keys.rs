@@ -183,3 +183,23 @@ impl Serialize for Frozen {
         (self.now_ms, Entries(&self.entries)).serialize(serializer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_not_taken_for_another_with_the_same_hash() {
+        let mut keys = Keys::default();
+        let [first, second] = [b"1", b"2"].map(|text| Entry::lasting(Text::from(&text[..])));
+        keys.insert(b"first"[..].into(), first.clone());
+        // As if both had the hash of the first key.
+        for hash in [keys.hash(b"second"), keys.hash(b"missing")] {
+            let rehash = |slot: &Slot| Slot::spread(slot.hash);
+            keys.index.insert_unique(Slot::spread(hash), Slot { hash, place: 0 }, rehash);
+        }
+        keys.insert(b"second"[..].into(), second.clone());
+        let asked: [&[u8]; 3] = [b"second", b"missing", b"first"];
+        assert_eq!(keys.get_each(&asked).collect::<Vec<_>>(), [Some(&second), None, Some(&first)]);
+    }
+}
