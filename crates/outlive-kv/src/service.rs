@@ -312,7 +312,9 @@ mod tests {
         kv.apply(&encode(&["MSET", "empty", "", "long", &"x".repeat(100_000)]), at);
         kv.apply(&encode(&["SET", "brief", "value", "PXAT", "100"]), at);
         kv.apply(&encode(&["RPUSH", "list", "item"]), at);
-        let mut reads = ["empty", "long", "brief", "list", "none"].map(|key| encode(&["Get", key])).to_vec();
+        let mut reads = ["empty", "long", "brief", "list", "none"]
+            .map(|key| encode(&["Get", key]))
+            .to_vec();
         reads.insert(2, encode(&["LLEN", "list"]));
         let joined = series::encode(0, &reads.concat(), &[]);
         for at in [at, Moment { unix_ms: 200 }] {

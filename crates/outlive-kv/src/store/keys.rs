@@ -196,10 +196,14 @@ mod tests {
         // As if both had the hash of the first key.
         for hash in [keys.hash(b"second"), keys.hash(b"missing")] {
             let rehash = |slot: &Slot| Slot::spread(slot.hash);
-            keys.index.insert_unique(Slot::spread(hash), Slot { hash, place: 0 }, rehash);
+            keys.index
+                .insert_unique(Slot::spread(hash), Slot { hash, place: 0 }, rehash);
         }
         keys.insert(b"second"[..].into(), second.clone());
         let asked: [&[u8]; 3] = [b"second", b"missing", b"first"];
-        assert_eq!(keys.get_each(&asked).collect::<Vec<_>>(), [Some(&second), None, Some(&first)]);
+        assert_eq!(
+            keys.get_each(&asked).collect::<Vec<_>>(),
+            [Some(&second), None, Some(&first)]
+        );
     }
 }

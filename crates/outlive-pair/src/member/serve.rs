@@ -98,15 +98,8 @@ impl<S: Service> Core<S> {
             } else if self.in_flight() == in_flight {
                 // There is no reply to send, and the unit or a client may need this processor.
                 thread::yield_now();
-                if turns.x & 2 == 0
-                    && let Some(event) = self.land()
-                {
-                    return event.into();
-                }
-                if self.in_flight() == in_flight {
-                    turns.after_sockets().await;
-                    continue;
-                }
+                turns.after_sockets().await;
+                continue;
             }
             turns.after_ready_tasks().await;
         }

@@ -16,18 +16,12 @@ use tokio::task::yield_now;
 pub(super) struct Turns {
     /// With several workers, a task that wakes itself also wakes a sleeping worker.
     has_one_worker: bool,
-    pub(super) x: u8,
 }
 
 impl Turns {
     pub(super) fn of_this_runtime() -> Self {
-        let x = std::env::var("KVX")
-            .ok()
-            .and_then(|x| x.parse::<u8>().ok())
-            .unwrap_or(0);
         Self {
-            x,
-            has_one_worker: x & 1 == 0 && Handle::current().metrics().num_workers() == 1,
+            has_one_worker: Handle::current().metrics().num_workers() == 1,
         }
     }
 
@@ -53,5 +47,29 @@ impl Turns {
         if self.has_one_worker {
             self.after_ready_tasks().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_call_that_has_arrived_is_received_within_one_round() {
+        let serving = tokio::spawn(async {
+            let turns = Turns::of_this_runtime();
+            let (mut client, socket) = UnixStream::pair().expect("sockets");
+            socket.set_nonblocking(true).expect("a socket");
+            let socket = tokio::net::UnixStream::from_std(socket).expect("a runtime");
+            let receiving = tokio::spawn(async move { socket.readable().await });
+            turns.after_ready_tasks().await;
+            client.write_all(b"call").expect("sent");
+            turns.after_sockets().await;
+            receiving.is_finished()
+        });
+        assert!(serving.await.expect("no panic"));
     }
 }
