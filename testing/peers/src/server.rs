@@ -68,6 +68,14 @@ impl Server {
         }
     }
 
+    /// The bytes that the server has written to files so far.
+    pub(crate) fn written(&self) -> Result<u64> {
+        let counts = std::fs::read_to_string(format!("/proc/{}/io", self.process.id()))?;
+        let bytes = counts.lines().find_map(|line| line.strip_prefix("wchar: "));
+        let bytes = bytes.unwrap_or_default().parse();
+        Ok(bytes.map_err(std::io::Error::other)?)
+    }
+
     /// Sends SIGKILL to the server and its children, without waiting for their end.
     pub(crate) fn kill(&self) {
         // An error means that it has just ended.

@@ -4,11 +4,12 @@ use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use outlive::{Context, Session};
 use outlive_harness::{member, serve};
 
-use crate::error::Result;
+use crate::error::{PeerError, Result};
 use crate::server::{Server, free_address};
 use crate::stage::{Stage, output};
 
@@ -17,6 +18,11 @@ pub(crate) const PAIR: &str = "state";
 
 /// What `outlive run` says when it begins to follow another host.
 pub(crate) const STANDS_BY: &str = "stands by";
+
+/// Units that write less than this in a second have finished zeroing their new regions.
+const ZEROING_BYTES: u64 = 1 << 20;
+/// How many seconds that may take.
+const ZEROING_SECONDS: u32 = 60;
 
 /// One or three processes that run `outlive serve`, each with its medium in a file.
 pub(crate) struct Unit {
@@ -115,6 +121,20 @@ impl Unit {
         self.hosts
             .push(Server::start(host, &self.folder, &command, r#""event":"ready""#)?);
         Ok(())
+    }
+
+    /// Waits until the units have zeroed their new regions. They do that once, in the background,
+    /// and it would slow down only the first cases, for Outlive and for its peer.
+    pub(crate) fn await_zeroed(&self) -> Result<()> {
+        let written = || self.hosts.iter().map(Server::written).sum::<Result<u64>>();
+        for _ in 0..ZEROING_SECONDS {
+            let before = written()?;
+            std::thread::sleep(Duration::from_secs(1));
+            if written()? - before < ZEROING_BYTES {
+                return Ok(());
+            }
+        }
+        Err(PeerError::Stuck("the zeroing of new regions"))
     }
 
     /// The same unit, with another size of the pair's region.

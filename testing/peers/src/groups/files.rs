@@ -40,6 +40,7 @@ impl Places {
         let mut idle = Command::new("sleep");
         let command = unit.keep(group, "persistent", &folders[0], idle.arg("infinity"));
         let owner = Server::start(group, stage.folder, &command, "runs the program")?;
+        unit.await_zeroed()?;
         Ok(Self {
             folders,
             _hosts: [unit.stand_by(stage, group, &idle)?, owner],

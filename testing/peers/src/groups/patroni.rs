@@ -54,6 +54,7 @@ impl Rivals {
 pub(super) fn measure_speed(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let rivals = Rivals::start(stage, "speed")?;
     rivals.fill(stage)?;
+    rivals.site.await_zeroed()?;
     let measure = |clients| {
         let sides = stage.compare(
             rivals.primaries(),

@@ -52,6 +52,7 @@ fn mirrored(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let site = Unit::start_site(stage, "mirrored-kv", MEDIUM)?;
     let ours = site.member("primary", Listens::somewhere()?, "persistent", "primary")?;
     let _backup = site.member("backup", Listens::somewhere()?, "persistent", "backup")?;
+    site.await_zeroed()?;
     let relay = Relay::start(stage.folder, 2)?;
     let at_once = ["--repl-diskless-sync-delay", "0"];
     let theirs = RedisServer::start(stage, "replicated", "always", &at_once)?;
@@ -120,6 +121,7 @@ fn compare<const N: usize>(
 fn member(stage: &Stage<'_>, level: &str) -> Result<(Unit, Member)> {
     let unit = Unit::start(stage, level, MEDIUM)?;
     let member = unit.member("member", Listens::somewhere()?, level, "primary")?;
+    unit.await_zeroed()?;
     Ok((unit, member))
 }
 
