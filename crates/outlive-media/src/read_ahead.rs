@@ -1,6 +1,6 @@
 //! Loads the pages that a journal is about to reach.
 //!
-//! Before the kernel changes a part of an uncached page, it reads that page, and it reads ahead only
+//! Before the kernel changes a part of an uncached page, it reads that page. It reads ahead only
 //! for readers. After a restart or a shortage of memory, each commit that enters a new page would
 //! therefore wait for the device once more.
 

@@ -203,7 +203,7 @@ impl Standby<'_> {
         Ok(Step::Turn(Turn::Due(suspicion)))
     }
 
-    /// As [`read_some`](Self::read_some), but reads nothing more than the poll while the owner is idle.
+    /// As [`read_some`](Self::read_some), but only polls while the owner is idle.
     fn read_if_needed(&mut self) -> Result<bool, SupervisorError> {
         if self.follower.sequence() == 0 || self.backup.needs_read()? {
             return self.read_some();

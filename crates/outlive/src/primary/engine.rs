@@ -166,8 +166,8 @@ impl Engine {
     pub(super) fn append(&mut self, plan: &SetPlan, payload: &[u8]) -> u64 {
         let index = self.window.next_index();
         if payload.len() >= LARGE_SET_BYTES && !self.channel.borrows() {
-            // Sent from the caller's memory, so that it travels while it is copied. An adapter would
-            // need another copy for that.
+            // Sent from the caller's memory, so that it travels while it is copied. An adapter
+            // would need another copy for that.
             self.attempt(Self::post_sets);
             self.attempt(|engine| {
                 let (wrap, set) = SetWrite::of(index, plan, payload);

@@ -93,7 +93,7 @@ impl Saves {
         self.begun
     }
 
-    /// Whether appends have taken half of the journal's room since the save began. Only its end makes
+    /// Whether appends have taken half the journal's room since the save began. Only its end makes
     /// new room, so a save that still gave way to them would soon stop them altogether.
     pub(in crate::primary) fn is_urgent(&self, journal_free: u64) -> bool {
         journal_free < self.free_at_begin / 2
