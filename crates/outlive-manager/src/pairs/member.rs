@@ -26,8 +26,6 @@ pub(super) struct Member {
     pub(super) heard: Instant,
     /// Its long polls that wait now.
     pub(super) polls: u32,
-    /// It watches its orders, and so may [rest](super::rest) between its reports.
-    pub(super) rests: bool,
     /// The connection of its last report; `None` if unknown.
     pub(super) line: Option<Line>,
     /// It reported that it is stopping.
@@ -163,7 +161,7 @@ impl Member {
         };
         let held = self.status.known_conditions().into_iter().chain(ending);
         MemberStatus {
-            silent_ms: self.silent_ms(state),
+            silent_ms: u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX),
             state: state.into(),
             why: why.to_owned(),
             conditions: Some(Conditions {

@@ -245,7 +245,6 @@ impl Pairs {
             reported_at: Instant::now(),
             heard: Instant::now(),
             polls: 0,
-            rests: false,
             line,
             has_stopped: request.leaving,
         });
@@ -300,7 +299,6 @@ impl Pair {
             let (polls, first_heard) = (member.polls, member.first_heard);
             *member = Member {
                 polls,
-                rests: member.rests,
                 first_heard,
                 ..new
             };

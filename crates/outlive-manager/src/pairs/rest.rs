@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outlive_proto::v1::{MemberState, MemberStatus};
+use outlive_proto::v1::MemberStatus;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Member, Pairs, change_member};
+use super::Pairs;
 
-/// See `ReportMemberResponse.rest_ms`. Reports then come every 0.8 s. After a second without one,
-/// the member's connection would send pings instead.
-pub(super) const REST_MS: u64 = 600;
+/// See `ReportMemberResponse.rest_ms`. Reports then come every 0.6 s. After a second without one,
+/// the `status` of every release calls the member silent.
+pub(super) const REST_MS: u64 = 400;
 
 impl Pairs {
     /// Waits for at most `wait`, until the member may have new orders. This is no sign of life.
@@ -20,7 +20,6 @@ impl Pairs {
         let Some(changed) = changed.filter(|_| !wait.is_zero()) else {
             return;
         };
-        change_member(self, name, &member.id, |member| member.rests = true);
         let (until, backups) = (Instant::now() + wait, self.answer(name, &member.id).backups);
         loop {
             let notified = changed.notified();
@@ -31,17 +30,6 @@ impl Pairs {
             if has_news || timeout_at(until, notified).await.is_err() {
                 return;
             }
-        }
-    }
-}
-
-impl Member {
-    /// The time since it was heard. The rest of a member that serves or follows is no silence.
-    pub(super) fn silent_ms(&self, state: MemberState) -> u64 {
-        let unheard_ms = u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX);
-        match state {
-            MemberState::Primary | MemberState::Backup if self.rests => unheard_ms.saturating_sub(REST_MS),
-            _ => unheard_ms,
         }
     }
 }

@@ -649,12 +649,12 @@ async fn a_resting_member_is_woken_for_each_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rest_is_no_silence_and_a_watch_is_no_sign_of_life() {
+async fn a_watch_is_no_sign_of_life() {
     let pairs = pair().await;
     let look = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let members = pairs.status(|_| true).remove(0).members;
-        assert_eq!(members[1].silent_ms - members[0].silent_ms, rest::REST_MS);
+        assert_eq!([members[0].silent_ms, members[1].silent_ms], [1000; 2]);
     };
     tokio::join!(watch_orders(&pairs), look);
     assert!(pairs.status(|_| true)[0].members.is_empty());

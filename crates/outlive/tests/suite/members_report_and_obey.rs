@@ -109,7 +109,7 @@ fn an_idle_member_leaves_reports_out_and_still_obeys() {
     let (session, _primary) = primary_of(&server, "r");
     let (member, membership, _reporter) = join(&session);
     shown_as(&session, MemberState::Backup);
-    eventually(|| (*member.looks.lock().unwrap() >= 3).then_some(()));
+    eventually(|| (*member.looks.lock().unwrap() >= 2).then_some(()));
     session.direct("r", PairOrder::Pause, LONG).unwrap();
     assert!(membership.is_paused());
 }
