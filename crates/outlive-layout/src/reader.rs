@@ -60,6 +60,9 @@ pub struct Reader {
     /// The progress of [`verify_step`](Self::verify_step).
     check: Option<SnapshotCheck>,
     quiet: Option<Quiet>,
+    /// For `quiet`: the header at its place and the floor record, then the control blocks and the
+    /// seals. Their memory is reused.
+    signs: Vec<Sign>,
     /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as
     /// much.
     followed_bytes: u64,
@@ -175,6 +178,7 @@ impl Reader {
             head_bytes,
             check: None,
             quiet: None,
+            signs: Vec::new(),
             followed_bytes: 0,
             payloads: Payloads::Read,
         })

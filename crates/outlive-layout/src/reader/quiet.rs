@@ -30,18 +30,15 @@ pub enum Scope {
 pub(super) struct Quiet {
     place: JournalPosition,
     geometry: u64,
-    /// The header at that place and the floor record, then the control blocks and the seals.
-    signs: Vec<Sign>,
 }
 
 impl Reader {
     /// The bytes from which the last [`follow`](Self::follow) concluded that nothing follows
     /// `cursor`, or `None` if it did not. While they are unchanged, nothing in `scope` is new.
     pub fn signs(&self, cursor: &Cursor, scope: Scope) -> Option<&[Sign]> {
-        let signs = &self.quiet_for(cursor)?.signs;
-        Some(match scope {
-            Scope::Commits => &signs[..2],
-            Scope::Head => signs,
+        self.quiet_for(cursor).map(|_| match scope {
+            Scope::Commits => &self.signs[..2],
+            Scope::Head => &self.signs[..],
         })
     }
 
@@ -61,11 +58,11 @@ impl Reader {
         source: &mut S,
         cursor: &Cursor,
     ) -> Result<bool, ReadError<S::Error>> {
-        let Some(quiet) = self.quiet_for(cursor) else {
+        if self.quiet_for(cursor).is_none() {
             return Ok(false);
-        };
+        }
         let header = self.journal.read_header(source, cursor.place.logical)?;
-        Ok(header.is_some_and(|header| quiet.signs[0].1 == header))
+        Ok(header.is_some_and(|header| self.signs[0].1 == header))
     }
 
     /// The signs at `place`, where a walk has ended, if any new set there must change its header.
@@ -84,23 +81,29 @@ impl Reader {
             Ok(_) | Err(HeaderFault::Payload { .. }) => true,
             Err(_) => false,
         };
-        Ok((!may_get_whole).then(|| Quiet {
-            place,
-            geometry: self.geometry().sequence,
-            signs: self.signs_with(place, &header),
-        }))
+        if may_get_whole {
+            return Ok(None);
+        }
+        self.note_signs(place, &header);
+        let geometry = self.geometry().sequence;
+        Ok(Some(Quiet { place, geometry }))
     }
 
-    fn signs_with(&self, place: JournalPosition, header: &[u8]) -> Vec<Sign> {
-        let geometry = self.geometry();
-        let in_head = |offset, len| (offset, at(&self.head_bytes, offset)[..len].to_vec());
-        let mut signs = vec![
-            (geometry.journal_offset(place.logical), header.to_vec()),
+    fn note_signs(&mut self, place: JournalPosition, header: &[u8]) {
+        let (geometry, head) = (self.journal.geometry(), &self.head_bytes);
+        let in_head = |offset, len: usize| (offset, &at(head, offset)[..len]);
+        let commits = [
+            (geometry.journal_offset(place.logical), header),
             in_head(FLOOR_OFFSET, COMMITS_BYTES),
         ];
-        signs.extend(CONTROL_OFFSETS.map(|offset| in_head(offset, CONTROL_BYTES)));
-        signs.extend((0..geometry.slots).map(|slot| in_head(geometry.seal_offset(slot), SEAL_BYTES)));
-        signs
+        let controls = CONTROL_OFFSETS.map(|offset| in_head(offset, CONTROL_BYTES));
+        let seals = (0..geometry.slots).map(|slot| in_head(geometry.seal_offset(slot), SEAL_BYTES));
+        let found = commits.into_iter().chain(controls).chain(seals);
+        self.signs.resize_with(found.clone().count(), Sign::default);
+        for (sign, (offset, bytes)) in self.signs.iter_mut().zip(found) {
+            sign.0 = offset;
+            bytes.clone_into(&mut sign.1);
+        }
     }
 
     fn quiet_for(&self, cursor: &Cursor) -> Option<&Quiet> {

@@ -110,7 +110,7 @@ impl Backup {
         if was_idle && self.compare(Scope::Head)? {
             return Ok(());
         }
-        let events = self.watch.now().events;
+        let events = self.watch.events();
         self.polling.begin_read();
         read(self, fresh)?;
         self.polling.end_read(fresh, events);
@@ -186,7 +186,7 @@ impl Backup {
         let is_recent = |at: Instant| at.elapsed() < WHOLE_READ_EVERY;
         self.ready.is_empty()
             && self.polling.caught_up.is_some_and(is_recent)
-            && self.polling.events == self.watch.now().events
+            && self.polling.events == self.watch.events()
     }
 
     /// Reads the signs, and returns whether they are unchanged.

@@ -72,6 +72,11 @@ impl Watch {
         self.shared.lock().clone()
     }
 
+    /// How many events have arrived. Unlike [`now`](Self::now), this allocates nothing.
+    pub(crate) fn events(&self) -> u64 {
+        self.shared.lock().events
+    }
+
     /// The owner that a takeover would replace now. `None` if the manager wants no report.
     pub(crate) fn predecessor(&self, is_suspected: bool) -> Option<Predecessor> {
         let state = self.shared.lock();
