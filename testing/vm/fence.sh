@@ -14,8 +14,9 @@ read -r ready < "$work/ready"
 echo "$ready"
 
 "$outlive" region create contested --size 64MiB
-echo state | "$outlive" save contested
 for round in 1 2 3; do
+    # Each round gets the whole journal, because a primary that has filled it ends before its fence.
+    echo state | "$outlive" save contested
     yes "round $round" | "$outlive" append --lines --take-over contested > "$work/committed" 2> "$work/told" &
     primary=$!
     # It writes when sets of its own can be read.
