@@ -4,7 +4,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use outlive::Rdma;
 use outlive_server::daemon::process;
 use serde_json::{Value, json};
 
@@ -21,7 +20,7 @@ use crate::lab::bench::{self, Effort, Group, IdleOptions, Named, Peer, Rig, Row}
 /// the ratio of the two varies less with the machine's load than the times do.
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
-    /// What to measure; default: everything
+    /// What to measure; default: everything but idle and rdma
     #[arg(value_enum, value_name = "GROUP")]
     groups: Vec<Group>,
     /// Fewer repetitions and smaller states
@@ -72,25 +71,22 @@ impl Bench {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let interrupt = Interrupt::catch()?;
         process::prepare();
-        let groups = if self.groups.is_empty() {
-            Group::value_variants()
-        } else {
-            &self.groups
-        };
+        let mut groups = self.groups.clone();
+        if groups.is_empty() {
+            // One starts hundreds of processes, and the other listens beyond the loopback address.
+            let is_usual = |group: &&Group| !matches!(group, Group::Idle | Group::Rdma);
+            groups.extend(Group::value_variants().iter().filter(is_usual));
+        }
         let folder = self.folder.clone().unwrap_or_else(std::env::temp_dir);
-        let rdma = match invocation.rdma {
-            Rdma::Auto if self.groups.contains(&Group::Rdma) => Rdma::Require,
-            chosen => chosen,
-        };
         let rig = Rig::new(
             self.effort(),
             self.idle.clone(),
-            rdma,
+            invocation.rdma,
             named(invocation)?,
             &folder,
             &interrupt,
         )?;
-        let (rows, failed) = bench::measure(groups, &rig);
+        let (rows, failed) = bench::measure(&groups, &rig);
         drop(rig);
         let values: Vec<Value> = rows.iter().map(Row::json).collect();
         invocation.output.result(&values, || bench::table(&rows))?;

@@ -10,8 +10,8 @@ use crate::support::{Process, World};
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// All groups, in the order of measurement.
-const GROUPS: [&str; 15] = [
+/// The groups that run unless others are named, in the order of measurement.
+const GROUPS: [&str; 14] = [
     "commit",
     "pipelined",
     "persistent",
@@ -25,7 +25,6 @@ const GROUPS: [&str; 15] = [
     "deploy",
     "mirrored",
     "scale",
-    "idle",
     "cpu",
 ];
 
@@ -63,8 +62,6 @@ fn every_group_gives_whole_rows_and_nothing_stays_behind() {
     let rows: Vec<Value> = serde_json::from_slice(&output.stdout).expect("one array");
     let mut groups: Vec<&str> = rows.iter().map(|row| row["group"].as_str().unwrap()).collect();
     groups.dedup();
-    // That group depends on the host's adapter, and has no rows without one.
-    groups.retain(|group| *group != "rdma" || !outlive_fabric::verbs::has_adapter());
     assert_eq!(groups, GROUPS);
     for row in &rows {
         let case = row["case"].as_str().unwrap();
@@ -82,11 +79,24 @@ fn every_group_gives_whole_rows_and_nothing_stays_behind() {
             "{row}"
         );
     }
-    let outages = rows
-        .iter()
-        .filter(|row| row["group"] == "idle" && row["unit"] == "us");
-    assert_eq!(outages.count(), 2, "all pairs have served after each silence");
     assert!(pictures.path().join("takeover.svg").exists());
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn idle_pairs_are_measured_on_request_and_serve_after_each_silence() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = bench(folder.path(), &["--touch", "--json", "idle"])
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{said}");
+    let rows: Vec<Value> = serde_json::from_slice(&output.stdout).expect("one array");
+    for row in &rows {
+        check_side(row, "ours");
+        assert_eq!(row["target"].is_string(), row["met"].is_boolean(), "{row}");
+    }
+    assert_eq!(rows.iter().filter(|row| row["unit"] == "us").count(), 2);
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 

@@ -1,5 +1,6 @@
 //! CPU time, memory and I/O of a process, as the kernel accounts for them.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use crate::exit::Exit;
@@ -27,8 +28,8 @@ pub(super) fn cpu_time(process: u32) -> Result<Duration, Failure> {
 /// The process's resident memory.
 pub(super) fn resident_bytes(process: u32) -> Result<f64, Failure> {
     let status = read(process, "status")?;
-    let resident = kib_of(&status, "VmRSS:").ok_or_else(|| unusable(process, &status))?;
-    Ok(resident as f64 * 1024.0)
+    let kib: f64 = first_figure(&status, "VmRSS:").ok_or_else(|| unusable(process, &status))?;
+    Ok(kib * 1024.0)
 }
 
 /// Bytes that the process has given the disk to write; `None` if the system does not report it.
@@ -46,19 +47,14 @@ pub(super) fn loopback_bytes() -> Result<f64, Failure> {
 /// Memory that the system can still allocate; `None` if the system does not report it.
 pub(crate) fn available_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    Some(kib_of(&text, "MemAvailable:")? << 10)
+    Some(first_figure::<u64>(&text, "MemAvailable:")? << 10)
 }
 
-fn first_figure(text: &str, name: &str) -> Option<f64> {
+fn first_figure<T: FromStr>(text: &str, name: &str) -> Option<T> {
     let figures = text
         .lines()
         .find_map(|line| line.trim_start().strip_prefix(name))?;
     figures.split_whitespace().next()?.parse().ok()
-}
-
-fn kib_of(text: &str, name: &str) -> Option<u64> {
-    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
-    value.trim().strip_suffix(" kB")?.parse().ok()
 }
 
 fn read(process: u32, what: &str) -> Result<String, Failure> {

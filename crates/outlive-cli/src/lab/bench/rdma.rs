@@ -26,22 +26,10 @@ use crate::output::size;
 const JOURNAL_BYTES: u64 = 8 << 20;
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
-    let before = rows.len();
-    let why = match (rig.rdma != Rdma::Off).then(|| compare(rig, rows)) {
-        None => "it is switched off (--rdma off)".to_owned(),
-        // A run of all groups also succeeds where RDMA is not set up.
-        Some(Err(failure))
-            if rig.rdma == Rdma::Auto && rows.len() == before && failure.exit != Exit::Interrupted =>
-        {
-            failure.message
-        }
-        Some(result) => return result,
-    };
-    rig.tell(&format!("rdma: left out, {why}"));
-    Ok(())
-}
-
-fn compare(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
+    if rig.rdma == Rdma::Off {
+        rig.tell("rdma: left out, it is switched off (--rdma off)");
+        return Ok(());
+    }
     verbs::adapters().map_err(|error| Failure::from_error(Exit::Failure, &error))?;
     let state = Bytes::from(vec![1; rig.effort.pick(64 << 20, 16 << 20, 2 << 20)]);
     let state_bytes = state.len() as u64;

@@ -53,7 +53,7 @@ pub(crate) struct Named {
 pub(crate) struct Rig<'a> {
     pub(super) effort: Effort,
     pub(super) idle: IdleOptions,
-    /// Whether the group `rdma` may be left out.
+    /// Whether the group `rdma` is switched off.
     pub(super) rdma: Rdma,
     pub(super) interrupt: &'a Interrupt,
     /// An existing unit to measure. Without one, each group starts its own.

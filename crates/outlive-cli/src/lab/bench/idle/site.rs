@@ -141,24 +141,21 @@ impl<'a> Site<'a> {
     /// Kills a host's processes and starts them again. Returns when the site is whole.
     pub(super) fn reboot(&mut self, host: usize) -> Result<(), Failure> {
         self.hosts[host].kill();
-        let members = self
-            .pairs
-            .iter_mut()
-            .flatten()
-            .filter(|member| member.host == host);
-        members.for_each(|member| member.process.kill());
+        self.members_on(host).for_each(|member| member.process.kill());
         self.hosts[host].start(&[], self.rig.interrupt)?;
         let pairs = (0..self.pairs.len()).filter(|pair| self.pairs[*pair].iter().any(|it| it.host == host));
         let started = self.start_members(pairs.map(|pair| (pair, host)), "backup")?;
-        let killed = self
-            .pairs
-            .iter_mut()
-            .flatten()
-            .filter(|member| member.host == host);
-        killed
+        self.members_on(host)
             .zip(started)
             .for_each(|(killed, started)| *killed = started);
         self.await_whole()
+    }
+
+    fn members_on(&mut self, host: usize) -> impl Iterator<Item = &mut Member> {
+        self.pairs
+            .iter_mut()
+            .flatten()
+            .filter(move |member| member.host == host)
     }
 
     /// Starts a member for each pair and host. Returns when all of them have the `role`.
