@@ -56,10 +56,10 @@ fn an_idle_standby_learns_of_heartbeats_and_sets_in_one_round_trip() {
         ..BackupOptions::default()
     };
     let mut backup = session.backup_with("r", &options).expect("opened");
-    // The pause is that of the heartbeats, so each poll ends with a look at them.
+    // The pause grows until each poll ends with a look at the heartbeats.
     let mut poll = || {
         let before = (counts.round_trips(), counts.bytes_read());
-        backup.await_poll(options.heartbeat).expect("read");
+        backup.await_poll(options.heartbeat / 100).expect("read");
         let fresh = backup
             .needs_read()
             .expect("read")
