@@ -145,10 +145,23 @@ impl Unit {
     /// The same program under `outlive run`, which keeps its directory in a region. That is `data`
     /// instead of its own.
     pub(crate) fn keep(&self, name: &str, level: &str, data: &Path, program: &Command) -> Command {
+        self.keep_with(name, level, &[], data, program)
+    }
+
+    /// The same with more flags for `outlive run`.
+    pub(crate) fn keep_with(
+        &self,
+        name: &str,
+        level: &str,
+        flags: &[&str],
+        data: &Path,
+        program: &Command,
+    ) -> Command {
         let mut command = Command::new(&self.program);
         command
             .args(["run", "--name", name, "--level", level, "--dir"])
             .arg(data)
+            .args(flags)
             .arg("--")
             .arg(program.get_program())
             .args(program.get_args())

@@ -29,8 +29,8 @@ struct Places {
 }
 
 impl Places {
-    /// See [`pass_through::mount`] for `store`.
-    fn start(stage: &Stage<'_>, group: &str, store: Option<TcpStream>) -> Result<Self> {
+    /// `flags` are for `outlive run`. See [`pass_through::mount`] for `store`.
+    fn start(stage: &Stage<'_>, group: &str, flags: &[&str], store: Option<TcpStream>) -> Result<Self> {
         let [kept, passed, plain] =
             ["kept", "passed", "plain"].map(|name| stage.folder_of(&format!("{group}-{name}")));
         let folders = [kept?, passed?, plain?];
@@ -38,7 +38,7 @@ impl Places {
         let mounted = pass_through::mount(&folders[1], store)?;
         let unit = Unit::start(stage, group, "4GiB")?;
         let mut idle = Command::new("sleep");
-        let command = unit.keep(group, "persistent", &folders[0], idle.arg("infinity"));
+        let command = unit.keep_with(group, "persistent", flags, &folders[0], idle.arg("infinity"));
         let owner = Server::start(group, stage.folder, &command, "runs the program")?;
         unit.await_zeroed()?;
         Ok(Self {
@@ -52,7 +52,7 @@ impl Places {
 
 /// One writer that syncs each append, as a database does with its log.
 pub(super) fn measure_append(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let places = Places::start(stage, "append", Some(raw_store::start(stage.folder)?))?;
+    let places = Places::start(stage, "append", &[], Some(raw_store::start(stage.folder)?))?;
     // A round is short, and the disk's flushes vary much.
     let (rounds, unit) = (3 * stage.rounds(), Counts::PerSecond);
     let [ours, raw, plain] = stage.compare(places.folders.each_ref(), rounds, unit, |folder| {
@@ -119,6 +119,20 @@ pub(super) fn measure_bulk(stage: &Stage<'_>) -> Result<Vec<Row>> {
     })
 }
 
+/// No snapshot is due during most of these writes. So they show what large writes could reach if
+/// their bytes skipped the journal.
+pub(super) fn measure_bulk_once(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let (group, unit) = ("bulk-once", Counts::BytesPerSecond);
+    let places = Places::start(stage, group, &["--size", "3584MiB"], None)?;
+    let sides = stage.compare(places.folders.each_ref(), 3 * stage.rounds(), unit, |folder| {
+        let large = folder.join("large");
+        let written = file_work::write(&large, 64)?;
+        fs::remove_file(large)?;
+        flush(stage, folder).map(|()| written)
+    })?;
+    Ok(rows(group, "64 MiB written and synced", unit, sides, 0.55).into())
+}
+
 /// `round` works in one folder, and returns a rate for each case.
 fn measure<const N: usize>(
     stage: &Stage<'_>,
@@ -126,7 +140,7 @@ fn measure<const N: usize>(
     cases: [Case; N],
     round: impl Fn(&Path) -> Result<[f64; N]>,
 ) -> Result<Vec<Row>> {
-    let places = Places::start(stage, group, None)?;
+    let places = Places::start(stage, group, &[], None)?;
     let mut found = cases.map(|_| <[Samples; 3]>::default());
     for _ in 0..stage.rounds() {
         for (side, folder) in places.folders.iter().enumerate() {

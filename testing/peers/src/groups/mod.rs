@@ -31,6 +31,8 @@ pub(crate) enum Group {
     Files,
     /// The same for one large file
     Bulk,
+    /// The same for a file that the journal takes whole, so that the unit writes it only once
+    BulkOnce,
     /// The same for synced appends, where plain FUSE makes one raw persistent commit for each
     Append,
     /// The same for pgbench
@@ -55,7 +57,7 @@ impl Group {
             Self::Redis | Self::Waits => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
-            Self::Heap | Self::Files | Self::Bulk | Self::Append => return Vec::new(),
+            Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
             Self::Run => [redis_server::PROGRAMS, postgres::PROGRAMS],
             Self::State | Self::Patroni | Self::PatroniGap => [etcd::PROGRAMS, postgres::PROGRAMS],
         };
@@ -72,6 +74,7 @@ impl Group {
             Self::Failover => failover::measure(stage),
             Self::Files => files::measure_small(stage),
             Self::Bulk => files::measure_bulk(stage),
+            Self::BulkOnce => files::measure_bulk_once(stage),
             Self::Append => files::measure_append(stage),
             Self::Pgbench => pgbench::measure(stage),
             Self::Patroni => patroni::measure_speed(stage),
