@@ -4,6 +4,8 @@
 //! advisory. Readers use the highest floor of all records that verify, so a torn floor record costs
 //! only recent information, never data.
 
+use std::ops::Range;
+
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -18,6 +20,8 @@ pub const WORD_OFFSET: u64 = HEARTBEAT_OFFSET;
 pub const FLOOR_OFFSET: u64 = HEARTBEAT_OFFSET + 64;
 /// Length of the floor record.
 pub const FLOOR_BYTES: usize = size_of::<RawFloor>();
+/// The bytes of a region's data that one heartbeat writes.
+pub const HEARTBEAT: Range<u64> = WORD_OFFSET..FLOOR_OFFSET + FLOOR_BYTES as u64;
 /// First bytes of a floor record.
 pub const FLOOR_MAGIC: [u8; 8] = *b"OutlvFLR";
 

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use crate::locks::lock;
 use crate::{Media, MediaError};
 
 /// Four for each connection that a unit admits by default. Further stores go to the backend.
@@ -92,10 +93,6 @@ fn overlapping(stores: &Stores, range: Range<u64>) -> impl Iterator<Item = (&u64
 
 fn span(at: u64, bytes: &[u8]) -> Range<u64> {
     at..at.saturating_add(bytes.len() as u64)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ pub mod error;
 pub mod file;
 mod file_system;
 pub mod flush;
+mod locks;
 mod mapping;
 pub mod media;
 pub mod medium;

@@ -12,10 +12,10 @@ use std::thread;
 use std::time::Duration;
 
 use outlive_layout::bugs;
+use outlive_layout::heartbeat::HEARTBEAT;
 use outlive_media::{Medium, Persistence};
 
 use crate::events::Events;
-use crate::heartbeats::HEARTBEAT;
 use crate::registry::METADATA_LEN;
 use crate::translation::Translation;
 

@@ -3,14 +3,10 @@
 //! Such a heartbeat differs from the stored one only in its word and its time. The floor record in
 //! it is sealed for its region, so the bytes of a raw region are not taken for one.
 
-use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use outlive_layout::heartbeat::{FAR_APART_NS, FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
+use outlive_layout::heartbeat::{FAR_APART_NS, FLOOR_BYTES, HEARTBEAT};
 use outlive_layout::{FloorRecord, RegionId};
-
-/// The bytes of a region's data that one heartbeat writes.
-pub(crate) const HEARTBEAT: Range<u64> = WORD_OFFSET..FLOOR_OFFSET + FLOOR_BYTES as u64;
 
 /// The heartbeats of one connection.
 pub(crate) struct Heartbeats {
@@ -66,6 +62,8 @@ impl Heartbeats {
 
 #[cfg(test)]
 mod tests {
+    use outlive_layout::heartbeat::{FLOOR_OFFSET, WORD_OFFSET};
+
     use super::*;
 
     #[test]

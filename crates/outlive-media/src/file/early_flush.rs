@@ -9,10 +9,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use super::Flusher;
+use crate::locks::lock;
 
 /// Most ranges in the queue: one for each connection that saves. Further ones wait for their
 /// persist.
@@ -90,10 +91,6 @@ fn serve(queue: &Mutex<Queue>, flusher: Flusher) -> Flusher {
         }
     }
     flusher
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

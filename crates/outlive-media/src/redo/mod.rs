@@ -42,6 +42,7 @@ use std::thread::{self, JoinHandle};
 use batch::{BATCH_BLOCKS, Batch, Label};
 use pieces::{Mark, Pieces};
 
+use crate::locks::lock;
 use crate::media::check_range;
 use crate::superblock::BLOCK;
 use crate::{FileWatch, Media, MediaError, Persistence};
@@ -132,10 +133,6 @@ struct Notes {
 
 fn in_memory(len: u64) -> usize {
     usize::try_from(len).expect("at most some mebibytes")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Ring {

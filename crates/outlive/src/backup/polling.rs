@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
+use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, HEARTBEAT, WORD_OFFSET};
 use outlive_layout::reader::{Scope, Sign};
 use outlive_layout::{Cursor, FloorRecord, Reader};
 
@@ -227,13 +227,12 @@ fn signs<'a>(
 
 /// Returns the heartbeat, and whether there are signs that are unchanged.
 fn beat_and_signs(link: &mut Link, signs: Option<&[Sign]>) -> std::result::Result<(Beat, bool), LinkError> {
-    let block = WORD_OFFSET..FLOOR_OFFSET + FLOOR_BYTES as u64;
-    let len = u32::try_from(block.end - block.start).expect("two cache lines");
+    let len = u32::try_from(HEARTBEAT.end - HEARTBEAT.start).expect("two cache lines");
     let others = signs
         .into_iter()
         .flatten()
-        .filter(|sign| !block.contains(&sign.0));
-    let read = link.read_pieces(others.map(range).chain([(block.start, len)]).collect())?;
+        .filter(|sign| !HEARTBEAT.contains(&sign.0));
+    let read = link.read_pieces(others.map(range).chain([(HEARTBEAT.start, len)]).collect())?;
     let mut word = [0; 8];
     if !read.read(WORD_OFFSET, &mut word) {
         // The word alone may be readable. If not, this names the reason.
