@@ -11,7 +11,7 @@ import outlive
 
 torch = pytest.importorskip("torch")
 
-from outlive._state import _image  # noqa: E402
+from outlive._state import _image, _staging  # noqa: E402
 from outlive._state._staging import Lane, Staging, among  # noqa: E402
 
 # Large enough to be lent.
@@ -65,6 +65,23 @@ def test_memory_is_used_again_but_not_while_it_is_read(region):
     del parts, others
     assert not addresses(staging.stage({"other": torch.zeros(COUNT)}).parts()) & first
     assert all(part.view("f4").min() == 1 for part in still_read)
+
+
+def test_memory_is_registered_once_and_only_while_it_is_kept(region, monkeypatch):
+    registered, register = [], _staging.Registered
+
+    def noted(memory):
+        registered.append(weakref.ref(memory))
+        return register(memory)
+
+    monkeypatch.setattr(_staging, "Registered", noted)
+    staging = Staging()
+    for _ in range(3):
+        staging.stage(ones()).begin_save(region).wait()
+    assert [memory() is not None for memory in registered] == [True, True]
+    del staging
+    gc.collect()
+    assert all(memory() is None for memory in registered)
 
 
 def test_only_what_the_caller_names_is_lent():
