@@ -149,7 +149,8 @@ fn a_host_without_its_unit_refuses_clients_and_goes_on_when_the_unit_is_back() {
     eventually(|| hosts.read("answers").len() > answers + 20);
     let _client = TcpStream::connect(&listen).unwrap();
     program.accept().unwrap();
-    assert!(hosts.read("hooks").ends_with("+-+"));
+    let hooks = hosts.read("hooks");
+    assert!(hooks.ends_with("+-+"), "{hooks}: {}", host.said());
     assert_eq!(host.said().matches("running").count(), 1);
 }
 
