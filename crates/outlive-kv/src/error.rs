@@ -1,5 +1,7 @@
 //! Redis's error texts as one enum.
 
+use std::borrow::Cow;
+
 use crate::limits::{MAX_PADDED_BYTES, MAX_REPLY_BYTES};
 
 /// Why a command was refused. Its `Display` text is what the client receives after the `-`.
@@ -228,4 +230,19 @@ pub enum CommandError {
     /// `SINTERCARD` with a negative limit.
     #[error("ERR LIMIT can't be negative")]
     NegativeLimit,
+    /// An error that only one family of commands has. The text begins with its code, such as `ERR`.
+    #[error("{0}")]
+    Other(Cow<'static, str>),
+}
+
+impl CommandError {
+    /// An error with this text, which begins with its code.
+    pub(crate) const fn text(text: &'static str) -> Self {
+        Self::Other(Cow::Borrowed(text))
+    }
+
+    /// As [`text`](Self::text), for a text that names a command or an argument.
+    pub(crate) fn formatted(text: String) -> Self {
+        Self::Other(Cow::Owned(text))
+    }
 }

@@ -4,14 +4,21 @@ use bytes::Bytes;
 
 use crate::error::CommandError;
 
+mod shape;
+
+pub(crate) use shape::Shape;
+
 /// Bytes counted for each item of an array, beside its strings.
 pub(crate) const ITEM_BYTES: usize = 16;
 
-/// A reply in RESP2's types.
+/// A reply. Commands use the types of RESP2, which end with `Array`. Only scripts use the others,
+/// and return them only to a client that speaks RESP3.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reply {
     /// `+OK` and similar.
     Status(&'static str),
+    /// A status that a script has worded.
+    StatusText(Bytes),
     /// `-ERR …`.
     Error(String),
     /// `:1`.
@@ -24,6 +31,18 @@ pub(crate) enum Reply {
     NilArray,
     /// `*2`.
     Array(Vec<Reply>),
+    /// `#t`.
+    Bool(bool),
+    /// `,1.5`, as its text.
+    Double(Bytes),
+    /// `(123`, as its text.
+    BigNumber(Bytes),
+    /// `=7`: three bytes that name a format, a colon, and the text.
+    Verbatim(Bytes),
+    /// `%1`: alternating fields and values.
+    Map(Vec<Reply>),
+    /// `~2`.
+    Set(Vec<Reply>),
 }
 
 impl Reply {
@@ -58,13 +77,17 @@ impl Reply {
     /// About how many bytes its strings and arrays take.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Self::Bulk(bytes) => bytes.len(),
-            Self::Array(items) => items.iter().map(|item| item.size() + ITEM_BYTES).sum(),
+            Self::Bulk(bytes) | Self::StatusText(bytes) | Self::BigNumber(bytes) | Self::Verbatim(bytes) => {
+                bytes.len()
+            }
+            Self::Array(items) | Self::Map(items) | Self::Set(items) => {
+                items.iter().map(|item| item.size() + ITEM_BYTES).sum()
+            }
             _ => 0,
         }
     }
 
-    /// Encodes the reply in RESP2.
+    /// Encodes the reply.
     pub(crate) fn encode(self) -> Bytes {
         self.to_vec().into()
     }
@@ -76,20 +99,27 @@ impl Reply {
         out
     }
 
-    /// Appends the reply in RESP2.
+    /// Appends the encoded reply.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Status(text) => line(out, b'+', text),
-            // A line break would end the error early and desynchronise the client.
-            Self::Error(text) => line(out, b'-', &text.replace(['\r', '\n'], " ")),
+            Self::StatusText(text) => single_line(out, b'+', text),
+            Self::Error(text) => single_line(out, b'-', text.as_bytes()),
             Self::Int(n) => line(out, b':', &n.to_string()),
             Self::Bulk(bytes) => write_bulk(out, bytes.len(), [&bytes[..]]),
             Self::Nil => line(out, b'$', "-1"),
             Self::NilArray => line(out, b'*', "-1"),
-            Self::Array(items) => {
-                length(out, b'*', items.len());
-                items.iter().for_each(|item| item.write(out));
+            Self::Array(items) => aggregate(out, b'*', items.len(), items),
+            Self::Bool(yes) => line(out, b'#', if *yes { "t" } else { "f" }),
+            Self::Double(text) => single_line(out, b',', text),
+            Self::BigNumber(text) => single_line(out, b'(', text),
+            Self::Verbatim(text) => {
+                length(out, b'=', text.len());
+                out.extend_from_slice(text);
+                out.extend_from_slice(b"\r\n");
             }
+            Self::Map(items) => aggregate(out, b'%', items.len() / 2, items),
+            Self::Set(items) => aggregate(out, b'~', items.len(), items),
         }
     }
 }
@@ -119,6 +149,21 @@ fn line(out: &mut Vec<u8>, kind: u8, text: &str) {
     out.push(kind);
     out.extend_from_slice(text.as_bytes());
     out.extend_from_slice(b"\r\n");
+}
+
+/// As [`line()`] for any text. A line break would end it early and desynchronise the client.
+fn single_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
+    out.push(kind);
+    out.extend(
+        text.iter()
+            .map(|byte| if b"\r\n".contains(byte) { b' ' } else { *byte }),
+    );
+    out.extend_from_slice(b"\r\n");
+}
+
+fn aggregate(out: &mut Vec<u8>, kind: u8, len: usize, items: &[Reply]) {
+    length(out, kind, len);
+    items.iter().for_each(|item| item.write(out));
 }
 
 impl From<CommandError> for Reply {

@@ -1,56 +1,14 @@
 //! Converts replies to RESP3, for clients that require it with `HELLO 3`.
 //!
 //! Replies are created, journalled and remembered in RESP2. A RESP3 connection converts each of its
-//! replies just before sending. The command determines the RESP3 types.
+//! replies just before sending. The command determines the RESP3 types. Those that a script has
+//! returned already pass unchanged.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The RESP3 type of a command's reply.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
-    /// As in RESP2, except for nulls.
-    Plain,
-    /// Alternating fields and values: a map.
-    Map,
-    /// An array of maps.
-    Maps,
-    Set,
-    /// A floating-point number.
-    Double,
-    Doubles,
-    /// Alternating members and scores: an array of pairs.
-    Scored,
-    /// One member and its score.
-    OneScored,
-    /// A message that is not the reply to a command.
-    Push,
-    /// The replies to the commands of a transaction.
-    Each(Vec<Shape>),
-}
+pub(super) use crate::reply::Shape;
 
 impl Shape {
-    /// The type of the reply to a command.
-    pub(super) fn of(words: &[&[u8]]) -> Self {
-        let upper = |at: usize| words.get(at).map(|word| word.to_ascii_uppercase());
-        let has = |name: &[u8]| words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(name));
-        match (&upper(0).unwrap_or_default()[..], upper(1).as_deref()) {
-            (b"HELLO" | b"HGETALL", _) | (b"CONFIG", Some(b"GET")) | (b"COMMAND", Some(b"DOCS")) => Self::Map,
-            (b"SENTINEL", Some(b"MASTER")) => Self::Map,
-            (b"SENTINEL", Some(b"MASTERS" | b"SENTINELS")) => Self::Maps,
-            (b"SUBSCRIBE" | b"PSUBSCRIBE" | b"UNSUBSCRIBE" | b"PUNSUBSCRIBE", _) => Self::Push,
-            (b"SMEMBERS" | b"SPOP" | b"SINTER" | b"SUNION" | b"SDIFF", _) => Self::Set,
-            (b"ZSCORE" | b"ZINCRBY", _) => Self::Double,
-            (b"ZADD", _) if has(b"INCR") => Self::Double,
-            (b"ZMSCORE", _) => Self::Doubles,
-            (b"ZPOPMIN" | b"ZPOPMAX", _) if words.len() < 3 => Self::OneScored,
-            (b"ZPOPMIN" | b"ZPOPMAX", _) => Self::Scored,
-            (b"ZRANGE" | b"ZREVRANGE" | b"ZRANGEBYSCORE" | b"ZREVRANGEBYSCORE", _) if has(b"WITHSCORES") => {
-                Self::Scored
-            }
-            _ => Self::Plain,
-        }
-    }
-
     /// Converts RESP2 replies to RESP3. Bytes that are not valid replies are returned unchanged.
     pub(super) fn apply(&self, resp2: Bytes) -> Bytes {
         let mut out = BytesMut::with_capacity(resp2.len() + 16);
@@ -71,7 +29,7 @@ impl Shape {
         let length = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
         match input.first()? {
             b'$' | b'*' if length()? < 0 => out.put_slice(b"_\r\n"),
-            b'$' => {
+            b'$' | b'=' => {
                 let length = usize::try_from(length()?).ok()?;
                 let text = rest.get(..length)?;
                 let rest = rest.get(length + 2..)?;
@@ -85,6 +43,11 @@ impl Shape {
                 return Some(rest);
             }
             b'*' => return self.convert_items(usize::try_from(length()?).ok()?, rest, out),
+            sign @ (b'%' | b'~') => {
+                out.put_slice(&input[..end + 2]);
+                let count = length()?.checked_mul(if *sign == b'%' { 2 } else { 1 })?;
+                return (0..count).try_fold(rest, |rest, _| Self::Plain.convert(rest, out));
+            }
             _ => out.put_slice(&input[..end + 2]),
         }
         Some(rest)
@@ -92,25 +55,21 @@ impl Shape {
 
     fn convert_items<'a>(&self, count: usize, mut rest: &'a [u8], out: &mut BytesMut) -> Option<&'a [u8]> {
         let (sign, shown) = match self {
-            Self::Map => ('%', count / 2),
+            Self::Map(_) => ('%', count / 2),
+            Self::PairsAsMap => ('%', count),
             Self::Set => ('~', count),
             Self::Push => ('>', count),
-            Self::Scored => ('*', count / 2),
+            Self::Pairs(_) => ('*', count / 2),
             _ => ('*', count),
         };
         out.put_slice(format!("{sign}{shown}\r\n").as_bytes());
         for at in 0..count {
-            let item = match self {
-                Self::Maps => &Self::Map,
-                Self::Doubles => &Self::Double,
-                Self::Scored | Self::OneScored if at % 2 == 1 => &Self::Double,
-                Self::Each(shapes) => shapes.get(at).unwrap_or(&Self::Plain),
-                _ => &Self::Plain,
-            };
-            if *self == Self::Scored && at % 2 == 0 {
-                out.put_slice(b"*2\r\n");
+            match self {
+                Self::Pairs(_) if at % 2 == 0 => out.put_slice(b"*2\r\n"),
+                Self::PairsAsMap => rest = Self::Plain.convert(rest.strip_prefix(b"*2\r\n")?, out)?,
+                _ => {}
             }
-            rest = item.convert(rest, out)?;
+            rest = self.item(at, count).convert(rest, out)?;
         }
         Some(rest)
     }
