@@ -8,6 +8,7 @@ use hashbrown::HashTable;
 
 use crate::error::CommandError;
 use crate::reply::Reply;
+use crate::step::Step;
 use crate::store::{Store, View};
 
 mod algebra;
@@ -16,6 +17,7 @@ mod call;
 mod hashes;
 mod keys;
 mod lists;
+mod released;
 mod scan;
 mod server;
 mod sets;
@@ -24,11 +26,15 @@ mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
+pub(crate) use released::journal_version;
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
 /// The result of a handler.
 pub(crate) type Outcome = Result<Reply, CommandError>;
+
+/// Finds keys among a command's arguments, which may be malformed.
+pub(crate) type FindKeys = for<'a> fn(Args<'a>) -> Vec<&'a [u8]>;
 
 /// How a command uses the state.
 #[derive(Clone, Copy)]
@@ -42,6 +48,10 @@ pub(crate) enum Handler {
     Shrink(fn(&mut Store, Args<'_>) -> Outcome),
     /// As `Shrink`, but in every database.
     ShrinkAll(fn(&mut Store, Args<'_>) -> Outcome),
+    /// Only the primary carries it out, and journals its effects: see [`Step`].
+    Step(fn(&mut Step<'_>, Call<'_>) -> Outcome),
+    /// The effects of a numbered request, with its reply.
+    Replied,
     /// Several commands in one step: see [`Transaction`](crate::transaction::Transaction).
     Transaction,
     /// A transaction of a client that watches keys, before the primary has decided on it.
@@ -61,6 +71,9 @@ pub(crate) struct Command {
     /// Positions of the keys: first, last (negative from the end), step. All are 0 if there are
     /// none.
     pub keys: (i8, i8, i8),
+    /// Finds further keys, whose positions depend on the arguments.
+    pub movable_keys: Option<FindKeys>,
+    is_internal: bool,
     /// Whether the reply depends on chance. The connection then draws a seed for it.
     pub is_random: bool,
     /// The function that executes it.
@@ -68,118 +81,17 @@ pub(crate) struct Command {
 }
 
 /// No keys; one key, as the first argument; every argument; every second argument.
-const NO_KEYS: (i8, i8, i8) = (0, 0, 0);
-const ONE_KEY: (i8, i8, i8) = (1, 1, 1);
-const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
+pub(crate) const NO_KEYS: (i8, i8, i8) = (0, 0, 0);
+pub(crate) const ONE_KEY: (i8, i8, i8) = (1, 1, 1);
+pub(crate) const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 const EVERY_SECOND: (i8, i8, i8) = (1, -1, 2);
 
-/// The commands that every build journals, reads only in numbered requests. A member of an earlier
-/// build must not skip any other one. Sorted, for a binary search.
-const KNOWN_TO_ALL: &[&str] = &[
-    "append",
-    "dbsize",
-    "decr",
-    "decrby",
-    "del",
-    "exists",
-    "expire",
-    "expireat",
-    "expiretime",
-    "flushall",
-    "flushdb",
-    "get",
-    "getdel",
-    "getex",
-    "getrange",
-    "getset",
-    "hdel",
-    "hexists",
-    "hget",
-    "hgetall",
-    "hincrby",
-    "hkeys",
-    "hlen",
-    "hmget",
-    "hmset",
-    "hset",
-    "hsetnx",
-    "hstrlen",
-    "hvals",
-    "incr",
-    "incrby",
-    "keys",
-    "lindex",
-    "linsert",
-    "llen",
-    "lpop",
-    "lpush",
-    "lpushx",
-    "lrange",
-    "lrem",
-    "lset",
-    "ltrim",
-    "mget",
-    "mset",
-    "msetnx",
-    "outlive.keyspace",
-    "persist",
-    "pexpire",
-    "pexpireat",
-    "pexpiretime",
-    "psetex",
-    "pttl",
-    "rename",
-    "renamenx",
-    "rpop",
-    "rpush",
-    "rpushx",
-    "sadd",
-    "scan",
-    "scard",
-    "set",
-    "setex",
-    "setnx",
-    "sismember",
-    "smembers",
-    "smismember",
-    "spop",
-    "srem",
-    "strlen",
-    "substr",
-    "touch",
-    "ttl",
-    "type",
-    "unlink",
-    "zadd",
-    "zcard",
-    "zcount",
-    "zincrby",
-    "zmscore",
-    "zpopmax",
-    "zpopmin",
-    "zrange",
-    "zrangebyscore",
-    "zrank",
-    "zrem",
-    "zrevrange",
-    "zrevrangebyscore",
-    "zrevrank",
-    "zscore",
-];
-
-/// Whether members of every build know a journalled request that begins with this word.
-pub(crate) fn is_known_to_all(name: &[u8]) -> bool {
-    let lower = || name.iter().map(u8::to_ascii_lowercase);
-    KNOWN_TO_ALL
-        .binary_search_by(|known| known.bytes().cmp(lower()))
-        .is_ok()
-}
-
-/// Carries out a transaction, and begins to watch its keys. Only connections send these.
+/// The forms of a transaction, and the command that begins to watch its keys.
 const TRANSACTIONS: &[Command] = &[
     Command::new("outlive.exec", -2, NO_KEYS, Handler::Transaction),
-    Command::new("outlive.guarded", -2, NO_KEYS, Handler::Guarded),
-    Command::new("outlive.watch", -3, NO_KEYS, Handler::Watch),
+    Command::new("outlive.guarded", -2, NO_KEYS, Handler::Guarded).internal(),
+    Command::new("outlive.replied", -2, NO_KEYS, Handler::Replied).internal(),
+    Command::new("outlive.watch", -3, NO_KEYS, Handler::Watch).internal(),
 ];
 
 const fn read(
@@ -209,12 +121,23 @@ const fn shrink(
     Command::new(name, arity, keys, Handler::Shrink(handler))
 }
 
+pub(crate) const fn step(
+    name: &'static str,
+    arity: i8,
+    keys: (i8, i8, i8),
+    handler: fn(&mut Step<'_>, Call<'_>) -> Outcome,
+) -> Command {
+    Command::new(name, arity, keys, Handler::Step(handler))
+}
+
 impl Command {
     const fn new(name: &'static str, arity: i8, keys: (i8, i8, i8), handler: Handler) -> Self {
         Self {
             name,
             arity,
             keys,
+            movable_keys: None,
+            is_internal: false,
             is_random: false,
             handler,
         }
@@ -223,6 +146,20 @@ impl Command {
     const fn random(self) -> Self {
         Self {
             is_random: true,
+            ..self
+        }
+    }
+
+    pub(crate) const fn internal(self) -> Self {
+        Self {
+            is_internal: true,
+            ..self
+        }
+    }
+
+    pub(crate) const fn keys_by(self, find: FindKeys) -> Self {
+        Self {
+            movable_keys: Some(find),
             ..self
         }
     }
@@ -239,7 +176,8 @@ impl Command {
         let step = usize::try_from(step).unwrap_or(0);
         // A command without keys has a step of 0.
         let named = if step == 0 { &[] } else { named };
-        named.iter().copied().step_by(step.max(1))
+        let movable = self.movable_keys.map_or(vec![], |find| find(&words[1..]));
+        named.iter().copied().step_by(step.max(1)).chain(movable)
     }
 
     /// Finds a command, ignoring case.
@@ -291,17 +229,19 @@ impl Command {
         matches!(self.handler, Handler::Read(_)) && !self.is_random
     }
 
-    /// Whether a transaction may contain it.
-    pub(crate) fn is_ordinary(&self) -> bool {
-        !matches!(
-            self.handler,
-            Handler::Transaction | Handler::Guarded | Handler::Watch
-        )
+    /// Whether it is a pop that may wait. Redis names those after the plain ones, with a `B`.
+    pub(crate) fn is_blocking(&self) -> bool {
+        matches!(self.handler, Handler::Step(_)) && self.name.starts_with('b')
     }
 
-    /// Whether only connections send it, and clients may not.
+    /// Whether a transaction may contain it.
+    pub(crate) fn is_ordinary(&self) -> bool {
+        !self.is_internal && !matches!(self.handler, Handler::Transaction)
+    }
+
+    /// Whether only the server makes it, and clients may not.
     pub(crate) fn is_internal(&self) -> bool {
-        matches!(self.handler, Handler::Guarded | Handler::Watch)
+        self.is_internal
     }
 
     /// Finds a command and checks its number of arguments. `words` begins with the name.
@@ -347,7 +287,7 @@ pub(crate) fn unknown(name: &[u8], args: &[&[u8]]) -> CommandError {
 }
 
 /// Whether an argument is this option, ignoring case.
-fn is_word(arg: &[u8], word: &str) -> bool {
+pub(crate) fn is_word(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
@@ -370,15 +310,6 @@ mod tests {
         }
         assert!(Command::find(b"a name that is longer than any command").is_none());
         assert!(Command::find(b"").is_none());
-    }
-
-    #[test]
-    fn the_commands_that_every_build_knows_are_sorted_and_found() {
-        assert!(KNOWN_TO_ALL.is_sorted());
-        for name in KNOWN_TO_ALL {
-            assert!(is_known_to_all(name.to_ascii_uppercase().as_bytes()), "{name}");
-        }
-        assert!(!is_known_to_all(b"sintercard") && !is_known_to_all(b""));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::limits::{MAX_PADDED_BYTES, MAX_REPLY_BYTES};
 
-/// Why a command was refused. Its `Display` text is what the client receives after the `-`.
+/// Why a command was refused or has failed. The client receives its `Display` text after the `-`.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandError {

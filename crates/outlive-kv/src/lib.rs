@@ -15,7 +15,9 @@
 //!    its function. The functions are in `commands/`, one file per data type. `transaction.rs`:
 //!    several commands in one request, and what watched keys must still hold.
 //! 3. `service.rs`: the store as a [`Service`](outlive_pair::Service). A state needs only this to
-//!    outlive its process: apply a request, answer a query, snapshot, restore.
+//!    outlive its process: apply a request, answer a query, snapshot, restore. `databases.rs`
+//!    carries out plain commands, which a backup repeats. `step.rs` carries out what only the
+//!    primary can, such as scripts and blocking commands, and journals their effects.
 //! 4. `request.rs` and `reply.rs`: convert bytes to commands and replies to bytes, with the
 //!    `redis-protocol` crate.
 //! 5. `server.rs`: listens, and passes requests to the pair's [`Member`](outlive_pair::Member).
@@ -63,6 +65,8 @@
 //!
 //! - A reply means that the request is committed at the pair's level, and that this member was
 //!   still primary after the request arrived. Reads are never stale.
+//! - A transaction or a script takes effect as a whole or not at all, also across a takeover. Its
+//!   messages, and the replies to clients that waited for its keys, leave only after its commit.
 //! - A member that is not primary refuses data commands, including reads, with
 //!   `READONLY … primary=HOST:PORT`. When it stops being primary, it ends its clients' connections,
 //!   so that they look for the new one. It does answer `SENTINEL …`, so Sentinel-aware clients
@@ -75,11 +79,10 @@
 //!
 //! # What it is not
 //!
-//! It has no scripts, blocking commands, streams, clusters or access lists, and publish and
-//! subscribe only for the sentinel's `+switch-master`. These commands are unknown here. Replies are
-//! those of Redis 7, and the tests compare them with a real server. Scores are written as by Redis
-//! 7.2 and later (`3.1`). Random choices look random to a client but are the same in both members
-//! of the pair. `docs/reference/kv.md` lists the commands, and what differs from Redis.
+//! It has no clusters, modules, functions, access lists or eviction. Replies are those of Redis 7,
+//! and the tests compare them with a real server. Scores are written as by Redis 7.2 and later
+//! (`3.1`). Random choices look random to a client but are the same in both members of the pair.
+//! `docs/reference/kv.md` lists the commands, and what differs from Redis.
 //!
 //! # How it fails
 //!
@@ -93,6 +96,7 @@
 pub mod client;
 mod commands;
 mod cow;
+mod databases;
 mod deadline;
 mod decimal;
 mod error;
@@ -107,9 +111,11 @@ mod series;
 mod server;
 mod service;
 mod snapshot;
+mod step;
 mod store;
 mod transaction;
 mod value;
+mod waiters;
 mod watches;
 mod zset;
 

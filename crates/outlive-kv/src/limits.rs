@@ -7,3 +7,6 @@ pub(crate) const MAX_REPLY_BYTES: usize = 64 << 20;
 /// fill all of it with zeros, which then count for the size of the state. So this is less than
 /// Redis's 512 MB.
 pub(crate) const MAX_PADDED_BYTES: usize = 4 << 20;
+/// Most bytes of the effects of one request. They are journalled as a request, and no release reads
+/// a longer one.
+pub(crate) const MAX_EFFECT_BYTES: usize = crate::request::MAX_REQUEST_BYTES;

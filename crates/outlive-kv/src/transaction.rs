@@ -14,9 +14,15 @@
 //! outlive.guarded WATCHER (LENGTH COMMAND ARGUMENT…)…
 //! ```
 //!
-//! Only the primary knows whether these keys have changed ([`crate::watches`]). Immediately before
-//! it carries the request out, it replaces it by `outlive.exec 0 …`, or else by one without
-//! commands, whose reply is nil. So the journal has only the outcome.
+//! Only the primary knows whether these keys have changed ([`crate::watches`]). It journals
+//! `outlive.exec 0 …` if they have not, and else nothing.
+//!
+//! The effects of a [step](crate::step) are journalled as `outlive.exec 0 …`, too. Those of a
+//! numbered request come with its reply, which a backup must remember but cannot work out:
+//!
+//! ```text
+//! outlive.replied REPLY (LENGTH COMMAND ARGUMENT…)…
+//! ```
 //!
 //! `WATCHED` is above 0 only in journals of earlier builds. A [stamp] says what a key held when the
 //! client began to watch it. If the key holds anything else, no command is carried out.
@@ -25,9 +31,10 @@ use std::io::{self, BufWriter, Write};
 
 use ring::digest::{Context, SHA256};
 
-use crate::commands::{Args, Call, Handler};
+use crate::commands::{Args, Call, Handler, address};
 use crate::error::CommandError;
 use crate::number::count;
+use crate::reply::write_bulk;
 use crate::store::Entry;
 
 /// Bytes of a stamp. Two different values never have the same stamp in practice.
@@ -35,7 +42,7 @@ const STAMP_BYTES: usize = 16;
 /// Size of the buffer between the encoder, which writes single bytes, and the digest.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// The arguments of `outlive.exec` or `outlive.guarded`.
+/// The arguments of `outlive.exec`, `outlive.guarded` or `outlive.replied`.
 pub(crate) struct Transaction<'a> {
     /// Database, key and stamp.
     pub(crate) watched: &'a [[&'a [u8]; 3]],
@@ -51,7 +58,7 @@ impl<'a> Transaction<'a> {
     /// [`Call::resolve`].
     pub(crate) fn parse(whole: &Call<'a>) -> Result<Self, CommandError> {
         let (watched, mut rest) = match whole.command.handler {
-            Handler::Guarded => (&[][..], &whole.args()[1..]),
+            Handler::Guarded | Handler::Replied => (&[][..], &whole.args()[1..]),
             _ => split_counted(whole.args(), 3)?,
         };
         let mut calls = Vec::new();
@@ -71,10 +78,60 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Whether the request is `outlive.guarded`. It is asked of every request, so it parses nothing.
-pub(crate) fn is_guarded(request: &[u8]) -> bool {
-    let name = request.splitn(2, |byte| *byte == b'\n').nth(1);
-    name.is_some_and(|name| name.starts_with(b"$15\r\noutlive.guarded\r\n"))
+/// The commands of a transaction for the journal, encoded.
+#[derive(Default)]
+pub(crate) struct Effects {
+    bytes: Vec<u8>,
+    words: usize,
+}
+
+impl Effects {
+    /// Upper bound on the bytes of an entry beside its commands and its reply.
+    pub(crate) const HEAD_BYTES: usize = 64;
+
+    pub(crate) fn of(call: &Call<'_>) -> Self {
+        let address = address(call.database, call.seed);
+        let length = (address.len() + call.words.len()).to_string();
+        let mut effect = Self::default();
+        effect.push(length.as_bytes());
+        address.iter().for_each(|word| effect.push(word));
+        call.words.iter().for_each(|word| effect.push(word));
+        effect
+    }
+
+    pub(crate) fn append(&mut self, later: &Self) {
+        self.bytes.extend_from_slice(&later.bytes);
+        self.words += later.words;
+    }
+
+    /// Size in bytes.
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// The request that repeats the commands, and gives `reply`. `None` if there are neither.
+    pub(crate) fn into_entry(self, reply: Option<&[u8]>) -> Option<Vec<u8>> {
+        let head: [&[u8]; 2] = match reply {
+            Some(reply) => [b"outlive.replied", reply],
+            None if self.is_empty() => return None,
+            None => [b"outlive.exec", b"0"],
+        };
+        let mut entry = format!("*{}\r\n", head.len() + self.words).into_bytes();
+        for word in head {
+            write_bulk(&mut entry, word.len(), [word]);
+        }
+        entry.extend(self.bytes);
+        Some(entry)
+    }
+
+    fn push(&mut self, word: &[u8]) {
+        write_bulk(&mut self.bytes, word.len(), [word]);
+        self.words += 1;
+    }
 }
 
 /// Splits off the words that a leading number counts, in groups of this size.

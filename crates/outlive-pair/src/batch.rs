@@ -8,11 +8,13 @@ use thiserror::Error;
 
 use crate::{ReplyBounds, SessionId};
 
-/// Version of the encoding. A set of another version is refused.
+/// The first version of the encoding.
 const VERSION: u8 = 1;
 /// The same encoding, with requests that builds before this version do not
 /// [know](crate::Service::is_new). They must refuse the set.
 const VERSION_WITH_NEW_REQUESTS: u8 = 2;
+/// The same again, with requests that builds of version 2 do not know. A later version is refused.
+const NEWEST_VERSION: u8 = 3;
 
 /// Upper bound on the bytes of an entry beside its body: tag, session, number, length.
 const ENTRY_OVERHEAD_BYTES: usize = 48;
@@ -105,14 +107,26 @@ pub enum Entry<'a> {
     Open(SessionId),
 }
 
-impl Entry<'_> {
+impl<'a> Entry<'a> {
     /// Upper bound on the bytes that this entry takes in a set.
     pub fn bound_bytes(&self) -> usize {
-        let body = match self {
-            Self::Plain(body) | Self::Numbered { body, .. } => body.0.len(),
-            Self::Open(_) => 0,
-        };
-        body.saturating_add(ENTRY_OVERHEAD_BYTES)
+        self.body().len().saturating_add(ENTRY_OVERHEAD_BYTES)
+    }
+
+    /// The bytes for the service, if there are any.
+    pub(crate) fn body(&self) -> &'a [u8] {
+        match self {
+            Self::Plain(body) | Self::Numbered { body, .. } => body.0,
+            Self::Open(_) => &[],
+        }
+    }
+
+    /// The same entry with other bytes for the service.
+    pub(crate) fn with_body(mut self, other: &'a [u8]) -> Self {
+        if let Self::Plain(body) | Self::Numbered { body, .. } = &mut self {
+            body.0 = other;
+        }
+        self
     }
 }
 
@@ -168,19 +182,23 @@ impl From<Bounds> for ReplyBounds {
 
 /// Encodes a set.
 pub fn encode(record: &Record<'_>) -> Vec<u8> {
-    postcard::to_extend(record, vec![VERSION]).expect("encoding into memory does not fail")
+    encode_as(VERSION, record)
 }
 
 /// As [`encode`], for a record with requests that earlier builds do not know.
 pub fn encode_new(record: &Record<'_>) -> Vec<u8> {
-    let mut set = encode(record);
-    set[0] = VERSION_WITH_NEW_REQUESTS;
-    set
+    encode_as(VERSION_WITH_NEW_REQUESTS, record)
 }
 
-/// Whether the set was encoded with [`encode_new`].
+/// As [`encode`], for a record whose requests need this [version](crate::Service::journal_version).
+pub(crate) fn encode_as(version: u8, record: &Record<'_>) -> Vec<u8> {
+    let version = version.clamp(VERSION, NEWEST_VERSION);
+    postcard::to_extend(record, vec![version]).expect("encoding into memory does not fail")
+}
+
+/// Whether the set has requests that the first build does not know.
 pub fn is_new(set: &[u8]) -> bool {
-    set.first() == Some(&VERSION_WITH_NEW_REQUESTS)
+    matches!(set, [VERSION_WITH_NEW_REQUESTS..=NEWEST_VERSION, ..])
 }
 
 /// Decodes a set.
@@ -189,7 +207,7 @@ pub fn is_new(set: &[u8]) -> bool {
 /// [`BatchError`] if the bytes are not exactly one record of this version.
 pub fn decode(set: &[u8]) -> Result<Record<'_>, BatchError> {
     let (&version, rest) = set.split_first().ok_or(BatchError::Empty)?;
-    if version != VERSION && version != VERSION_WITH_NEW_REQUESTS {
+    if !(VERSION..=NEWEST_VERSION).contains(&version) {
         return Err(BatchError::Version(version));
     }
     let (record, rest) = postcard::take_from_bytes(rest).map_err(BatchError::Malformed)?;

@@ -79,6 +79,7 @@ pub mod frozen;
 mod guard;
 #[cfg(target_os = "linux")]
 mod keeper;
+mod lead;
 #[doc(hidden)]
 pub mod machine;
 pub mod member;
@@ -106,6 +107,7 @@ pub mod typed;
 pub use config::{ConfigError, CrashLoop, FlowBounds, PairConfig, ReplyBounds};
 #[cfg(target_os = "linux")]
 pub use keeper::start_keeper;
+pub use lead::{Journalled, Led, Turn};
 pub use member::{Member, StartError};
 pub use request::{CallError, ParseSessionIdError, Request, SessionId};
 pub use role::{MemberMetrics, Role, RoleView, Takeover};

@@ -4,14 +4,13 @@
 //! Every member that applies the same sets, from the first one or from a snapshot, has the same
 //! replica.
 
-use std::convert::Infallible;
 use std::io::{self, Write};
 
 use outlive::bugs;
 use thiserror::Error;
 
 use crate::basis::Basis;
-use crate::batch::{self, BatchError, Body, Entry, Record};
+use crate::batch::{self, BatchError, Entry, Record};
 use crate::digest::{ByteCounts, Fingerprint, SMALL_STATE_BYTES};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
@@ -20,7 +19,9 @@ use crate::replies::{FrozenReplies, Look, Replies};
 use crate::service::Frozen;
 use crate::spare::Spare;
 use crate::tenure::{Stamp, Tenure};
-use crate::{CallError, Moment, ReplyBounds, RestoreError, Service, SessionId, Weight};
+use crate::{
+    CallError, Journalled, Led, Moment, ReplyBounds, RestoreError, Service, SessionId, Turn, Weight,
+};
 
 pub use crate::tenure::MAX_BEGINNINGS;
 
@@ -154,33 +155,75 @@ impl<S: Service> Replica<S> {
         guard(|| self.service.query(body, self.moment())).map_err(failed)
     }
 
-    /// Carries out a client's request, as primary.
+    /// Carries out a client's request, as primary of a service that journals its requests.
     pub fn carry_out(&mut self, entry: &Entry<'_>) -> Outcome {
-        guard(|| self.carry_out_unguarded(entry)).unwrap_or_else(|why| Outcome::Unchanged(Err(failed(why))))
+        match self.lead(entry, Turn::new(self.moment())) {
+            Ok(Some(led)) if led.journalled != Journalled::Nothing => Outcome::Applied(led.reply),
+            other => Outcome::Unchanged(other.map(|led| led.map_or(vec![], |led| led.reply))),
+        }
     }
 
-    fn carry_out_unguarded(&mut self, entry: &Entry<'_>) -> Outcome {
-        match entry {
-            Entry::Plain(body) if self.service.is_read_only(body.0) => {
-                Outcome::Unchanged(Ok(self.service.query(body.0, self.moment())))
+    /// Carries out a client's request, as primary. `None`: it waits for room in the journal.
+    pub(crate) fn lead(&mut self, entry: &Entry<'_>, turn: Turn) -> Result<Option<Led>, CallError> {
+        let (session, number, body) = match *entry {
+            Entry::Plain(body) => return guard(|| self.lead_body(body.0, turn)).map_err(failed)?,
+            Entry::Open(session) => {
+                self.replies.open(session);
+                return Ok(Some(Led::new(vec![], Journalled::Request)));
             }
-            Entry::Numbered { session, number, .. } => match self.replies.look(*session, *number) {
-                Look::Next => Outcome::Applied(self.apply_entry(entry)),
-                Look::Remembered(reply) => Outcome::Unchanged(Ok(reply.to_vec())),
-                Look::Forgotten => Outcome::Unchanged(Err(CallError::ReplyForgotten { number: *number })),
-                Look::OutOfOrder { expected } => Outcome::Unchanged(Err(CallError::OutOfOrder {
-                    number: *number,
-                    expected,
-                })),
-                Look::Unknown => Outcome::Unchanged(Err(CallError::UnknownSession { session: *session })),
-            },
-            // Read-only requests were handled above.
-            Entry::Plain(body) => {
-                let Ok(reply) = self.change(body.0, apply_as_primary);
-                Outcome::Applied(reply)
-            }
-            Entry::Open(_) => Outcome::Applied(self.apply_entry(entry)),
+            Entry::Numbered {
+                session,
+                number,
+                body,
+            } => (session, number, body.0),
+        };
+        match self.replies.look(session, number) {
+            Look::Next => {}
+            Look::Remembered(reply) => return Ok(Some(Led::new(reply.to_vec(), Journalled::Nothing))),
+            Look::Forgotten => return Err(CallError::ReplyForgotten { number }),
+            Look::OutOfOrder { expected } => return Err(CallError::OutOfOrder { number, expected }),
+            Look::Unknown => return Err(CallError::UnknownSession { session }),
         }
+        let turn = Turn {
+            is_numbered: true,
+            ..turn
+        };
+        let led = guard(|| self.lead_body(body, turn)).map_err(failed)??;
+        if let Some(led) = led.as_ref().filter(|led| led.journalled != Journalled::Nothing) {
+            self.replies.remember(session, &led.reply);
+        }
+        Ok(led)
+    }
+
+    fn lead_body(&mut self, body: &[u8], turn: Turn) -> Result<Option<Led>, CallError> {
+        if self.service.is_read_only(body) {
+            // A numbered request is journalled even if it is read-only, because its number counts.
+            let journalled = if turn.is_numbered {
+                Journalled::Request
+            } else {
+                Journalled::Nothing
+            };
+            return Ok(Some(Led::new(self.service.query(body, turn.at), journalled)));
+        }
+        self.is_spoilt = true;
+        let led = self.service.lead(body, turn);
+        match led.as_ref().map(|led| (&led.journalled, &led.reply)) {
+            None if !turn.may_wait => return Err(failed("it waits although its turn forbids that".into())),
+            Some((Journalled::Instead(other), _)) if other.len() > turn.room_bytes => {
+                let (bytes, limit_bytes) = (other.len(), turn.room_bytes);
+                return Err(CallError::TooLarge { bytes, limit_bytes });
+            }
+            None | Some((Journalled::Nothing, _)) => {}
+            Some((_, reply)) => self.replay.add(self.service.compared(reply)),
+        }
+        self.is_spoilt = led.as_ref().is_some_and(|led| led.rolls_back);
+        Ok(led)
+    }
+
+    /// See [`Service::step_down`].
+    pub(crate) fn step_down(&mut self) {
+        // The panic hook has reported a failure, which does not concern the replicated state.
+        let _ = guard(|| self.service.step_down());
     }
 
     /// Ends a batch as primary. Returns the set with the digest of its replies, if it needs one.
@@ -270,7 +313,7 @@ impl<S: Service> Replica<S> {
         self.replay.divergence().is_some()
     }
 
-    /// Whether the service has panicked in the middle of a change.
+    /// Whether the service has panicked in the middle of a change, or has asked for a rollback.
     pub(crate) fn is_spoilt(&self) -> bool {
         self.is_spoilt
     }
@@ -314,11 +357,7 @@ impl<S: Service> Replica<S> {
             Record::Requests { at_ms, entries } => {
                 self.advance(at_ms);
                 for entry in entries {
-                    let entry = match batch::is_new(set) {
-                        true => entry,
-                        false => self.without_new_request(entry),
-                    };
-                    self.follow(&entry)?;
+                    self.follow(&self.as_known_to(set[0], entry))?;
                 }
             }
             Record::Tidied { at_ms } => {
@@ -400,29 +439,19 @@ impl<S: Service> Replica<S> {
         Some(self.freeze_with(Some(service)))
     }
 
-    /// Whether members of an earlier build do not know this request.
-    pub(crate) fn is_new(&self, entry: &Entry<'_>) -> bool {
+    /// See [`Service::journal_version`].
+    pub(crate) fn journal_version(&self, entry: &Entry<'_>) -> u8 {
         match entry {
-            Entry::Plain(body) | Entry::Numbered { body, .. } => {
-                guard(|| self.service.is_new(body.0)).unwrap_or(true)
-            }
-            Entry::Open(_) => false,
+            Entry::Open(_) => 1,
+            _ => guard(|| self.service.journal_version(entry.body())).unwrap_or(2),
         }
     }
 
     /// Earlier builds also journalled numbered requests that they did not know and had refused.
     /// Such a request must not take effect later, but it still uses up its number.
-    fn without_new_request<'a>(&self, entry: Entry<'a>) -> Entry<'a> {
+    fn as_known_to<'a>(&self, version: u8, entry: Entry<'a>) -> Entry<'a> {
         match entry {
-            Entry::Numbered {
-                session,
-                number,
-                body,
-            } if self.service.is_new(body.0) => Entry::Numbered {
-                session,
-                number,
-                body: Body(&[]),
-            },
+            Entry::Numbered { .. } if self.journal_version(&entry) > version => entry.with_body(&[]),
             entry => entry,
         }
     }
@@ -495,52 +524,29 @@ impl<S: Service> Replica<S> {
         guard(|| self.service.restore(snapshot)).map_err(RestoreError)?
     }
 
-    fn moment(&self) -> Moment {
+    pub(crate) fn moment(&self) -> Moment {
         Moment { unix_ms: self.at_ms }
     }
 
-    /// Applies an entry as primary.
-    fn apply_entry(&mut self, entry: &Entry<'_>) -> Vec<u8> {
-        let Ok(reply) = self.apply_with(entry, apply_as_primary);
-        reply
-    }
-
-    fn apply_with<E>(
-        &mut self,
-        entry: &Entry<'_>,
-        apply: impl Fn(&mut S, &[u8], Moment) -> Result<Vec<u8>, E>,
-    ) -> Result<Vec<u8>, E> {
-        let at = self.moment();
-        // A numbered request is journalled even if it is read-only, because its number counts.
-        let mut run = |body: &[u8]| match self.service.is_read_only(body) {
-            true => Ok(self.service.query(body, at)),
-            false => self.change(body, &apply),
-        };
-        match entry {
-            Entry::Plain(body) => run(body.0),
-            Entry::Numbered { session, body, .. } => {
-                let reply = run(body.0)?;
-                self.replies.remember(*session, &reply);
-                Ok(reply)
-            }
-            Entry::Open(session) => {
-                self.replies.open(*session);
-                Ok(Vec::new())
-            }
+    fn apply_entry(&mut self, entry: &Entry<'_>) -> Result<(), RestoreError> {
+        if let Entry::Open(session) = entry {
+            self.replies.open(*session);
+            return Ok(());
         }
-    }
-
-    fn change<E>(
-        &mut self,
-        body: &[u8],
-        apply: impl Fn(&mut S, &[u8], Moment) -> Result<Vec<u8>, E>,
-    ) -> Result<Vec<u8>, E> {
-        let at = self.moment();
-        self.is_spoilt = true;
-        let reply = apply(&mut self.service, body, at)?;
-        self.replay.add(self.service.compared(&reply));
-        self.is_spoilt = false;
-        Ok(reply)
+        let (body, at) = (entry.body(), self.moment());
+        let reply = if self.service.is_read_only(body) {
+            self.service.query(body, at)
+        } else {
+            self.is_spoilt = true;
+            let reply = self.service.follow(body, at)?;
+            self.replay.add(self.service.compared(&reply));
+            self.is_spoilt = false;
+            reply
+        };
+        if let Entry::Numbered { session, .. } = entry {
+            self.replies.remember(*session, &reply);
+        }
+        Ok(())
     }
 
     /// Applies a journalled entry.
@@ -549,7 +555,7 @@ impl<S: Service> Replica<S> {
         if !self.has_diverged() {
             self.check_next(entry)?;
         }
-        let why = match (guard(|| self.apply_with(entry, S::follow)), entry) {
+        let why = match (guard(|| self.apply_entry(entry)), entry) {
             (Ok(Ok(_)), _) => return Ok(()),
             (Ok(Err(error)), Entry::Plain(body) | Entry::Numbered { body, .. })
                 if self.service.is_of_other_edition(body.0) =>
@@ -578,10 +584,6 @@ impl<S: Service> Replica<S> {
             _ => Ok(()),
         }
     }
-}
-
-fn apply_as_primary(service: &mut impl Service, body: &[u8], at: Moment) -> Result<Vec<u8>, Infallible> {
-    Ok(service.apply(body, at))
 }
 
 fn failed(why: String) -> CallError {
@@ -625,6 +627,7 @@ pub enum ReplicaError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::batch::Body;
     use crate::frozen::VERSION;
     use crate::testing::Counter;
 

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use thiserror::Error;
 
 use crate::guard::guard;
+use crate::{Journalled, Led, Turn};
 
 /// A state machine that a pair replicates.
 ///
@@ -27,12 +28,28 @@ pub trait Service: Send + 'static {
     /// goes back, not even after a takeover by a host whose clock is behind.
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8>;
 
+    /// Carries out a request that is not read-only, as primary, and says what backups apply for it.
+    /// It need not be deterministic if it journals its effects in place of the request. It can also
+    /// leave work for the time after the commit, such as a message to another client.
+    ///
+    /// Where [`Turn::may_wait`] allows it, it may change nothing and return `None`. It is then
+    /// called again when the journal has more room, and later requests wait behind it.
+    ///
+    /// The default calls [`apply`](Self::apply), and journals the request.
+    fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        Some(Led::new(self.apply(request, turn.at), Journalled::Request))
+    }
+
+    /// This member has stopped being primary. The service drops what it kept for its clients.
+    fn step_down(&mut self) {}
+
     /// The request to carry out and journal instead of `request`, if any. Only the primary calls
     /// it, immediately before it carries out a request without a number. So the choice may depend
     /// on what no other member knows, such as the state of a client's connection.
     ///
     /// The replacement must not be longer than `request`, and must not [weigh](Self::weigh) more.
     /// That of a read-only request must be read-only. The default replaces nothing.
+    /// [`lead`](Self::lead) has no such limits.
     fn resolve(&self, request: &[u8], at: Moment) -> Option<Vec<u8>> {
         let _ = (request, at);
         None
@@ -203,6 +220,13 @@ pub trait Service: Send + 'static {
     fn is_new(&self, request: &[u8]) -> bool {
         let _ = request;
         false
+    }
+
+    /// The lowest version of a journal set whose readers all know this request. It extends
+    /// [`is_new`](Self::is_new) to the services that are released together with this crate.
+    #[doc(hidden)]
+    fn journal_version(&self, request: &[u8]) -> u8 {
+        1 + u8::from(self.is_new(request))
     }
 
     /// Replaces the state by what [`snapshot`](Self::snapshot) returned in this or another process.

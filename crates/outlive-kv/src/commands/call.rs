@@ -77,7 +77,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The words before a command of a client that has selected this database.
+/// The words before a command that uses this database, in a request or among effects.
 pub(crate) fn address(database: usize, seed: Option<u64>) -> Vec<Bytes> {
     let mut words = Vec::new();
     if database != 0 {

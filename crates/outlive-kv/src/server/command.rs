@@ -37,8 +37,10 @@ fn everything(local: Local<'_>) -> impl Iterator<Item = (&'static str, Reply)> {
     let data = Command::all().map(|command| {
         let flags: &[&str] = match command.handler {
             Handler::Read(_) | Handler::Watch => &["readonly"],
-            Handler::Write(_) | Handler::Transaction | Handler::Guarded => &["write", "denyoom"],
-            Handler::Shrink(_) | Handler::ShrinkAll(_) => &["write"],
+            Handler::Write(_) | Handler::Transaction | Handler::Guarded | Handler::Replied => {
+                &["write", "denyoom"]
+            }
+            Handler::Shrink(_) | Handler::ShrinkAll(_) | Handler::Step(_) => &["write"],
         };
         (
             command.name,

@@ -1,10 +1,13 @@
 //! The state machine.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::basis::Dropped;
 use crate::batch::{self, Record};
 use crate::frozen::FrozenReplica;
+use crate::guard::guard;
+use crate::lead::Action;
+use crate::output::{Answer, CallId};
 use crate::replica::Replica;
 use crate::tenure::MAX_BEGINNINGS;
 use crate::{CallError, PairConfig, ReplyBounds, Role, Service};
@@ -80,7 +83,11 @@ pub struct Node<S> {
     stopped: Option<String>,
     /// Calls that are not carried out yet because the journal has no room for them.
     waiting: VecDeque<Call>,
+    /// What the service has left for the time when a held answer leaves.
+    actions: BTreeMap<CallId, Vec<Action>>,
     room: Room,
+    /// The snapshot under way was begun to make room for the longest entry.
+    saves_for_entry: bool,
     saving: Saving,
     /// The state for [`Effect::SaveFrozen`].
     frozen: Option<FrozenReplica>,
@@ -142,7 +149,9 @@ impl<S: Service> Node<S> {
             generation: 0,
             stopped: None,
             waiting: VecDeque::new(),
+            actions: BTreeMap::new(),
             room: Room::default(),
+            saves_for_entry: false,
             saving: Saving::Idle,
             frozen: None,
             state_bytes: 0,
@@ -238,11 +247,34 @@ impl<S: Service> Node<S> {
     /// Processes `event` and returns the effects to carry out, in order. `host` has the clocks of
     /// the member's host.
     pub fn handle(&mut self, host: Clock, event: Event) -> Vec<Effect> {
-        let serves = matches!(self.role, Role::Primary | Role::HandingOver);
+        let serves = self.serves();
         let now = Clock {
             unix_ms: self.pair_clock.now(host, serves),
             ..host
         };
+        let effects = self.react(now, event);
+        if serves && !self.serves() {
+            self.actions.clear();
+            self.replica.step_down();
+        }
+        effects
+    }
+
+    /// Runs what has waited for these answers. The driver calls it just before they leave.
+    pub(crate) fn act_on(&mut self, answers: &[Answer]) {
+        for answer in answers.iter().filter(|answer| answer.result.is_ok()) {
+            for action in self.actions.remove(&answer.call).into_iter().flatten() {
+                // The panic hook has reported a failure, and the request is committed all the same.
+                let _ = guard(action);
+            }
+        }
+    }
+
+    fn serves(&self) -> bool {
+        matches!(self.role, Role::Primary | Role::HandingOver)
+    }
+
+    fn react(&mut self, now: Clock, event: Event) -> Vec<Effect> {
         if self.role == Role::Stopped {
             return match event {
                 Event::Calls { calls, .. } => vec![self.refuse(calls)],

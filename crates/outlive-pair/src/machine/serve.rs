@@ -3,9 +3,10 @@
 use std::cell::OnceCell;
 
 use crate::batch::{self, Body, Entry, Record};
-use crate::output::Answer;
-use crate::replica::{Admission, Outcome, Replica};
-use crate::{CallError, Service};
+use crate::lead::Action;
+use crate::output::{Answer, CallId};
+use crate::replica::{Admission, Replica};
+use crate::{CallError, Journalled, Service, Turn};
 
 use super::event::{Ask, Call, Effect};
 
@@ -17,6 +18,32 @@ const TIME_GRAIN_MS: u64 = 10;
 
 /// The same limit while the pair is full, when the space that such sets take is not freed.
 pub(super) const FULL_TIME_GRAIN_MS: u64 = 1000;
+
+/// The room for entries that are longer than their requests.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    /// What the journal can take beyond the requests of the batch.
+    pub(super) spare_bytes: usize,
+    /// Size limit of one entry.
+    pub(super) entry_bytes: usize,
+    /// The batch ends once its entries have grown by this much.
+    pub(super) batch_bytes: usize,
+    pub(super) is_full: bool,
+    /// A snapshot is under way or can begin.
+    pub(super) can_make_room: bool,
+}
+
+/// The result of a batch.
+#[derive(Default)]
+pub(super) struct Served {
+    /// Number of calls that were carried out.
+    pub(super) answered: usize,
+    /// The last one holds the answers until the region has what they depend on.
+    pub(super) effects: Vec<Effect>,
+    pub(super) actions: Vec<(CallId, Vec<Action>)>,
+    /// The next call waits for a snapshot.
+    pub(super) lacks_room: bool,
+}
 
 /// Upper bound on the bytes that a call takes in a set.
 pub(super) fn bound_bytes(call: &Call) -> usize {
@@ -40,13 +67,14 @@ pub(super) fn read<S: Service>(replica: &Replica<S>, calls: &[Call]) -> Effect {
     }
 }
 
-/// Carries out `calls` in order. The last effect holds their answers until the region has what they
-/// depend on. If a call spoils the state, those after it are left. Returns how many were answered.
+/// Carries out `calls` in order, until one spoils the state or the budget is used.
 pub(super) fn serve<S: Service>(
     replica: &mut Replica<S>,
     calls: &[Call],
     unix_ms: u64,
-) -> (usize, Vec<Effect>) {
+    budget: Budget,
+) -> Served {
+    let before_ms = replica.at_ms();
     let stale = unix_ms.saturating_sub(replica.at_ms()) >= TIME_GRAIN_MS;
     // The journalled time advances only with a set. So decide whether to append one before the
     // first read sees the time.
@@ -54,49 +82,83 @@ pub(super) fn serve<S: Service>(
     if journal {
         replica.advance(unix_ms);
     }
-    let replacements = vec![OnceCell::new(); calls.len()];
-    let mut entries = Vec::new();
+    let replacements = vec![[OnceCell::new(), OnceCell::new()]; calls.len()];
+    let (mut served, mut entries, mut grown_bytes) = (Served::default(), Vec::new(), 0);
     let mut answers = Vec::with_capacity(calls.len());
-    for (call, replacement) in calls.iter().zip(&replacements) {
-        let outcome = resolved(replica, call, replacement).map(|entry| (replica.carry_out(&entry), entry));
-        let (result, journalled) = match outcome {
-            Ok((Outcome::Applied(reply), entry)) => {
-                entries.push(entry);
-                (Ok(reply), true)
+    for (call, [resolution, instead]) in calls.iter().zip(&replacements) {
+        let own_bytes = entry(&call.ask).body().len();
+        let room_bytes = budget
+            .entry_bytes
+            .min(own_bytes + budget.spare_bytes - grown_bytes);
+        let turn = Turn {
+            is_full: budget.is_full,
+            room_bytes,
+            may_wait: budget.can_make_room && room_bytes < budget.entry_bytes,
+            ..Turn::new(replica.moment())
+        };
+        let led =
+            resolved(replica, call, resolution).and_then(|entry| Ok((replica.lead(&entry, turn)?, entry)));
+        let earlier_entries = entries.len();
+        let result = match led {
+            Ok((Some(led), entry)) => {
+                match led.journalled {
+                    Journalled::Request => entries.push(entry),
+                    Journalled::Instead(body) => {
+                        grown_bytes += body.len().saturating_sub(own_bytes);
+                        entries.push(entry.with_body(instead.get_or_init(|| body)));
+                    }
+                    Journalled::Nothing => {}
+                }
+                if !led.after_commit.is_empty() {
+                    served.actions.push((call.id, led.after_commit));
+                }
+                Ok(led.reply)
             }
-            Ok((Outcome::Unchanged(result), _)) => (result, false),
-            Err(error) => (Err(error), false),
+            Ok((None, _)) => {
+                served.lacks_room = true;
+                break;
+            }
+            Err(error) => Err(error),
         };
         answers.push(Answer {
             call: call.id,
             result,
-            journalled,
+            journalled: entries.len() > earlier_entries,
         });
-        if replica.is_spoilt() {
+        if replica.is_spoilt() || grown_bytes > budget.batch_bytes {
             break;
         }
     }
-    let answered = answers.len();
-    if !journal && entries.is_empty() {
-        return (answered, vec![Effect::Confirm { answers }]);
-    }
-    let is_new = entries.iter().any(|entry| replica.is_new(entry));
-    let record = Record::Requests {
-        at_ms: replica.at_ms(),
-        entries,
+    served.answered = answers.len();
+    // Requests that were expected to free space and did nothing must not use up the journal of a
+    // full pair, or no deletion would fit any more. Its next tidying journals their time.
+    let was_idle = |(call, answer): (&Call, &Answer)| {
+        answer.result.is_ok() && admission(replica, call) == Admission::Frees
     };
-    let set = match is_new {
-        true => batch::encode_new(&record),
-        false => batch::encode(&record),
+    let needs_no_set = entries.is_empty()
+        && (replica.at_ms() == before_ms || budget.is_full && calls.iter().zip(&answers).any(was_idle));
+    served.effects = match needs_no_set {
+        true => vec![Effect::Confirm { answers }],
+        false => append(replica, entries, answers),
     };
-    let effects = match replica.end_batch() {
+    served
+}
+
+fn append<S: Service>(
+    replica: &mut Replica<S>,
+    entries: Vec<Entry<'_>>,
+    answers: Vec<Answer>,
+) -> Vec<Effect> {
+    let version = entries.iter().map(|entry| replica.journal_version(entry)).max();
+    let at_ms = replica.at_ms();
+    let set = batch::encode_as(version.unwrap_or(1), &Record::Requests { at_ms, entries });
+    match replica.end_batch() {
         None => vec![Effect::Append { set, answers }],
         Some(digest) => vec![
             Effect::Append { set, answers: vec![] },
             Effect::AppendDigest { set: digest, answers },
         ],
-    };
-    (answered, effects)
+    }
 }
 
 /// Refuses `calls` with `error`. None of them was carried out.

@@ -122,8 +122,8 @@ impl Flights {
     }
 
     /// Releases the answers whose sets and confirmations are complete, without waiting. Returns the
-    /// event for the node, if any.
-    pub(super) fn land(&mut self) -> Option<Event> {
+    /// event for the node, if any. `act_on` sees the answers before their callers do.
+    pub(super) fn land(&mut self, mut act_on: impl FnMut(&[Answer])) -> Option<Event> {
         while let Some((since, flight)) = self.on_their_way.front() {
             let landed = match flight {
                 Flight::Commit(commit) => commit.wait_for(Duration::ZERO).map(|receipt| {
@@ -142,7 +142,10 @@ impl Flights {
                 }
             };
             match landed {
-                Ok(Some(answers)) => self.shared.answer(answers),
+                Ok(Some(answers)) => {
+                    act_on(&answers);
+                    self.shared.answer(answers);
+                }
                 Ok(None) => return None,
                 Err(error) => return Some(self.end(&error)),
             }

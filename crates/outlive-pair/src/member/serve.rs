@@ -145,7 +145,7 @@ impl<S: Service> Core<S> {
 
     fn land(&mut self) -> Option<Event> {
         match &mut self.link {
-            Link::Primary(_, flights) => flights.land(),
+            Link::Primary(_, flights) => flights.land(|answers| self.node.act_on(answers)),
             _ => None,
         }
     }

@@ -1,6 +1,6 @@
-//! How a primary undoes a change in the middle of which its service has panicked.
+//! How a primary undoes a change in the middle of which its service has panicked or given up.
 //!
-//! The failed request is not journalled. The primary carries out nothing more until the earlier
+//! That change is not journalled. The primary carries out nothing more until the earlier
 //! requests are committed, and then loads the region. Calls wait meanwhile.
 
 use crate::Service;

@@ -58,6 +58,11 @@ impl Room {
 
     /// Whether a set of `bytes` fits, even if it must skip the rest of the ring.
     pub(super) fn takes(&self, bytes: usize, purpose: Purpose) -> bool {
+        self.spare_bytes(bytes, purpose).is_some()
+    }
+
+    /// How much longer than `bytes` a set could be. `None` if it does not fit.
+    pub(super) fn spare_bytes(&self, bytes: usize, purpose: Purpose) -> Option<usize> {
         let reserve = match purpose {
             Purpose::Any => self.journal.capacity / RESERVES.0,
             Purpose::Freeing => self.journal.capacity / RESERVES.1,
@@ -65,14 +70,21 @@ impl Room {
             Purpose::Beginning => 0,
         };
         let free = self.journal.capacity.saturating_sub(self.journal.used);
-        free >= 2 * (bytes as u64 + SEAL_BYTES) + self.skipped + reserve
+        let spare = free.checked_sub(2 * (bytes as u64 + SEAL_BYTES) + self.skipped + reserve)?;
+        Some(usize::try_from(spare).unwrap_or(usize::MAX) / 2)
+    }
+
+    /// Size limit of an entry that replaces a request, in bytes.
+    pub(super) fn longest_entry(&self) -> usize {
+        usize::try_from(self.journal.capacity / SET_SHARE).unwrap_or(usize::MAX)
     }
 
     /// Size limit of a set in bytes, if the configuration allows `batch_bytes` of requests in one.
     pub(super) fn longest_set(&self, batch_bytes: usize) -> usize {
-        let share = usize::try_from(self.journal.capacity / SET_SHARE).unwrap_or(usize::MAX);
         // Includes the overhead of a set, so that the longest allowed request still fits.
-        batch_bytes.saturating_add(batch::set_bound_bytes(0)).min(share)
+        batch_bytes
+            .saturating_add(batch::set_bound_bytes(0))
+            .min(self.longest_entry())
     }
 
     /// Size limit of a snapshot in bytes.

@@ -61,14 +61,23 @@ impl<S: Service> Node<S> {
                 effects.push(self.refuse_longest(bytes));
                 continue;
             }
-            if !self.room.takes(bytes, Purpose::Any) {
+            let Some(spare_bytes) = self.room.spare_bytes(bytes, Purpose::Any) else {
                 effects.extend(self.save(now));
                 if self.saving != Saving::UnderWay {
                     effects.extend(self.work_when_full(now));
                 }
                 return effects;
+            };
+            let served = self.carry_out(take, now, spare_bytes, false);
+            effects.extend(served.effects);
+            if served.lacks_room {
+                self.saves_for_entry |= self.may_save(now);
+                effects.extend(self.save(now));
+                if self.saving != Saving::UnderWay {
+                    effects.extend(self.work(now));
+                }
+                return effects;
             }
-            effects.extend(self.carry_out(take, now));
         }
         if self.is_due(now) {
             effects.extend(self.save(now));
@@ -92,10 +101,12 @@ impl<S: Service> Node<S> {
             let some_free = admissions.contains(&Admission::Frees);
             let purpose = if some_free { Purpose::Freeing } else { Purpose::Any };
             let moves_time = now.unix_ms.saturating_sub(self.replica.at_ms()) >= serve::FULL_TIME_GRAIN_MS;
-            if self.room.takes(bytes, purpose) && (!only_reads || moves_time) {
-                effects.extend(self.carry_out(take, now));
+            if let Some(spare_bytes) = self.room.spare_bytes(bytes, purpose)
+                && (!only_reads || moves_time)
+            {
+                effects.extend(self.carry_out(take, now, spare_bytes, true).effects);
                 if let Saving::Outgrown { shrunk, .. } = &mut self.saving {
-                    *shrunk |= some_free;
+                    *shrunk |= some_free && !matches!(effects.last(), Some(Effect::Confirm { .. }));
                 }
             } else if only_reads {
                 let reads: Vec<Call> = self.waiting.drain(..take).collect();
@@ -117,14 +128,23 @@ impl<S: Service> Node<S> {
         !self.waiting.is_empty() && !self.replica.is_spoilt()
     }
 
-    fn carry_out(&mut self, take: usize, now: Clock) -> Vec<Effect> {
+    fn carry_out(&mut self, take: usize, now: Clock, spare_bytes: usize, is_full: bool) -> serve::Served {
+        let budget = serve::Budget {
+            spare_bytes,
+            entry_bytes: self.room.longest_entry(),
+            batch_bytes: self.limits.batch_bytes,
+            is_full,
+            can_make_room: !is_full && (self.saving == Saving::UnderWay || self.may_save(now)),
+        };
         let blank = self
             .owes_blank
             .then(|| self.replica.blank_fingerprint())
             .flatten();
         let batch = &self.waiting.make_contiguous()[..take];
-        let (answered, mut effects) = serve::serve(&mut self.replica, batch, now.unix_ms);
-        self.waiting.drain(..answered);
+        let mut served = serve::serve(&mut self.replica, batch, now.unix_ms, budget);
+        self.waiting.drain(..served.answered);
+        self.actions.extend(served.actions.drain(..));
+        let effects = &mut served.effects;
         let has_changes = matches!(effects.last(), Some(Effect::AppendDigest { .. }));
         if has_changes {
             self.plan_refresh(now);
@@ -139,7 +159,7 @@ impl<S: Service> Node<S> {
             effects.push(Effect::Drain);
         }
         effects.iter().for_each(|effect| self.room.note(effect));
-        effects
+        served
     }
 
     /// How many of the waiting calls go into the next set, and their size in bytes. 0 calls: the
@@ -435,7 +455,10 @@ impl<S: Service> Node<S> {
         if self.role != Role::Primary {
             return self.continue_handover(true);
         }
-        let (take, bytes) = self.next_batch();
+        let (take, mut bytes) = self.next_batch();
+        if std::mem::take(&mut self.saves_for_entry) {
+            bytes += self.room.longest_entry();
+        }
         if !self.waiting.is_empty() && take > 0 && !self.room.takes(bytes, Purpose::Any) {
             // The snapshot freed too little space. Another one right now would free none either.
             self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);

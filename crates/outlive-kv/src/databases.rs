@@ -1,0 +1,210 @@
+//! The databases, and the plain commands on them. Every member carries these out alike.
+
+use std::collections::HashSet;
+
+use outlive_pair::Weight;
+
+use crate::commands::{Call, DATABASES, Handler, Outcome};
+use crate::error::CommandError;
+use crate::limits::MAX_REPLY_BYTES;
+use crate::number::count;
+use crate::reply::Reply;
+use crate::store::{Entry, Store};
+use crate::transaction::{Transaction, stamp};
+use crate::watches::{Name, Watches};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Databases {
+    pub stores: [Store; DATABASES],
+    /// It is told of each change, but is no part of the state.
+    pub watches: Watches,
+}
+
+impl Databases {
+    /// Removes some expired keys, so each member must call it exactly once for a journal entry.
+    pub(crate) fn advance(&mut self, now_ms: u64) {
+        self.stores.iter_mut().for_each(|store| store.advance(now_ms));
+    }
+
+    /// Carries out a call at the stores' time. The watch of a guarded one must have passed.
+    pub(crate) fn apply(&mut self, call: Call<'_>) -> Outcome {
+        let watched = self.watched_by(&call);
+        let outcome = self.change(call);
+        self.report_changes(&watched);
+        outcome
+    }
+
+    fn change(&mut self, call: Call<'_>) -> Outcome {
+        let args = call.args();
+        match call.command.handler {
+            Handler::Write(write) | Handler::Shrink(write) => write(&mut self.stores[call.database], args),
+            Handler::ShrinkAll(write) => {
+                let replies = self.stores.iter_mut().map(|store| write(store, args));
+                replies.fold(Ok(Reply::Nil), Result::and)
+            }
+            Handler::Transaction | Handler::Guarded | Handler::Replied => {
+                Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
+            }
+            Handler::Read(_) | Handler::Step(_) | Handler::Watch => self.read(call, 0),
+        }
+    }
+
+    /// Answers a call that [weighs](Self::weigh) nothing.
+    pub(crate) fn read(&self, call: Call<'_>, now_ms: u64) -> Outcome {
+        let args = call.args();
+        let view = self.stores[call.database].view_at(now_ms).seeded(call.seed);
+        match call.command.handler {
+            Handler::Read(read) => read(view, args),
+            Handler::Shrink(_) | Handler::ShrinkAll(_) => Self::on_empty(call, view.now_ms()),
+            Handler::Write(_) | Handler::Step(_) | Handler::Replied => Err(CommandError::NotACommand),
+            Handler::Guarded if !self.passes_watch(&call, now_ms) => Ok(Reply::NilArray),
+            Handler::Transaction | Handler::Guarded => Ok(each(self.calls_of(&call, now_ms)?, |call| {
+                self.read(call, now_ms)
+            })),
+            Handler::Watch => {
+                let (watcher, keys) = args.split_first().ok_or(CommandError::Syntax)?;
+                let names = keys.iter().map(|key| Name::new(call.database, key));
+                let deadlines = keys.iter().filter_map(|key| view.entry(key)?.deadline_ms);
+                self.watches.add(count(watcher)? as u64, names, deadlines.min());
+                Ok(Reply::OK)
+            }
+        }
+    }
+
+    /// The reply to a write that finds nothing, which is that of an empty store.
+    pub(crate) fn on_empty(call: Call<'_>, now_ms: u64) -> Outcome {
+        match call.command.handler {
+            Handler::Write(write) | Handler::Shrink(write) | Handler::ShrinkAll(write) => {
+                write(&mut Store::empty_at(now_ms), call.args())
+            }
+            _ => Err(CommandError::NotACommand),
+        }
+    }
+
+    /// Ends the watch of a guarded transaction. Returns whether its keys are unchanged.
+    pub(crate) fn passes_watch(&self, guarded: &Call<'_>, now_ms: u64) -> bool {
+        count(guarded.args()[0]).is_ok_and(|id| self.watches.finish(id as u64, now_ms))
+    }
+
+    /// The commands of a transaction. `None` if a key no longer holds what its stamp says.
+    pub(crate) fn calls_of<'a>(
+        &self,
+        whole: &Call<'a>,
+        now_ms: u64,
+    ) -> Result<Option<Vec<Call<'a>>>, CommandError> {
+        let transaction = Transaction::parse(whole)?;
+        let is_current = transaction.watched.iter().all(|[database, key, then]| {
+            let store = count(database).ok().and_then(|at| self.stores.get(at));
+            store.is_some_and(|store| stamp(store.view_at(now_ms).entry(key)) == *then)
+        });
+        Ok(is_current.then_some(transaction.calls))
+    }
+
+    /// Whether the call only removes data, and none of that exists.
+    pub(crate) fn finds_nothing(&self, call: &Call<'_>) -> bool {
+        let store = &self.stores[call.database];
+        match call.command.handler {
+            Handler::Shrink(_) if call.keys().next().is_some() => !call.keys().any(|key| store.holds(key)),
+            Handler::Shrink(_) => store.is_empty(),
+            Handler::ShrinkAll(_) => self.stores.iter().all(Store::is_empty),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn weigh(&self, call: Call<'_>) -> Weight {
+        match call.command.handler {
+            Handler::Read(_) | Handler::Watch => Weight::Nothing,
+            Handler::Write(_) | Handler::Replied => Weight::Adds,
+            Handler::Transaction | Handler::Guarded => self.weigh_transaction(&call),
+            _ if self.finds_nothing(&call) => Weight::Nothing,
+            // A step decides on each of its writes.
+            Handler::Shrink(_) | Handler::ShrinkAll(_) | Handler::Step(_) => Weight::Frees,
+        }
+    }
+
+    /// Ignores the watched keys: whether they are current depends on the time, which is not known
+    /// here.
+    fn weigh_transaction(&self, whole: &Call<'_>) -> Weight {
+        let calls = Transaction::parse(whole).map_or(vec![], |transaction| transaction.calls);
+        let weights = calls.into_iter().map(|call| self.weigh(call));
+        weights.fold(Weight::Nothing, |all, one| match (all, one) {
+            (Weight::Adds, _) | (_, Weight::Adds) => Weight::Adds,
+            (Weight::Frees, _) | (_, Weight::Frees) => Weight::Frees,
+            _ => Weight::Nothing,
+        })
+    }
+}
+
+/// The watched keys that a request may change, with what they held before.
+type Watched = Vec<(Name, Option<Entry>)>;
+
+impl Databases {
+    fn watched_by(&self, call: &Call<'_>) -> Watched {
+        if self.watches.is_idle() {
+            return Watched::new();
+        }
+        let with_entry = |name: Name| {
+            let entry = self.entry(&name).cloned();
+            (name, entry)
+        };
+        // A transaction may change the same key many times.
+        let names: HashSet<Name> = self.names_changed(call).into_iter().collect();
+        names.into_iter().map(with_entry).collect()
+    }
+
+    fn names_changed(&self, call: &Call<'_>) -> Vec<Name> {
+        match call.command.handler {
+            Handler::Read(_) | Handler::Step(_) | Handler::Watch => vec![],
+            Handler::Transaction | Handler::Guarded | Handler::Replied => {
+                let calls = Transaction::parse(call).map_or(vec![], |transaction| transaction.calls);
+                calls.iter().flat_map(|call| self.names_changed(call)).collect()
+            }
+            _ if call.keys().next().is_none() => self.watches.all(),
+            _ => {
+                let names = call.keys().map(|key| Name::new(call.database, key));
+                self.watches.watched_among(names)
+            }
+        }
+    }
+
+    fn report_changes(&self, watched: &Watched) {
+        let changed = watched
+            .iter()
+            .filter(|(name, before)| self.entry(name) != before.as_ref());
+        self.watches.report(changed.map(|(name, _)| name));
+    }
+
+    fn entry(&self, name: &Name) -> Option<&Entry> {
+        self.stores[name.database].view().entry(&name.key)
+    }
+}
+
+/// Carries out the commands of a transaction. One that fails does not undo the others, as in Redis.
+///
+/// When the replies have reached their limit, reads are refused. Changes are still made, so that
+/// the transaction has its whole effect, but they return no strings.
+pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<'_>) -> Outcome) -> Reply {
+    let Some(calls) = calls else {
+        return Reply::NilArray;
+    };
+    let mut room = MAX_REPLY_BYTES;
+    let mut reply_to = |call: Call<'_>| {
+        let handler = call.command.handler;
+        if room == 0 && matches!(handler, Handler::Read(_)) {
+            return Err(CommandError::ReplyTooLarge);
+        }
+        let reply = carry_out(call)?;
+        let size = reply.size();
+        // What a command has removed from the store is nowhere else.
+        if size > room && !matches!(handler, Handler::Shrink(_)) && !call.command.is_blocking() {
+            room = 0;
+            return Err(CommandError::ReplyTooLarge);
+        }
+        room = room.saturating_sub(size);
+        Ok(reply)
+    };
+    let replies = calls
+        .into_iter()
+        .map(|call| reply_to(call).unwrap_or_else(Reply::from));
+    Reply::Array(replies.collect())
+}

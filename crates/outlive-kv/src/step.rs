@@ -1,0 +1,264 @@
+//! A step: a request that only the primary can carry out, such as a script, or a write for which a
+//! client waits. The plain commands that it makes are its *effects*, and are journalled as one
+//! [transaction](crate::transaction).
+//!
+//! The state changes only through those commands. The stores' time advances once, before the first
+//! of them, as it does in a backup. A step without an entry in the journal leaves every byte alone.
+
+use std::collections::{HashSet, VecDeque};
+
+use outlive_pair::{Journalled, Led, Turn};
+
+use crate::commands::{Call, Command, Handler, Outcome, unknown};
+use crate::databases::{Databases, each};
+use crate::error::CommandError;
+use crate::limits::MAX_EFFECT_BYTES;
+use crate::reply::Reply;
+use crate::store::View;
+use crate::transaction::{Effects, Transaction};
+use crate::waiters::Waiters;
+use crate::watches::Name;
+
+/// With less room in the journal of a full pair, a step begins no writes: it would probably have to
+/// be undone.
+const LEAST_ROOM_BYTES: usize = 4 << 10;
+
+const FULL: CommandError = CommandError::text(
+    "OOM the pair is full: delete something, or let the region grow: `outlive status` says why it does not",
+);
+
+/// What a member keeps for its own clients. It is not replicated, and a restore leaves it alone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Local {
+    pub waiters: Waiters,
+}
+
+impl Local {
+    /// Whether the call is more than a backup could repeat.
+    pub(crate) fn needs_step(&self, call: &Call<'_>) -> bool {
+        match call.command.handler {
+            Handler::Step(_) => true,
+            Handler::Read(_) | Handler::Watch | Handler::Replied => false,
+            Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => {
+                !self.awaited_among(call).is_empty()
+            }
+            Handler::Transaction | Handler::Guarded => Transaction::parse(call)
+                .is_ok_and(|whole| whole.calls.iter().any(|call| self.needs_step(call))),
+        }
+    }
+
+    /// The keys that a write may change, and for which a client waits.
+    fn awaited_among(&self, call: &Call<'_>) -> Vec<Name> {
+        if self.waiters.is_idle() {
+            return Vec::new();
+        }
+        if call.keys().next().is_none() {
+            return self.waiters.all();
+        }
+        let awaited = call.keys().filter(|key| self.waiters.awaits(call.database, key));
+        awaited.map(|key| Name::new(call.database, key)).collect()
+    }
+}
+
+/// One request in progress.
+pub(crate) struct Step<'a> {
+    pub local: &'a Local,
+    databases: &'a mut Databases,
+    turn: Turn,
+    phase: Phase,
+    effects: Effects,
+    /// Bytes that are held beside the effects, and count for their bound.
+    charged_bytes: usize,
+    /// A write command was admitted, even if it has found nothing to change.
+    has_written: bool,
+    is_nested: bool,
+    /// The awaited keys that were written, in order and as a set.
+    ready: (VecDeque<Name>, HashSet<Name>),
+    after_commit: Vec<Box<dyn FnOnce() + Send>>,
+}
+
+enum Phase {
+    Running,
+    /// The request has succeeded, whatever happens to the waiting clients.
+    Serving,
+    Aborted(CommandError),
+}
+
+impl<'a> Step<'a> {
+    pub(crate) fn new(databases: &'a mut Databases, local: &'a Local, turn: Turn) -> Self {
+        Self {
+            local,
+            databases,
+            turn,
+            phase: Phase::Running,
+            effects: Effects::default(),
+            charged_bytes: 0,
+            has_written: false,
+            is_nested: false,
+            ready: Default::default(),
+            after_commit: Vec::new(),
+        }
+    }
+
+    /// Carries out a request, and then serves the clients that have waited for its keys.
+    pub(crate) fn lead(mut self, call: Call<'_>) -> Led {
+        let mut reply = self.run(call).unwrap_or_else(Reply::from).to_vec();
+        let is_numbered = self.turn.is_numbered;
+        if !self.is_aborted()
+            && (!is_numbered || self.charge(reply.len()).is_ok())
+            && !self.ready.0.is_empty()
+        {
+            self.phase = Phase::Serving;
+            let local = self.local;
+            local.waiters.serve(&mut self);
+        }
+        let has_changed = !self.effects.is_empty();
+        if is_numbered && !has_changed {
+            self.databases.advance(self.now_ms());
+        }
+        let rolls_back = has_changed && self.is_aborted();
+        if let Phase::Aborted(error) = self.phase {
+            reply = Reply::from(error).to_vec();
+            (self.effects, self.after_commit) = Default::default();
+        }
+        let entry = self.effects.into_entry(is_numbered.then_some(&reply[..]));
+        let mut led = Led::new(reply, entry.map_or(Journalled::Nothing, Journalled::Instead));
+        (led.rolls_back, led.after_commit) = (rolls_back, self.after_commit);
+        led
+    }
+
+    /// Carries out a command that a client could send, as a part of this step.
+    pub(crate) fn call(&mut self, database: usize, words: &[&[u8]]) -> Outcome {
+        let command = Command::resolve(words)?;
+        if !command.is_ordinary() {
+            return Err(unknown(words[0], &words[1..]));
+        }
+        let seed = command.seed();
+        self.run_nested(Call {
+            command,
+            words,
+            database,
+            seed,
+        })
+    }
+
+    /// The time of the whole step, in Unix milliseconds.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.turn.at.unix_ms
+    }
+
+    pub(crate) fn view(&self, database: usize) -> View<'_> {
+        self.databases.stores[database].view_at(self.now_ms())
+    }
+
+    /// Whether the client may wait. A transaction, a script and a numbered request need their reply
+    /// within the step.
+    pub(crate) fn may_block(&self) -> bool {
+        !self.is_nested && !self.turn.is_numbered
+    }
+
+    pub(crate) fn has_written(&self) -> bool {
+        self.has_written
+    }
+
+    /// See [`Led::after_commit`]. An aborted step drops the action.
+    pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
+        self.after_commit.push(Box::new(action));
+    }
+
+    /// Counts bytes that are held until the commit. Aborts the step if they exceed its bound.
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), CommandError> {
+        self.check_room(bytes)?;
+        self.charged_bytes += bytes;
+        Ok(())
+    }
+
+    /// Makes the whole request fail with this error, and change nothing.
+    pub(crate) fn abort(&mut self, error: CommandError) {
+        if matches!(self.phase, Phase::Running) {
+            self.phase = Phase::Aborted(error);
+        }
+    }
+
+    pub(crate) fn is_aborted(&self) -> bool {
+        matches!(self.phase, Phase::Aborted(_))
+    }
+
+    /// The next key that was written while a client waited for it.
+    pub(crate) fn take_ready(&mut self) -> Option<Name> {
+        self.ready.1.take(&self.ready.0.pop_front()?)
+    }
+
+    fn run(&mut self, call: Call<'_>) -> Outcome {
+        if let Phase::Aborted(error) = &self.phase {
+            return Err(error.clone());
+        }
+        match call.command.handler {
+            Handler::Step(run) => run(self, call),
+            Handler::Read(_) | Handler::Watch | Handler::Replied => self.databases.read(call, self.now_ms()),
+            Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => self.write(call),
+            Handler::Transaction | Handler::Guarded => {
+                let calls = self.databases.calls_of(&call, self.now_ms())?;
+                Ok(each(calls, |call| self.run_nested(call)))
+            }
+        }
+    }
+
+    fn run_nested(&mut self, call: Call<'_>) -> Outcome {
+        let was_nested = std::mem::replace(&mut self.is_nested, true);
+        let outcome = self.run(call);
+        self.is_nested = was_nested;
+        outcome
+    }
+
+    fn write(&mut self, call: Call<'_>) -> Outcome {
+        let moves = matches!(call.command.name, "lmove" | "rpoplpush" | "smove");
+        let adds = matches!(call.command.handler, Handler::Write(_)) && !moves;
+        // As in Redis, a script that has begun to write may finish.
+        if self.turn.is_full && !self.has_written && (adds || self.turn.room_bytes < LEAST_ROOM_BYTES) {
+            return Err(FULL);
+        }
+        self.has_written = true;
+        let store = &self.databases.stores[call.database];
+        let finds_nothing = match call.command.name {
+            "lmove" | "rpoplpush" => !store.holds(call.words[1]),
+            _ => self.databases.finds_nothing(&call),
+        };
+        if finds_nothing {
+            return Databases::on_empty(call, self.now_ms());
+        }
+        // Job queues delete several keys for each job, of which usually one exists.
+        let held: Vec<&[u8]>;
+        let call = if matches!(call.command.name, "del" | "unlink") {
+            let keys = call.keys().filter(|key| store.holds(key));
+            held = std::iter::once(call.words[0]).chain(keys).collect();
+            Call { words: &held, ..call }
+        } else {
+            call
+        };
+        let effect = Effects::of(&call);
+        self.check_room(effect.len())?;
+        if self.effects.is_empty() {
+            self.databases.advance(self.now_ms());
+        }
+        self.effects.append(&effect);
+        for name in self.local.awaited_among(&call) {
+            if self.ready.1.insert(name.clone()) {
+                self.ready.0.push_back(name);
+            }
+        }
+        self.databases.apply(call)
+    }
+
+    fn check_room(&mut self, bytes: usize) -> Result<(), CommandError> {
+        let limit = self.turn.room_bytes.min(MAX_EFFECT_BYTES);
+        if Effects::HEAD_BYTES + self.effects.len() + self.charged_bytes + bytes <= limit {
+            return Ok(());
+        }
+        let error = CommandError::formatted(format!(
+            "TOOLARGE the writes and messages of one request may take {limit} bytes; this one has changed nothing"
+        ));
+        self.abort(error.clone());
+        Err(error)
+    }
+}

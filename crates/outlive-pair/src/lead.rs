@@ -1,0 +1,87 @@
+//! What a primary and its service tell each other in [`Service::lead`](crate::Service::lead).
+
+use std::fmt;
+
+use crate::Moment;
+
+/// Work that waits for a commit.
+pub(crate) type Action = Box<dyn FnOnce() + Send>;
+
+/// The circumstances under which the primary carries out one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Turn {
+    /// The time of the request. Backups see the same for its journal entry.
+    pub at: Moment,
+    /// The request has a number, so backups must get its reply from its journal entry.
+    pub is_numbered: bool,
+    /// The pair is full, and has admitted the request by its [weight](crate::Service::weigh).
+    pub is_full: bool,
+    /// Size limit of [`Journalled::Instead`]: an eighth of the journal, or less if that is short of
+    /// space. It is at least the size of the request.
+    pub room_bytes: usize,
+    /// A snapshot would make more room, and the request may wait for it.
+    pub may_wait: bool,
+}
+
+impl Turn {
+    /// The turn of a request without a number, with unlimited room.
+    pub fn new(at: Moment) -> Self {
+        Self {
+            at,
+            is_numbered: false,
+            is_full: false,
+            room_bytes: usize::MAX,
+            may_wait: false,
+        }
+    }
+}
+
+/// The journal entry of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Journalled {
+    /// The request itself.
+    Request,
+    /// Another request, not a read-only one, that leads a backup to the primary's state. It must
+    /// give the same reply if that is [compared](crate::Service::compared), or if the original has
+    /// a number.
+    Instead(Vec<u8>),
+    /// None, because the state is unchanged. The number of a numbered request stays free.
+    Nothing,
+}
+
+/// The result of a request that the primary has carried out.
+#[non_exhaustive]
+pub struct Led {
+    /// The reply to the caller.
+    pub reply: Vec<u8>,
+    /// What backups apply.
+    pub journalled: Journalled,
+    /// The state has changes that the journal entry lacks. The primary undoes them by loading its
+    /// state from the region again. All clients wait meanwhile.
+    pub rolls_back: bool,
+    /// These run just before the reply leaves, so in the order of the requests. They must not
+    /// block. They are dropped instead if the member loses its role before the commit is confirmed.
+    pub after_commit: Vec<Action>,
+}
+
+impl Led {
+    /// A result that needs no rollback, and no work after the commit.
+    pub fn new(reply: Vec<u8>, journalled: Journalled) -> Self {
+        Self {
+            reply,
+            journalled,
+            rolls_back: false,
+            after_commit: Vec::new(),
+        }
+    }
+}
+
+impl fmt::Debug for Led {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Led")
+            .field("reply", &self.reply)
+            .field("journalled", &self.journalled)
+            .finish_non_exhaustive()
+    }
+}
