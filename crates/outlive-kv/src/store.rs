@@ -7,10 +7,10 @@
 //!
 //! [`Store::freeze`] returns the current state for a snapshot. It costs only some reference counts.
 
+mod deadlines;
 mod keys;
+mod names;
 mod view;
-
-use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,6 @@ pub(crate) use keys::Frozen;
 use keys::Keys;
 pub(crate) use view::{View, next_places};
 
-use crate::cow::Blob;
 use crate::error::CommandError;
 use crate::items::each_entry;
 use crate::value::{Kind, Value};
@@ -28,13 +27,19 @@ use crate::value::{Kind, Value};
 pub(crate) const REAP_PER_REQUEST: usize = 20;
 
 /// The whole state.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Store {
     /// In order of insertion. The last key takes the place of a removed one (see [`View::scan`]).
     keys: Keys,
-    /// The pair (deadline, key) of every key that has a deadline.
-    deadlines: BTreeSet<(u64, Blob)>,
     now_ms: u64,
+    /// Expired keys that were removed since [`Store::take_expired`]. Not part of the state.
+    expired: u64,
+}
+
+impl PartialEq for Store {
+    fn eq(&self, other: &Self) -> bool {
+        self.now_ms == other.now_ms && self.keys == other.keys
+    }
 }
 
 /// A key's value and deadline.
@@ -69,11 +74,8 @@ impl Store {
     fn reap(&mut self, now_ms: u64, limit: usize) {
         self.now_ms = self.now_ms.max(now_ms);
         for _ in 0..limit {
-            match self.deadlines.first() {
-                Some((deadline_ms, _)) if *deadline_ms <= self.now_ms => {
-                    let (_, key) = self.deadlines.pop_first().expect("there is a first");
-                    self.keys.swap_remove(&key);
-                }
+            match self.keys.deadlines().first() {
+                Some((deadline_ms, place)) if deadline_ms <= self.now_ms => self.expire(place),
                 _ => break,
             }
         }
@@ -92,6 +94,21 @@ impl Store {
     /// Whether no key uses memory.
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.len() == 0
+    }
+
+    /// The memory that keys, values and indices take.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        // This is asked after each write, and most databases are empty.
+        if self.is_empty() {
+            0
+        } else {
+            self.keys.heap_bytes()
+        }
+    }
+
+    /// Number of expired keys that were removed since the last call.
+    pub(crate) fn take_expired(&mut self) -> u64 {
+        std::mem::take(&mut self.expired)
     }
 
     /// The current state, for use by another thread. Later changes copy the small parts that they
@@ -115,9 +132,8 @@ impl Store {
     /// # Errors
     /// [`CommandError::WrongType`].
     pub(crate) fn change<T: Kind>(&mut self, key: &[u8]) -> Result<Option<&mut T>, CommandError> {
-        self.drop_if_expired(key);
-        match self.keys.get_mut(key) {
-            Some(entry) => T::of_mut(&mut entry.value)
+        match self.find_live(key) {
+            Some(place) => T::of_mut(self.keys.value_mut(place))
                 .map(Some)
                 .ok_or(CommandError::WrongType),
             None => Ok(None),
@@ -130,37 +146,26 @@ impl Store {
     /// # Errors
     /// [`CommandError::WrongType`].
     pub(crate) fn change_or_make<T: Kind>(&mut self, key: &[u8]) -> Result<&mut T, CommandError> {
-        self.drop_if_expired(key);
-        if self.keys.find(key).is_none() {
-            self.keys.insert(key.into(), Entry::lasting(T::default()));
-        }
-        let entry = self.keys.get_mut(key).expect("it is there by now");
-        T::of_mut(&mut entry.value).ok_or(CommandError::WrongType)
+        let place = self.find_live(key);
+        let place = place.unwrap_or_else(|| self.keys.push(key, Entry::lasting(T::default())));
+        T::of_mut(self.keys.value_mut(place)).ok_or(CommandError::WrongType)
     }
 
     /// Sets a key's value and deadline, whatever it held. An overwritten key keeps its place.
     pub(crate) fn put(&mut self, key: &[u8], entry: Entry) {
-        let key = Blob::from(key);
-        let deadline_ms = entry.deadline_ms;
-        let old = self.keys.insert(key.clone(), entry);
-        if let Some(old_ms) = old.and_then(|old| old.deadline_ms) {
-            self.deadlines.remove(&(old_ms, key.clone()));
-        }
-        if let Some(deadline_ms) = deadline_ms {
-            self.deadlines.insert((deadline_ms, key));
-        }
+        let Some(place) = self.keys.find(key) else {
+            self.keys.push(key, entry);
+            return;
+        };
+        *self.keys.value_mut(place) = entry.value;
+        let old_ms = self.keys.set_deadline(place, entry.deadline_ms);
+        self.expired += u64::from(old_ms.is_some_and(|old_ms| old_ms <= self.now_ms));
     }
 
     /// Removes a key. Returns its entry, unless it had expired.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let (key, entry) = self.keys.swap_remove(key)?;
-        if let Some(deadline_ms) = entry.deadline_ms {
-            self.deadlines.remove(&(deadline_ms, key));
-        }
-        entry
-            .deadline_ms
-            .is_none_or(|deadline_ms| deadline_ms > self.now_ms)
-            .then_some(entry)
+        let place = self.find_live(key)?;
+        self.keys.swap_remove(place)
     }
 
     /// Removes the key if its value is an empty container.
@@ -176,35 +181,34 @@ impl Store {
 
     /// Sets or removes the deadline of an existing key. A deadline that has passed removes the key.
     pub(crate) fn set_deadline(&mut self, key: &[u8], deadline_ms: Option<u64>) {
-        let Some(entry) = self.keys.get_mut(key) else {
+        let Some(place) = self.keys.find(key) else {
             return;
         };
-        let key = Blob::from(key);
-        if let Some(old_ms) = std::mem::replace(&mut entry.deadline_ms, deadline_ms) {
-            self.deadlines.remove(&(old_ms, key.clone()));
-        }
-        match deadline_ms {
-            Some(deadline_ms) if deadline_ms <= self.now_ms => {
-                self.keys.swap_remove(&key);
-            }
-            Some(deadline_ms) => {
-                self.deadlines.insert((deadline_ms, key));
-            }
-            None => {}
+        if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.now_ms) {
+            self.keys.swap_remove(place);
+        } else {
+            self.keys.set_deadline(place, deadline_ms);
         }
     }
 
     /// Removes every key.
     pub(crate) fn clear(&mut self) {
         self.keys = Keys::default();
-        self.deadlines.clear();
     }
 
-    fn drop_if_expired(&mut self, key: &[u8]) {
-        let now_ms = self.now_ms;
-        if self.keys.get(key).is_some_and(|entry| entry.is_expired(now_ms)) {
-            self.remove(key);
+    /// The place of a key. An expired key is removed instead.
+    fn find_live(&mut self, key: &[u8]) -> Option<usize> {
+        let place = self.keys.find(key)?;
+        if self.keys.entry(place)?.is_expired(self.now_ms) {
+            self.expire(place);
+            return None;
         }
+        Some(place)
+    }
+
+    fn expire(&mut self, place: usize) {
+        self.keys.swap_remove(place);
+        self.expired += 1;
     }
 }
 
@@ -244,6 +248,10 @@ impl<'de> Deserialize<'de> for Store {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
     use super::*;
     use crate::value::Text;
 
@@ -255,6 +263,38 @@ mod tests {
         Entry {
             value: text(value).into_value(),
             deadline_ms: Some(deadline_ms),
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn keys_expire_by_deadline_and_bytes_and_the_last_takes_their_place(
+            steps in proptest::collection::vec((0_u8..8, 0_u8..120, 1_u64..4), 1..600),
+        ) {
+            let (mut store, mut model) = (Store::default(), indexmap::IndexMap::new());
+            for (what, key, ttl_ms) in steps {
+                let now_ms = store.now_ms() + u64::from(key < 2);
+                store.advance(now_ms);
+                let due = model.iter().filter_map(|(key, ms): (&Vec<u8>, &Option<u64>)| {
+                    Some((ms.filter(|ms| *ms <= now_ms)?, key.clone()))
+                });
+                for (_, key) in due.collect::<BTreeSet<_>>().iter().take(REAP_PER_REQUEST) {
+                    model.swap_remove(key);
+                }
+                let key = format!("{key:02}").into_bytes();
+                if what == 0 {
+                    store.remove(&key);
+                    model.swap_remove(&key);
+                } else {
+                    let deadline_ms = (what > 1).then_some(now_ms + ttl_ms);
+                    store.put(&key, Entry { deadline_ms, ..until("v", 0) });
+                    model.insert(key, deadline_ms);
+                }
+                let live = model.values().filter(|ms| ms.is_none_or(|ms| ms > now_ms + 1));
+                prop_assert_eq!(store.view_at(now_ms + 1).len(), live.count());
+            }
+            prop_assert!(store.keys.iter().map(|(key, entry)| (key.to_vec(), entry.deadline_ms)).eq(model));
         }
     }
 
@@ -282,7 +322,7 @@ mod tests {
         assert_eq!(store.keys.len(), REAP_PER_REQUEST + 1);
         assert_eq!(store.view().len(), 0);
         store.tidy(10);
-        assert_eq!((store.keys.len(), store.deadlines.len()), (0, 0));
+        assert_eq!((store.keys.len(), store.keys.deadlines().len()), (0, 0));
     }
 
     #[test]
@@ -293,7 +333,7 @@ mod tests {
         let (mut seen, mut cursor, mut step) = (BTreeSet::new(), 0, 0);
         loop {
             let (found, next) = store.view().scan(cursor, 7);
-            seen.extend(found.into_iter().map(|(key, _)| key.clone()));
+            seen.extend(found.into_iter().map(|(key, _)| key.to_vec()));
             // Odd keys are removed and new keys are added. Even keys stay, though some are
             // overwritten.
             store.put(&key(step * 2 % 1000), Entry::lasting(text("w")));
@@ -320,6 +360,6 @@ mod tests {
         assert!(store.view().entry(b"k").is_some());
         store.set_deadline(b"k", Some(30));
         assert!(store.view().entry(b"k").is_none());
-        assert_eq!((store.keys.len(), store.deadlines.len()), (0, 0));
+        assert_eq!((store.keys.len(), store.keys.deadlines().len()), (0, 0));
     }
 }

@@ -7,19 +7,17 @@
 //! A value shares its parts with its copy in a snapshot ([`cow`](crate::cow)), so a request copies
 //! at most a part of it.
 
-use std::sync::Arc;
-
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use crate::cow::Text;
-use crate::cow::{Blob, Runs, Table};
+use crate::cow::{Blob, Strings, Table};
 use crate::items::{collect_seq, each_entry};
 use crate::zset::ZSet;
 
 /// A list.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct List(pub(crate) Runs<Blob>);
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct List(pub(crate) Strings);
 /// A hash.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Hash(pub(crate) Table<Blob>);
@@ -33,13 +31,13 @@ pub(crate) enum Value {
     /// `SET`, `INCR`, …
     Text(Text),
     /// `LPUSH`, …
-    List(Arc<List>),
+    List(List),
     /// `HSET`, …
-    Hash(Arc<Hash>),
+    Hash(Hash),
     /// `SADD`, …
-    Set(Arc<Set>),
+    Set(Set),
     /// `ZADD`, …
-    ZSet(Arc<ZSet>),
+    ZSet(ZSet),
 }
 
 impl Value {
@@ -51,6 +49,17 @@ impl Value {
             Self::Hash(_) => "hash",
             Self::Set(_) => "set",
             Self::ZSet(_) => "zset",
+        }
+    }
+
+    /// The memory that it points to. Parts that it shares with another value count fully.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Text(text) => text.heap_bytes(),
+            Self::List(list) => list.0.heap_bytes(),
+            Self::Hash(hash) => hash.0.heap_bytes(),
+            Self::Set(set) => set.0.heap_bytes(),
+            Self::ZSet(zset) => zset.heap_bytes(),
         }
     }
 
@@ -76,26 +85,6 @@ pub(crate) trait Kind: Default {
     fn into_value(self) -> Value;
 }
 
-impl Kind for Text {
-    fn of(value: &Value) -> Option<&Self> {
-        match value {
-            Value::Text(text) => Some(text),
-            _ => None,
-        }
-    }
-
-    fn of_mut(value: &mut Value) -> Option<&mut Self> {
-        match value {
-            Value::Text(text) => Some(text),
-            _ => None,
-        }
-    }
-
-    fn into_value(self) -> Value {
-        Value::Text(self)
-    }
-}
-
 macro_rules! kind {
     ($kind:ident) => {
         impl Kind for $kind {
@@ -107,29 +96,21 @@ macro_rules! kind {
             }
             fn of_mut(value: &mut Value) -> Option<&mut Self> {
                 match value {
-                    Value::$kind(inner) => Some(Arc::make_mut(inner)),
+                    Value::$kind(inner) => Some(inner),
                     _ => None,
                 }
             }
             fn into_value(self) -> Value {
-                Value::$kind(Arc::new(self))
+                Value::$kind(self)
             }
         }
     };
 }
+kind!(Text);
 kind!(List);
 kind!(Hash);
 kind!(Set);
 kind!(ZSet);
-
-impl PartialEq for List {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.has_items_of(&other.0)
-    }
-}
-
-/// With this, comparing a list with its unchanged copy compares only the pointers ([`Arc`]).
-impl Eq for List {}
 
 impl Serialize for List {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -141,7 +122,7 @@ impl Serialize for Hash {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.0.len()))?;
         for (field, value) in self.0.iter() {
-            map.serialize_entry(field, value)?;
+            map.serialize_entry(&field, &value)?;
         }
         map.end()
     }
@@ -156,7 +137,7 @@ impl Serialize for Set {
 impl<'de> Deserialize<'de> for List {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut list = Self::default();
-        let elements = Vec::<Blob>::deserialize(deserializer)?;
+        let elements = Vec::<&[u8]>::deserialize(deserializer)?;
         elements.into_iter().for_each(|element| list.0.push_back(element));
         Ok(list)
     }
@@ -165,8 +146,8 @@ impl<'de> Deserialize<'de> for List {
 impl<'de> Deserialize<'de> for Hash {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut hash = Self::default();
-        each_entry(deserializer, |field: &[u8], value| {
-            hash.0.insert(field, value);
+        each_entry(deserializer, |field: &[u8], value: &[u8]| {
+            hash.0.insert(field, value.into());
         })?;
         Ok(hash)
     }

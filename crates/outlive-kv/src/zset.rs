@@ -1,25 +1,20 @@
 //! A sorted set: members ordered by (score, bytes), as Redis orders them.
 
-use std::cmp::Ordering;
 use std::ops::Range;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::cow::{Blob, Position, Runs, Table};
+use crate::cow::{Blob, Inline, Item, Packable, Position, Runs, Table};
 use crate::items::collect_seq;
 
-/// A sorted set. Scores are never NaN.
-#[derive(Clone, Debug, Default)]
+/// A sorted set. Scores are never NaN or -0. A packed one has no index by score, and is sorted when
+/// a range is read.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ZSet {
-    scores: Table<Score>,
-    order: Runs<(Score, Blob)>,
+    scores: Table<f64>,
 }
 
-impl PartialEq for ZSet {
-    fn eq(&self, other: &Self) -> bool {
-        self.scores == other.scores
-    }
-}
+type Order = Runs<(f64, Blob)>;
 
 impl ZSet {
     /// Number of members.
@@ -32,13 +27,17 @@ impl ZSet {
         self.scores.is_empty()
     }
 
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.scores.heap_bytes() + self.scores.order().map_or(0, Order::heap_bytes)
+    }
+
     /// A member's score.
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
-        self.scores.get(member).map(|score| score.0)
+        self.scores.get(member)
     }
 
     /// The members in the order of their history.
-    pub(crate) fn scores(&self) -> &Table<Score> {
+    pub(crate) fn scores(&self) -> &Table<f64> {
         &self.scores
     }
 
@@ -46,71 +45,104 @@ impl ZSet {
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) {
         debug_assert!(!score.is_nan(), "callers refuse NaN");
         // Redis stores whole scores as integers, which have no -0.
-        let score = Score(score + 0.0);
-        if let Some(old) = self.scores.insert(member, score) {
-            self.order.remove(self.place(old, member));
-        }
-        let shared = self
-            .scores
-            .get_key_value(member)
-            .map(|(member, _)| member.clone());
-        let shared = shared.unwrap_or_else(|| member.into());
-        self.order.insert(self.place(score, member), (score, shared));
+        self.scores.insert(member, score + 0.0);
     }
 
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
-        match self.scores.swap_remove(member) {
-            Some((_, score)) => self.order.remove(self.place(score, member)).is_some(),
-            None => false,
-        }
+        self.scores.swap_remove(member)
     }
 
     /// Removes and returns the member with the lowest score, or the highest.
     pub(crate) fn pop(&mut self, highest: bool) -> Option<(Blob, f64)> {
-        let (score, member) = if highest {
-            self.order.pop_back()
-        } else {
-            self.order.pop_front()
-        }?;
-        self.scores.swap_remove(&member);
-        Some((member, score.0))
+        let rank = if highest { self.len().checked_sub(1)? } else { 0 };
+        let (member, score) = self.range(rank..rank + 1).next()?;
+        let member = Blob::from(member);
+        self.remove(&member);
+        Some((member, score))
     }
 
     /// Number of members before this one.
     pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
-        let score = self.scores.get(member)?;
-        Some(self.order.index(self.place(*score, member)))
+        let own = (self.score(member)?, member);
+        Some(self.partition_point(|other| other < own))
     }
 
     /// Members and scores in order.
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&Blob, f64)> {
-        self.order.iter().map(|(score, member)| (member, score.0))
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (Item<'_>, f64)> {
+        self.range(0..self.len())
     }
 
     /// Members and scores of these ranks, in order.
-    pub(crate) fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (&Blob, f64)> {
-        self.order.range(ranks).map(|(score, member)| (member, score.0))
+    pub(crate) fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (Item<'_>, f64)> {
+        let indexed = self.scores.order().map(|order| order.range(ranks.clone()));
+        let mut packed = Vec::new();
+        if indexed.is_none() && !ranks.is_empty() {
+            packed.extend(self.scores.iter());
+            packed.sort_unstable_by(|one, other| one.1.total_cmp(&other.1).then_with(|| one.0.cmp(&other.0)));
+        }
+        let indexed = indexed
+            .into_iter()
+            .flatten()
+            .map(|(score, member)| (member.item(), *score));
+        indexed.chain(packed.into_iter().take(ranks.end).skip(ranks.start))
     }
 
     /// Number of members whose scores come before a bound. `comes_before` is true for these, and
     /// false for all later ones.
     pub(crate) fn count_before(&self, comes_before: impl Fn(f64) -> bool) -> usize {
-        self.order
-            .index(self.order.find(|(score, _)| comes_before(score.0)))
+        self.partition_point(|(score, _)| comes_before(score))
     }
 
-    /// The place of a member with this score, or where to insert it.
-    fn place(&self, score: Score, member: &[u8]) -> Position {
-        self.order
-            .find(|(there, other)| (there, &**other) < (&score, member))
+    fn partition_point(&self, comes_before: impl Fn((f64, &[u8])) -> bool) -> usize {
+        match self.scores.order() {
+            Some(order) => order.index(order.find(|(score, member)| comes_before((*score, member)))),
+            None => self
+                .scores
+                .iter()
+                .filter(|(member, score)| comes_before((*score, member)))
+                .count(),
+        }
     }
+}
+
+impl Packable for f64 {
+    type Ref<'a> = Self;
+    type Order = Order;
+    const PACK_LEN: usize = 128;
+
+    /// Omits the trailing zero bytes, which are most of a small whole number.
+    fn pack<'a>(score: Self::Ref<'a>) -> Item<'a> {
+        let len = size_of::<Self>() - score.to_bits().trailing_zeros() as usize / 8;
+        Item::Inline(Inline::new(&score.to_be_bytes()[..len]).expect("eight bytes fit"))
+    }
+    fn unpack(item: Item<'_>) -> Self {
+        let mut bytes = [0; size_of::<Self>()];
+        bytes[..item.len()].copy_from_slice(&item);
+        Self::from_be_bytes(bytes)
+    }
+    fn own(score: Self) -> Self {
+        score
+    }
+    fn lend(&self) -> Self {
+        *self
+    }
+    fn enter(&self, member: &Blob, order: &mut Order) {
+        order.insert(place(order, *self, member), (*self, member.clone()));
+    }
+    fn leave(&self, member: &Blob, order: &mut Order) {
+        order.remove(place(order, *self, member));
+    }
+}
+
+/// The place of a member with this score, or where to insert it.
+fn place(order: &Order, score: f64, member: &Blob) -> Position {
+    order.find(|(there, other)| (*there, other) < (score, member))
 }
 
 impl Serialize for ZSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let pairs = self.scores.iter().map(|(member, score)| (member, score.0));
-        collect_seq(serializer, self.len(), pairs)
+        collect_seq(serializer, self.len(), self.scores.iter())
     }
 }
 
@@ -125,36 +157,6 @@ impl<'de> Deserialize<'de> for ZSet {
             zset.insert(member, score);
         }
         Ok(zset)
-    }
-}
-
-/// A score with a total order; 0 and -0 are equal, as in Redis.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Score(f64);
-
-impl Score {
-    pub(crate) fn value(self) -> f64 {
-        self.0
-    }
-}
-
-impl PartialEq for Score {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Score {}
-
-impl PartialOrd for Score {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Score {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.0.partial_cmp(&other.0).expect("scores are never NaN")
     }
 }
 
@@ -181,7 +183,7 @@ mod tests {
         ] {
             zset.insert(member.as_bytes(), score);
         }
-        let members: Vec<_> = zset.iter().map(|(member, _)| member.clone()).collect();
+        let members: Vec<_> = zset.iter().map(|(member, _)| Blob::from(member)).collect();
         assert_eq!(
             members,
             ["c", "d", "e", "a", "b"].map(|member| Blob::from(member.as_bytes()))
@@ -192,6 +194,38 @@ mod tests {
         assert!(zset.remove(b"a") && !zset.remove(b"a"));
         assert_eq!(zset.pop(true), Some((Blob::from(&b"c"[..]), 2.0)));
         assert_eq!(zset.len(), 3);
+    }
+
+    #[test]
+    fn both_forms_give_the_same_answers() {
+        let (mut packed, mut indexed) = (ZSet::default(), ZSet::default());
+        indexed.insert(&[0; 10_000], 0.0);
+        indexed.pop(false);
+        // The bytes of the last score are digits.
+        let scores = [
+            0.0,
+            -1.5,
+            7.0,
+            0.1,
+            f64::INFINITY,
+            5e-324,
+            f64::from_be_bytes(*b"12345678"),
+        ];
+        for (step, score) in (0..300).zip(scores.into_iter().cycle()) {
+            let member = (step * 11 % 40).to_string().into_bytes();
+            let [one, other] = [&mut packed, &mut indexed].map(|zset| {
+                zset.insert(&member, score);
+                let popped = (step % 3 == 0).then(|| zset.pop(step % 2 == 0));
+                (
+                    popped,
+                    zset.rank(&member),
+                    zset.count_before(|other| other < score),
+                )
+            });
+            assert_eq!((one, &packed), (other, &indexed));
+            assert!(packed.range(2..9).rev().eq(indexed.range(2..9).rev()));
+        }
+        assert!(packed.scores.order().is_none() && indexed.scores.order().is_some());
     }
 
     #[test]

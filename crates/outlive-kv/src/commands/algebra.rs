@@ -1,7 +1,7 @@
 //! Intersections, unions and differences of sets.
 
 use super::{Args, Outcome, is_word};
-use crate::cow::{Blob, Table};
+use crate::cow::{Item, Table};
 use crate::error::CommandError;
 use crate::number::{count, integer};
 use crate::reply::Reply;
@@ -9,7 +9,7 @@ use crate::store::{Entry, Store, View};
 use crate::value::Set;
 
 type Members = Table<()>;
-type Member<'a> = (&'a Blob, &'a ());
+type Member<'a> = (Item<'a>, ());
 /// Combines sets; `None` stands for a key that does not exist.
 type Combine = fn(&[Option<&Members>]) -> Members;
 
@@ -114,7 +114,7 @@ fn difference(sets: &[Option<&Members>]) -> Members {
 fn collect<'a>(found: impl Iterator<Item = Member<'a>>) -> Members {
     let mut members = Members::default();
     found.for_each(|(member, ())| {
-        members.insert(member, ());
+        members.insert(&member, ());
     });
     members
 }

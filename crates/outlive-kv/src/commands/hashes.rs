@@ -1,7 +1,7 @@
 //! Hashes.
 
 use super::{Args, Command, ONE_KEY, Outcome, read, scan, shrink, write};
-use crate::cow::{Blob, Table};
+use crate::cow::{Blob, Item, Table};
 use crate::decimal::Decimal;
 use crate::error::CommandError;
 use crate::number::integer;
@@ -75,10 +75,7 @@ fn hdel(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(Hash(hash)) = store.change(args[0])? else {
         return Ok(Reply::Int(0));
     };
-    let removed = args[1..]
-        .iter()
-        .filter(|field| hash.swap_remove(field).is_some())
-        .count();
+    let removed = args[1..].iter().filter(|field| hash.swap_remove(field)).count();
     store.remove_if_empty(args[0]);
     Ok(Reply::count(removed))
 }
@@ -87,7 +84,7 @@ fn hincrby(store: &mut Store, args: Args<'_>) -> Outcome {
     let by = integer(args[2])?;
     let old = read_fields(store.view(), args)?.and_then(|hash| hash.get(args[1]));
     let old = old
-        .map_or(Ok(0), |value| integer(value))
+        .map_or(Ok(0), |value| integer(&value))
         .map_err(|_| CommandError::HashNotAnInteger)?;
     let new = old.checked_add(by).ok_or(CommandError::Overflow)?;
     let Hash(hash) = store.change_or_make(args[0])?;
@@ -98,7 +95,7 @@ fn hincrby(store: &mut Store, args: Args<'_>) -> Outcome {
 fn hincrbyfloat(store: &mut Store, args: Args<'_>) -> Outcome {
     let by = Decimal::parse(args[2]).ok_or(CommandError::NotAFloat)?;
     let old = read_fields(store.view(), args)?.and_then(|hash| hash.get(args[1]));
-    let old = Decimal::parse(old.map_or(b"0", |value| value)).ok_or(CommandError::HashNotAFloat)?;
+    let old = Decimal::parse(old.as_deref().unwrap_or(b"0")).ok_or(CommandError::HashNotAFloat)?;
     let new = old
         .checked_add(by)
         .ok_or(CommandError::FloatTooLarge)?
@@ -122,7 +119,7 @@ fn hmget(view: View<'_>, args: Args<'_>) -> Outcome {
     Ok(Reply::Array(values.collect()))
 }
 
-fn fields<'a>(view: View<'a>, args: Args<'_>, part: fn(&'a Blob, &'a Blob) -> Vec<&'a Blob>) -> Outcome {
+fn fields<'a>(view: View<'a>, args: Args<'_>, part: fn(Item<'a>, Item<'a>) -> Vec<Item<'a>>) -> Outcome {
     let entries = read_fields(view, args)?.into_iter().flat_map(Table::iter);
     Ok(Reply::bulks(
         entries.flat_map(|(field, value)| part(field, value)),

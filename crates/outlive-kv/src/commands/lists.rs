@@ -1,7 +1,7 @@
 //! Lists.
 
 use super::{Args, Command, ONE_KEY, Outcome, is_word, read, shrink, write};
-use crate::cow::{Blob, Runs};
+use crate::cow::{Blob, Item, Strings};
 use crate::error::CommandError;
 use crate::number::{count, index_range, integer};
 use crate::reply::Reply;
@@ -58,14 +58,14 @@ impl End {
         }
     }
 
-    fn take(self, list: &mut Runs<Blob>) -> Option<Blob> {
+    fn take(self, list: &mut Strings) -> Option<Blob> {
         match self {
             Self::Left => list.pop_front(),
             Self::Right => list.pop_back(),
         }
     }
 
-    fn add(self, list: &mut Runs<Blob>, element: Blob) {
+    fn add(self, list: &mut Strings, element: &[u8]) {
         match self {
             Self::Left => list.push_front(element),
             Self::Right => list.push_back(element),
@@ -76,7 +76,7 @@ impl End {
 fn push(store: &mut Store, args: Args<'_>, end: End) -> Outcome {
     let List(list) = store.change_or_make(args[0])?;
     for element in &args[1..] {
-        end.add(list, Blob::from(*element));
+        end.add(list, element);
     }
     Ok(Reply::count(list.len()))
 }
@@ -127,7 +127,7 @@ fn move_one(store: &mut Store, args: Args<'_>, from: End, to: End) -> Outcome {
     };
     let reply = Reply::bulk(&element);
     let List(list) = store.change_or_make(args[1])?;
-    to.add(list, element);
+    to.add(list, &element);
     store.remove_if_empty(args[0]);
     Ok(reply)
 }
@@ -135,9 +135,8 @@ fn move_one(store: &mut Store, args: Args<'_>, from: End, to: End) -> Outcome {
 fn lset(store: &mut Store, args: Args<'_>) -> Outcome {
     let List(list) = store.change(args[0])?.ok_or(CommandError::NoSuchKey)?;
     let place = place(integer(args[1])?, list.len()).ok_or(CommandError::IndexOutOfRange)?;
-    if let Some(element) = list.get_mut(list.place(place)) {
-        *element = args[2].into();
-    }
+    list.remove(place..place + 1);
+    list.insert(place, args[2]);
     Ok(Reply::OK)
 }
 
@@ -147,26 +146,35 @@ fn lrem(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(List(list)) = store.change(args[0])? else {
         return Ok(Reply::Int(0));
     };
-    let mut left = if number == 0 {
-        u64::MAX
-    } else {
-        number.unsigned_abs()
+    let most = usize::try_from(number.unsigned_abs())
+        .ok()
+        .filter(|most| *most > 0);
+    let most = most.unwrap_or(usize::MAX);
+    let goes = |(element, index): (Item<'_>, usize)| (*element == *args[2]).then_some(index);
+    let mut going: Vec<usize> = match number {
+        ..0 => list
+            .iter()
+            .rev()
+            .zip((0..list.len()).rev())
+            .filter_map(goes)
+            .take(most)
+            .collect(),
+        0.. => list.iter().zip(0..).filter_map(goes).take(most).collect(),
     };
-    let before = list.len();
-    list.remove_each(number < 0, |element| {
-        let goes = left > 0 && **element == *args[2];
-        left -= u64::from(goes);
-        goes
-    });
-    let removed = before - list.len();
+    going.sort_unstable();
+    for adjacent in going.chunk_by(|one, next| one + 1 == *next).rev() {
+        list.remove(adjacent[0]..adjacent[0] + adjacent.len());
+    }
     store.remove_if_empty(args[0]);
-    Ok(Reply::count(removed))
+    Ok(Reply::count(going.len()))
 }
 
 fn ltrim(store: &mut Store, args: Args<'_>) -> Outcome {
     let (start, stop) = (integer(args[1])?, integer(args[2])?);
     if let Some(List(list)) = store.change(args[0])? {
-        list.keep(index_range(start, stop, list.len()));
+        let kept = index_range(start, stop, list.len());
+        list.remove(kept.end..list.len());
+        list.remove(0..kept.start);
         store.remove_if_empty(args[0]);
     }
     Ok(Reply::OK)
@@ -181,10 +189,10 @@ fn linsert(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(List(list)) = store.change(args[0])? else {
         return Ok(Reply::Int(0));
     };
-    let Some(pivot) = list.iter().position(|element| **element == *args[2]) else {
+    let Some(pivot) = list.iter().position(|element| *element == *args[2]) else {
         return Ok(Reply::Int(-1));
     };
-    list.insert(list.place(pivot + usize::from(after)), args[3].into());
+    list.insert(pivot + usize::from(after), args[3]);
     Ok(Reply::count(list.len()))
 }
 
@@ -201,7 +209,7 @@ fn lindex(view: View<'_>, args: Args<'_>) -> Outcome {
         return Ok(Reply::Nil);
     };
     let place = place(integer(args[1])?, list.len());
-    Ok(Reply::maybe(place.and_then(|place| list.get(list.place(place)))))
+    Ok(Reply::maybe(place.and_then(|place| list.get(place))))
 }
 
 /// Converts an index, which is negative from the end, to a position.

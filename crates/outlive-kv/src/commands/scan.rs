@@ -1,7 +1,7 @@
 //! `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`: iterations in steps.
 
 use super::{Args, Outcome, is_word};
-use crate::cow::{Blob, Table};
+use crate::cow::{Packable, Table};
 use crate::error::CommandError;
 use crate::glob;
 use crate::number::{float_text, integer};
@@ -95,15 +95,15 @@ pub(super) fn zscan(view: View<'_>, args: Args<'_>) -> Outcome {
     let cursor = cursor(args[1])?;
     let scores = view.read::<ZSet>(args[0])?.map(ZSet::scores);
     scan_table(scores, cursor, args, |member, score| {
-        [member.to_vec(), float_text(score.value()).into_bytes()]
+        [member.to_vec(), float_text(score).into_bytes()]
     })
 }
 
-fn scan_table<V, const N: usize>(
-    table: Option<&Table<V>>,
+fn scan_table<'a, V: Packable, const N: usize>(
+    table: Option<&'a Table<V>>,
     cursor: usize,
     args: Args<'_>,
-    show: fn(&Blob, &V) -> [Vec<u8>; N],
+    show: fn(&[u8], V::Ref<'a>) -> [Vec<u8>; N],
 ) -> Outcome {
     // As in Redis, the options do not matter if there is no such key.
     let Some(table) = table else {
@@ -120,5 +120,5 @@ fn scan_table<V, const N: usize>(
     };
     let found = places.rev().filter_map(|place| table.get_index(place));
     let found = found.filter(|(item, _)| options.matches(item));
-    step(next, found.flat_map(|(item, value)| show(item, value)))
+    step(next, found.flat_map(|(item, value)| show(&item, value)))
 }

@@ -11,7 +11,7 @@ pub(super) const COMMANDS: &[Command] = &[
     read("outlive.keyspace", 1, NO_KEYS, |view, _| {
         Ok(Reply::Array(vec![
             Reply::count(view.len()),
-            Reply::count(view.len_with_deadline()),
+            Reply::count(view.expiring().0),
         ]))
     }),
     Command::new("flushall", -1, NO_KEYS, Handler::ShrinkAll(flush)),

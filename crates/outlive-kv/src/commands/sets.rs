@@ -38,10 +38,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn sadd(store: &mut Store, args: Args<'_>) -> Outcome {
     let Set(set) = store.change_or_make(args[0])?;
-    let added = args[1..]
-        .iter()
-        .filter(|member| set.insert(member, ()).is_none())
-        .count();
+    let added = args[1..].iter().filter(|member| set.insert(member, ())).count();
     Ok(Reply::count(added))
 }
 
@@ -49,10 +46,7 @@ fn srem(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(Set(set)) = store.change(args[0])? else {
         return Ok(Reply::Int(0));
     };
-    let removed = args[1..]
-        .iter()
-        .filter(|member| set.swap_remove(member).is_some())
-        .count();
+    let removed = args[1..].iter().filter(|member| set.swap_remove(member)).count();
     store.remove_if_empty(args[0]);
     Ok(Reply::count(removed))
 }
@@ -78,11 +72,11 @@ fn spop(store: &mut Store, args: Args<'_>) -> Outcome {
         len => set.swap_remove_index(usize::try_from(mix(now_ms ^ (len << 42)) % len).unwrap_or(0)),
     };
     let reply = match wanted {
-        None => take().map_or(Reply::Nil, |(member, ())| Reply::bulk(member)),
+        None => take().map_or(Reply::Nil, Reply::bulk),
         Some(wanted) => Reply::Array(
             std::iter::from_fn(&mut take)
                 .take(wanted)
-                .map(|(member, ())| Reply::bulk(member))
+                .map(Reply::bulk)
                 .collect(),
         ),
     };

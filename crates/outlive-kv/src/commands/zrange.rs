@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Args, Outcome, is_word};
-use crate::cow::Blob;
+use crate::cow::{Blob, Item};
 use crate::error::CommandError;
 use crate::number::{float, float_text, index_range, integer};
 use crate::reply::Reply;
@@ -121,8 +121,8 @@ pub(super) fn zremrangebylex(store: &mut Store, args: Args<'_>) -> Outcome {
     remove(store, args[0], |zset| members(bytes_between(zset, &min, &max)))
 }
 
-fn members<'a>(found: impl Iterator<Item = (&'a Blob, f64)>) -> Vec<Blob> {
-    found.map(|(member, _)| member.clone()).collect()
+fn members<'a>(found: impl Iterator<Item = (Item<'a>, f64)>) -> Vec<Blob> {
+    found.map(|(member, _)| member.into()).collect()
 }
 
 fn remove(store: &mut Store, key: &[u8], choose: impl Fn(&ZSet) -> Vec<Blob>) -> Outcome {
@@ -170,7 +170,7 @@ impl RangeOptions {
         }
     }
 
-    fn show<'a>(&self, found: impl Iterator<Item = (&'a Blob, f64)>) -> Reply {
+    fn show<'a>(&self, found: impl Iterator<Item = (Item<'a>, f64)>) -> Reply {
         let (skip, take) = self.limit.unwrap_or((0, -1));
         // A negative offset selects nothing, as in Redis.
         let Ok(skip) = usize::try_from(skip) else {
@@ -238,7 +238,7 @@ fn bytes_between<'a>(
     zset: &'a ZSet,
     min: &BytesBorder<'_>,
     max: &BytesBorder<'_>,
-) -> impl DoubleEndedIterator<Item = (&'a Blob, f64)> {
+) -> impl DoubleEndedIterator<Item = (Item<'a>, f64)> {
     zset.iter()
         .filter(move |(member, _)| min.is_at_or_below(member) && max.is_at_or_above(member))
 }

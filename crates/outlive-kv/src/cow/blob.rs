@@ -6,42 +6,56 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::de::{Error, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer};
 
-/// Shared immutable bytes. A handle is half the size of a `Bytes`, which matters with millions of
-/// them. Serialized as one byte string, not element by element.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Blob(Arc<[u8]>);
+use super::{Inline, Item, shared};
+
+/// Immutable bytes that are cheap to clone. Serialized as one byte string, not element by element.
+#[derive(Clone, Debug)]
+pub(crate) enum Blob {
+    Inline(Inline),
+    Shared(Arc<[u8]>),
+}
+
+impl Blob {
+    pub(crate) fn item(&self) -> Item<'_> {
+        Item::Borrowed(self)
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Inline(_) => 0,
+            Self::Shared(bytes) => shared(bytes.len()),
+        }
+    }
+}
 
 impl Deref for Blob {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl AsRef<[u8]> for Blob {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
+        match self {
+            Self::Inline(inline) => inline.bytes(),
+            Self::Shared(bytes) => bytes,
+        }
     }
 }
 
 impl Borrow<[u8]> for Blob {
     fn borrow(&self) -> &[u8] {
-        &self.0
+        self
     }
 }
 
 impl From<&[u8]> for Blob {
     fn from(bytes: &[u8]) -> Self {
-        Self(bytes.into())
+        Inline::new(bytes).map_or_else(|| Self::Shared(bytes.into()), Self::Inline)
     }
 }
 
-impl Serialize for Blob {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(self)
+impl From<Item<'_>> for Blob {
+    fn from(item: Item<'_>) -> Self {
+        Self::from(&*item)
     }
 }
 

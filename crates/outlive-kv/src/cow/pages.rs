@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use super::{allocated, shared};
+
 /// Items per page. A change copies the whole page. The copies are reference counts, which take some
 /// dozen nanoseconds each.
 const PAGE: usize = 64;
@@ -35,6 +37,12 @@ impl<T> Default for Pages<T> {
 impl<T> Pages<T> {
     pub(crate) fn len(&self) -> usize {
         self.full + self.tail.len()
+    }
+
+    /// Without what the items point to.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let page = size_of::<Arc<[T]>>() + shared(PAGE * size_of::<T>());
+        self.full / PAGE * page + allocated(self.tail.capacity() * size_of::<T>())
     }
 
     pub(crate) fn get(&self, place: usize) -> Option<&T> {

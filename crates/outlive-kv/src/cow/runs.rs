@@ -1,9 +1,11 @@
 //! A sequence that can change at any position: a list, or a sorted index.
 
+use std::marker::PhantomData;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::sums::Sums;
+use super::{allocated, shared};
 
 /// Longest run. A change copies the whole run, and moves items within it.
 const RUN: usize = 256;
@@ -12,17 +14,32 @@ const FEW: usize = 8;
 
 /// Items in runs. No run is empty.
 #[derive(Clone, Debug)]
-pub(crate) struct Runs<T> {
+pub(crate) struct Runs<T, M = Single> {
     runs: Vec<Run<T>>,
     /// The lengths of the runs. Empty while there are few.
     sums: Sums,
     len: usize,
+    measure: PhantomData<M>,
+}
+
+/// How many indices an item takes, which is at least one.
+pub(crate) trait Measure<T> {
+    fn len(item: &T) -> usize;
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Single;
+
+impl<T> Measure<T> for Single {
+    fn len(_: &T) -> usize {
+        1
+    }
 }
 
 #[derive(Clone, Debug)]
 struct Run<T> {
     items: Arc<Vec<T>>,
-    /// A copy of `items.len()` that can be read without following the pointer.
+    /// The number of indices that the items take.
     len: usize,
 }
 
@@ -35,24 +52,31 @@ pub(crate) struct Position {
 
 impl<T> Default for Runs<T> {
     fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T, M: Measure<T>> Runs<T, M> {
+    pub(super) fn new() -> Self {
         Self {
             runs: Vec::new(),
             sums: Sums::default(),
             len: 0,
+            measure: PhantomData,
         }
     }
-}
 
-impl<T> Run<T> {
-    fn new(items: Vec<T>) -> Self {
-        Self {
-            len: items.len(),
-            items: Arc::new(items),
-        }
+    /// Without what the items point to. Each inner run is taken to have a full run's capacity.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let slots = match &self.runs[..] {
+            [] => 0,
+            [only] => only.items.capacity(),
+            [first, inner @ .., last] => first.items.capacity() + inner.len() * RUN + last.items.capacity(),
+        };
+        let handles = allocated(self.runs.capacity() * size_of::<Run<T>>());
+        handles + self.runs.len() * shared(size_of::<Vec<T>>()) + slots * size_of::<T>()
     }
-}
 
-impl<T> Runs<T> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -65,32 +89,6 @@ impl<T> Runs<T> {
         self.runs.iter().flat_map(|run| run.items.iter())
     }
 
-    /// Whether both have equal items. Leading runs that they share are not read.
-    pub(crate) fn has_items_of(&self, other: &Self) -> bool
-    where
-        T: PartialEq,
-    {
-        let both = self.runs.iter().zip(&other.runs);
-        let run = both
-            .take_while(|(one, other)| Arc::ptr_eq(&one.items, &other.items))
-            .count();
-        let rest = Position { run, at: 0 };
-        self.len == other.len && self.from(rest).eq(other.from(rest))
-    }
-
-    /// The items with these indices.
-    pub(crate) fn range(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = &T> {
-        let (from, to) = (self.place(range.start), self.place(range.end));
-        let last = (to.run + 1).min(self.runs.len());
-        let runs = self.runs.get(from.run..last).unwrap_or_default();
-        let parts = runs.iter().zip(from.run..).map(move |(run, number)| {
-            let begin = if number == from.run { from.at } else { 0 };
-            let end = if number == to.run { to.at } else { run.len };
-            run.items.get(begin..end).unwrap_or_default()
-        });
-        parts.collect::<Vec<_>>().into_iter().flatten()
-    }
-
     /// The items from this place on.
     pub(crate) fn from(&self, place: Position) -> impl DoubleEndedIterator<Item = &T> {
         let first = self.runs.get(place.run).map(|run| &run.items[place.at..]);
@@ -99,8 +97,31 @@ impl<T> Runs<T> {
         first.into_iter().flatten().chain(others)
     }
 
-    /// The place of an index, or the end if there is no such item.
-    pub(crate) fn place(&self, index: usize) -> Position {
+    /// The place of the item that has this index, and the index within that item.
+    pub(super) fn seek(&self, index: usize) -> (Position, usize) {
+        let Position { run, at: index } = self.locate(index);
+        let Some(Run { items, len }) = self.runs.get(run) else {
+            return (self.end(), 0);
+        };
+        // A queue changes at its ends, so the search begins at the nearer one.
+        let (mut at, mut begin) = if index < len / 2 {
+            (0, 0)
+        } else {
+            (items.len(), *len)
+        };
+        while begin > index {
+            at -= 1;
+            begin -= M::len(&items[at]);
+        }
+        while begin + M::len(&items[at]) <= index {
+            begin += M::len(&items[at]);
+            at += 1;
+        }
+        (Position { run, at }, index - begin)
+    }
+
+    /// The run that has this index, and the index within it.
+    fn locate(&self, index: usize) -> Position {
         if self.runs.len() > FEW {
             let (run, at) = self.sums.find(index);
             return if run < self.runs.len() {
@@ -117,16 +138,6 @@ impl<T> Runs<T> {
             at -= len;
         }
         self.end()
-    }
-
-    /// The index of a place.
-    pub(crate) fn index(&self, place: Position) -> usize {
-        let before = if self.runs.len() > FEW {
-            self.sums.of_first(place.run)
-        } else {
-            self.runs[..place.run].iter().map(|run| run.len).sum()
-        };
-        before + place.at
     }
 
     /// The place of the first item for which `comes_before` is false. The items for which it is
@@ -154,6 +165,49 @@ impl<T> Runs<T> {
     }
 }
 
+impl<T> Runs<T> {
+    /// Whether both have equal items. Leading runs that they share are not read.
+    pub(crate) fn has_items_of(&self, other: &Self) -> bool
+    where
+        T: PartialEq,
+    {
+        let both = self.runs.iter().zip(&other.runs);
+        let run = both
+            .take_while(|(one, other)| Arc::ptr_eq(&one.items, &other.items))
+            .count();
+        let rest = Position { run, at: 0 };
+        self.len == other.len && self.from(rest).eq(other.from(rest))
+    }
+
+    /// The items with these indices.
+    pub(crate) fn range(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = &T> {
+        let (from, to) = (self.place(range.start), self.place(range.end));
+        let last = (to.run + 1).min(self.runs.len());
+        let runs = self.runs.get(from.run..last).unwrap_or_default();
+        let parts = runs.iter().zip(from.run..).map(move |(run, number)| {
+            let begin = if number == from.run { from.at } else { 0 };
+            let end = if number == to.run { to.at } else { run.len };
+            run.items.get(begin..end).unwrap_or_default()
+        });
+        parts.collect::<Vec<_>>().into_iter().flatten()
+    }
+
+    /// The place of an index, or the end if there is no such item.
+    pub(crate) fn place(&self, index: usize) -> Position {
+        self.locate(index)
+    }
+
+    /// The index of a place.
+    pub(crate) fn index(&self, place: Position) -> usize {
+        let before = if self.runs.len() > FEW {
+            self.sums.of_first(place.run)
+        } else {
+            self.runs[..place.run].iter().map(|run| run.len).sum()
+        };
+        before + place.at
+    }
+}
+
 impl<T: Clone> Runs<T> {
     pub(crate) fn get_mut(&mut self, place: Position) -> Option<&mut T> {
         Arc::make_mut(&mut self.runs.get_mut(place.run)?.items).get_mut(place.at)
@@ -177,52 +231,6 @@ impl<T: Clone> Runs<T> {
         self.remove(Position { run, at })
     }
 
-    /// Inserts an item before the one at `place`.
-    pub(crate) fn insert(&mut self, mut place: Position, item: T) {
-        self.len += 1;
-        if place.run == self.runs.len() && place.run > 0 {
-            place.run -= 1;
-            place.at = self.runs[place.run].len;
-        }
-        let Some(run) = self.runs.get_mut(place.run) else {
-            self.runs.push(Run::new(vec![item]));
-            return self.recount();
-        };
-        if run.len == RUN {
-            // An insertion at either end leaves the full run as it is, so a sequence that grows
-            // there has full runs. Elsewhere the run is split in half, so that both halves have
-            // room.
-            let kept = match place.at {
-                0 => 0,
-                RUN => RUN,
-                _ => RUN / 2,
-            };
-            if kept == 0 || kept == RUN {
-                let at = place.run + usize::from(kept == RUN);
-                self.runs.insert(at, Run::new(vec![item]));
-                return self.recount();
-            }
-            let behind = run.change(|items| items.split_off(kept));
-            self.runs.insert(place.run + 1, Run::new(behind));
-            self.recount();
-            if place.at > kept {
-                place.run += 1;
-                place.at -= kept;
-            }
-        }
-        self.runs[place.run].change(|items| items.insert(place.at, item));
-        self.sums.add(place.run, 1);
-    }
-
-    pub(crate) fn remove(&mut self, place: Position) -> Option<T> {
-        let run = self.runs.get_mut(place.run).filter(|run| place.at < run.len)?;
-        let item = run.change(|items| items.remove(place.at));
-        self.len -= 1;
-        self.sums.add(place.run, -1);
-        self.tidy(place.run);
-        Some(item)
-    }
-
     /// Keeps only the items with these indices.
     pub(crate) fn keep(&mut self, range: Range<usize>) {
         let mut begin = 0;
@@ -230,9 +238,9 @@ impl<T: Clone> Runs<T> {
             let end = begin + run.len;
             let (from, to) = (range.start.clamp(begin, end), range.end.clamp(begin, end));
             if from >= to {
-                *run = Run::new(Vec::new());
+                *run = Run::new::<Single>(Vec::new());
             } else if (from, to) != (begin, end) {
-                run.change(|items| {
+                run.change::<Single, _>(|items| {
                     items.truncate(to - begin);
                     items.drain(..from - begin);
                 });
@@ -261,7 +269,7 @@ impl<T: Clone> Runs<T> {
                 continue;
             }
             going.sort_unstable();
-            run.change(|items| {
+            run.change::<Single, _>(|items| {
                 let mut at = 0;
                 items.retain(|_| {
                     at += 1;
@@ -273,6 +281,68 @@ impl<T: Clone> Runs<T> {
         self.len = self.runs.iter().map(|run| run.len).sum();
         self.recount();
     }
+}
+
+impl<T: Clone, M: Measure<T>> Runs<T, M> {
+    /// Inserts an item before the one at `place`.
+    pub(crate) fn insert(&mut self, mut place: Position, item: T) {
+        let len = M::len(&item);
+        self.len += len;
+        if place.run == self.runs.len() && place.run > 0 {
+            place.run -= 1;
+            place.at = self.runs[place.run].items.len();
+        }
+        let Some(run) = self.runs.get_mut(place.run) else {
+            self.runs.push(Run::new::<M>(vec![item]));
+            return self.recount();
+        };
+        if run.items.len() == RUN {
+            // An insertion at either end leaves the full run as it is, so a sequence that grows
+            // there has full runs. Elsewhere the run is split in half, so that both halves have
+            // room.
+            let kept = match place.at {
+                0 => 0,
+                RUN => RUN,
+                _ => RUN / 2,
+            };
+            if kept == 0 || kept == RUN {
+                let at = place.run + usize::from(kept == RUN);
+                self.runs.insert(at, Run::new::<M>(vec![item]));
+                return self.recount();
+            }
+            let behind = run.change::<M, _>(|items| items.split_off(kept));
+            self.runs.insert(place.run + 1, Run::new::<M>(behind));
+            self.recount();
+            if place.at > kept {
+                place.run += 1;
+                place.at -= kept;
+            }
+        }
+        self.resize(place.run, 0, len).insert(place.at, item);
+    }
+
+    /// Replaces an item, which must exist, and returns it.
+    pub(super) fn replace(&mut self, place: Position, item: T) -> T {
+        let (old, new) = (M::len(&self.runs[place.run].items[place.at]), M::len(&item));
+        self.len = self.len - old + new;
+        std::mem::replace(&mut self.resize(place.run, old, new)[place.at], item)
+    }
+
+    pub(crate) fn remove(&mut self, place: Position) -> Option<T> {
+        let len = M::len(self.get(place)?);
+        self.len -= len;
+        let item = self.resize(place.run, len, 0).remove(place.at);
+        self.tidy(place.run);
+        Some(item)
+    }
+
+    /// The items of a run, for a change that removes and adds so many indices.
+    fn resize(&mut self, run: usize, removed: usize, added: usize) -> &mut Vec<T> {
+        self.sums.add(run, added.cast_signed() - removed.cast_signed());
+        let run = &mut self.runs[run];
+        run.len = run.len - removed + added;
+        Arc::make_mut(&mut run.items)
+    }
 
     /// Removes the run if it is empty. Otherwise joins it with the next one if both together are
     /// short.
@@ -281,10 +351,10 @@ impl<T: Clone> Runs<T> {
             self.runs.remove(run);
             return self.recount();
         }
-        let next = self.runs.get(run + 1).map(|next| next.len);
-        if next.is_some_and(|next| self.runs[run].len + next <= RUN / 2) {
+        let next = self.runs.get(run + 1).map(|next| next.items.len());
+        if next.is_some_and(|next| self.runs[run].items.len() + next <= RUN / 2) {
             let next = self.runs.remove(run + 1);
-            self.runs[run].change(|items| items.extend(next.items.iter().cloned()));
+            self.runs[run].change::<M, _>(|items| items.extend(next.items.iter().cloned()));
             self.recount();
         }
     }
@@ -301,10 +371,17 @@ impl<T: Clone> Runs<T> {
 }
 
 impl<T: Clone> Run<T> {
-    fn change<R>(&mut self, change: impl FnOnce(&mut Vec<T>) -> R) -> R {
+    fn new<M: Measure<T>>(items: Vec<T>) -> Self {
+        Self {
+            len: items.iter().map(M::len).sum(),
+            items: Arc::new(items),
+        }
+    }
+
+    fn change<M: Measure<T>, R>(&mut self, change: impl FnOnce(&mut Vec<T>) -> R) -> R {
         let items = Arc::make_mut(&mut self.items);
         let result = change(items);
-        self.len = items.len();
+        self.len = items.iter().map(M::len).sum();
         result
     }
 }

@@ -1,138 +1,212 @@
 //! A map whose order depends only on its history: a new entry comes last, and the last entry takes
 //! the place of a removed one.
 
-use std::hash::{BuildHasher, RandomState};
-use std::sync::LazyLock;
+use std::fmt::Debug;
+use std::sync::Arc;
 
-use super::{Blob, Pages, Runs};
+use super::indexed::Indexed;
+use super::{Blob, Item, Pack};
 
-/// Up to this many entries, a linear search is faster than an index.
-const FEW: usize = 16;
+/// Most bytes of a packed table. Each change copies them.
+const PACK_BYTES: usize = 8 << 10;
 
-/// One hasher for all tables. It affects only the search for a key, never the visible order.
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-
-/// The entries of a hash or a set, or the scores of a sorted set.
+/// The entries of a hash or a set, or the scores of a sorted set. As in Redis, a table that has
+/// outgrown its pack does not return to it.
 #[derive(Clone, Debug)]
-pub(crate) struct Table<V> {
-    entries: Pages<(Blob, V)>,
-    /// Hashes of the keys with their places, sorted. Empty while there are few entries.
-    index: Runs<(u64, usize)>,
+pub(crate) enum Table<V: Packable> {
+    /// Each key is followed by its value, if that takes a string.
+    Packed(Pack),
+    Indexed(Arc<Indexed<V>>),
 }
 
-impl<V> Default for Table<V> {
+/// A value in a table.
+pub(crate) trait Packable: Clone + PartialEq {
+    /// The value as callers pass and get it.
+    type Ref<'a>: Copy + PartialEq;
+    /// A second index of a large table, which `enter` and `leave` maintain.
+    type Order: Clone + Debug + Default;
+    /// Strings in a pack for each entry.
+    const WIDTH: usize = 2;
+    /// Most entries in a pack. This is Redis's default.
+    const PACK_LEN: usize = 512;
+
+    fn pack<'a>(value: Self::Ref<'a>) -> Item<'a>;
+    fn unpack(item: Item<'_>) -> Self::Ref<'_>;
+    fn own(value: Self::Ref<'_>) -> Self;
+    fn lend(&self) -> Self::Ref<'_>;
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+    fn enter(&self, _key: &Blob, _order: &mut Self::Order) {}
+    fn leave(&self, _key: &Blob, _order: &mut Self::Order) {}
+}
+
+impl Packable for Blob {
+    type Ref<'a> = Item<'a>;
+    type Order = ();
+
+    fn pack<'a>(value: Self::Ref<'a>) -> Item<'a> {
+        value
+    }
+    fn unpack(item: Item<'_>) -> Item<'_> {
+        item
+    }
+    fn own(value: Item<'_>) -> Self {
+        value.into()
+    }
+    fn lend(&self) -> Item<'_> {
+        self.item()
+    }
+    fn heap_bytes(&self) -> usize {
+        Blob::heap_bytes(self)
+    }
+}
+
+impl Packable for () {
+    type Ref<'a> = ();
+    type Order = ();
+    const WIDTH: usize = 1;
+
+    fn pack<'a>((): Self::Ref<'a>) -> Item<'a> {
+        Item::Borrowed(&[])
+    }
+    fn unpack(_: Item<'_>) {}
+    fn own((): ()) {}
+    fn lend(&self) {}
+}
+
+impl<V: Packable> Default for Table<V> {
     fn default() -> Self {
-        Self {
-            entries: Pages::default(),
-            index: Runs::default(),
+        Self::Packed(Pack::default())
+    }
+}
+
+impl<V: Packable> PartialEq for Table<V> {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Indexed(one), Self::Indexed(other)) => {
+                Arc::ptr_eq(one, other) || one.entries == other.entries
+            }
+            _ => self.iter().eq(other.iter()),
         }
     }
 }
 
-impl<V: PartialEq> PartialEq for Table<V> {
-    fn eq(&self, other: &Self) -> bool {
-        self.entries == other.entries
-    }
-}
-
-impl<V> Table<V> {
+impl<V: Packable> Table<V> {
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        match self {
+            Self::Packed(pack) => pack.len() / V::WIDTH,
+            Self::Indexed(table) => table.entries.len(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.get_index(0).is_none()
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
-        self.get_key_value(key).map(|(_, value)| value)
+    /// Without the [`order`](Self::order).
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Packed(pack) => pack.heap_bytes(),
+            Self::Indexed(table) => table.heap_bytes(),
+        }
     }
 
-    pub(crate) fn get_key_value(&self, key: &[u8]) -> Option<(&Blob, &V)> {
-        self.get_index(self.find(key)?)
+    /// The second index, unless the table is packed.
+    pub(crate) fn order(&self) -> Option<&V::Order> {
+        match self {
+            Self::Packed(_) => None,
+            Self::Indexed(table) => Some(&table.order),
+        }
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<V::Ref<'_>> {
+        self.get_index(self.find(key)?).map(|(_, value)| value)
     }
 
     pub(crate) fn contains_key(&self, key: &[u8]) -> bool {
         self.find(key).is_some()
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&Blob, &V)> {
-        self.entries.iter().map(|(key, value)| (key, value))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Item<'_>, V::Ref<'_>)> {
+        let (mut packed, entries) = match self {
+            Self::Packed(pack) => (Some(pack.iter()), None),
+            Self::Indexed(table) => (None, Some(table.entries.iter())),
+        };
+        let entries = entries
+            .into_iter()
+            .flatten()
+            .map(|(key, value)| (key.item(), value.lend()));
+        std::iter::from_fn(move || Self::unpack(packed.as_mut()?)).chain(entries)
     }
 
-    pub(crate) fn get_index(&self, place: usize) -> Option<(&Blob, &V)> {
-        self.entries.get(place).map(|(key, value)| (key, value))
+    pub(crate) fn get_index(&self, place: usize) -> Option<(Item<'_>, V::Ref<'_>)> {
+        match self {
+            Self::Packed(pack) => Self::unpack(pack.iter_from(place * V::WIDTH)),
+            Self::Indexed(table) => table
+                .entries
+                .get(place)
+                .map(|(key, value)| (key.item(), value.lend())),
+        }
+    }
+
+    /// Sets a key and returns whether it is new. An existing key keeps its place.
+    pub(crate) fn insert(&mut self, key: &[u8], value: V::Ref<'_>) -> bool {
+        let found = self.find(key);
+        if let Self::Packed(pack) = self {
+            let place = found.unwrap_or_else(|| pack.len() / V::WIDTH);
+            *pack = pack.splice(Self::strings(place), &[key, &V::pack(value)][..V::WIDTH]);
+            if place >= V::PACK_LEN || pack.heap_bytes() > PACK_BYTES {
+                let mut table = Indexed::new();
+                self.iter()
+                    .for_each(|(key, value)| table.push(&key, V::own(value)));
+                *self = Self::Indexed(Arc::new(table));
+            }
+        } else if let Self::Indexed(table) = self {
+            match found {
+                Some(place) => Arc::make_mut(table).set(place, V::own(value)),
+                None => Arc::make_mut(table).push(key, V::own(value)),
+            }
+        }
+        found.is_none()
+    }
+
+    /// Removes a key and returns whether it existed.
+    pub(crate) fn swap_remove(&mut self, key: &[u8]) -> bool {
+        self.find(key)
+            .and_then(|place| self.swap_remove_index(place))
+            .is_some()
+    }
+
+    /// Removes the entry at a place and returns its key.
+    pub(crate) fn swap_remove_index(&mut self, place: usize) -> Option<Blob> {
+        let pack = match self {
+            Self::Packed(pack) => pack,
+            Self::Indexed(table) => return Arc::make_mut(table).swap_remove(place),
+        };
+        let key = pack.get(place * V::WIDTH)?.into();
+        let last = Self::strings(pack.len() / V::WIDTH - 1);
+        let moved: Vec<_> = pack.iter_from(last.start).collect();
+        *pack = pack.splice(Self::strings(place), &moved).without(last);
+        Some(key)
     }
 
     fn find(&self, key: &[u8]) -> Option<usize> {
-        if self.index.is_empty() {
-            return self.entries.iter().position(|(there, _)| **there == *key);
+        match self {
+            Self::Packed(pack) => pack.position(key, V::WIDTH),
+            Self::Indexed(table) => table.find(key),
         }
-        let hash = HASHER.hash_one(key);
-        let alike = self.index.from(self.index.find(|(there, _)| *there < hash));
-        let mut alike = alike.take_while(|(there, _)| *there == hash);
-        let is_there = |place: &usize| self.entries.get(*place).is_some_and(|(there, _)| **there == *key);
-        alike.find_map(|(_, place)| Some(*place).filter(is_there))
-    }
-}
-
-impl<V: Clone> Table<V> {
-    /// Sets a key and returns its old value. An existing key keeps its place.
-    pub(crate) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
-        if let Some(place) = self.find(key) {
-            let entry = self.entries.get_mut(place)?;
-            return Some(std::mem::replace(&mut entry.1, value));
-        }
-        self.entries.push((key.into(), value));
-        let count = self.len();
-        if !self.index.is_empty() {
-            self.note(HASHER.hash_one(key), count - 1);
-        } else if count > FEW {
-            let mut index: Vec<_> = self
-                .iter()
-                .map(|(key, _)| HASHER.hash_one(&**key))
-                .zip(0..)
-                .collect();
-            index.sort_unstable();
-            index.into_iter().for_each(|entry| self.index.push_back(entry));
-        }
-        None
     }
 
-    pub(crate) fn swap_remove(&mut self, key: &[u8]) -> Option<(Blob, V)> {
-        self.swap_remove_index(self.find(key)?)
+    /// The indices of an entry's strings in a pack.
+    fn strings(place: usize) -> std::ops::Range<usize> {
+        place * V::WIDTH..(place + 1) * V::WIDTH
     }
 
-    pub(crate) fn swap_remove_index(&mut self, place: usize) -> Option<(Blob, V)> {
-        let last = self.len().checked_sub(1)?;
-        let removed = self.entries.swap_remove(place)?;
-        if self.index.is_empty() {
-            return Some(removed);
-        }
-        if self.len() <= FEW / 2 {
-            self.index = Runs::default();
-            return Some(removed);
-        }
-        self.forget(HASHER.hash_one(&*removed.0), place);
-        if place != last
-            && let Some((moved, _)) = self.entries.get(place)
-        {
-            let hash = HASHER.hash_one(&**moved);
-            self.forget(hash, last);
-            self.note(hash, place);
-        }
-        Some(removed)
-    }
-
-    fn note(&mut self, hash: u64, place: usize) {
-        let at = self.index.find(|there| *there < (hash, place));
-        self.index.insert(at, (hash, place));
-    }
-
-    fn forget(&mut self, hash: u64, place: usize) {
-        let at = self.index.find(|there| *there < (hash, place));
-        let forgotten = self.index.remove(at);
-        debug_assert_eq!(forgotten, Some((hash, place)), "the index has each entry");
+    fn unpack<'a>(mut strings: impl Iterator<Item = Item<'a>>) -> Option<(Item<'a>, V::Ref<'a>)> {
+        let key = strings.next()?;
+        let value = if V::WIDTH == 1 { key } else { strings.next()? };
+        Some((key, V::unpack(value)))
     }
 }
 
@@ -145,28 +219,37 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_keeps_the_order_of_an_index_map(
-            steps in proptest::collection::vec((0_u8..5, 0_u16..200), 1..1500),
+        fn it_keeps_the_order_of_an_index_map_in_either_form(
+            width in 0_usize..400,
+            steps in proptest::collection::vec((0_u8..5, 0_usize..200), 1..1500),
         ) {
-            let (mut table, mut map) = (Table::default(), IndexMap::new());
-            for (step, (what, key)) in steps.into_iter().enumerate() {
-                let key = key.to_le_bytes();
+            let (mut table, mut map) = (Table::<Blob>::default(), IndexMap::new());
+            for (step, (what, place)) in steps.into_iter().enumerate() {
+                let key = Blob::from(format!("{place:02}").as_bytes());
+                let value = Blob::from(format!("{step}{}", "x".repeat(step % 3 * width)).as_bytes());
                 match what {
-                    0..3 => prop_assert_eq!(table.insert(&key, step), map.insert(key, step)),
-                    3 => {
-                        let removed = table.swap_remove(&key).map(|(_, value)| value);
-                        prop_assert_eq!(removed, map.swap_remove(&key));
-                    }
-                    _ => {
-                        let place = usize::from(key[0]);
-                        let removed = table.swap_remove_index(place).map(|(_, value)| value);
-                        prop_assert_eq!(removed, map.swap_remove_index(place).map(|(_, value)| value));
-                    }
+                    0..3 => prop_assert_eq!(table.insert(&key, value.item()), map.insert(key.clone(), value).is_none()),
+                    3 => prop_assert_eq!(table.swap_remove(&key), map.swap_remove(&key).is_some()),
+                    _ => prop_assert_eq!(table.swap_remove_index(place), map.swap_remove_index(place).map(|(key, _)| key)),
                 }
-                prop_assert_eq!(table.get(&key), map.get(&key));
+                prop_assert_eq!(table.get(&key), map.get(&key).map(Blob::item));
             }
-            let pairs = table.iter().map(|(key, value)| (&**key, value));
-            prop_assert!(pairs.eq(map.iter().map(|(key, value)| (&key[..], value))));
+            prop_assert!(table.iter().eq(map.iter().map(|(key, value)| (key.item(), value.item()))));
         }
+    }
+
+    #[test]
+    fn equality_ignores_the_form() {
+        let mut packed = Table::<()>::default();
+        packed.insert(b"member", ());
+        let mut indexed = packed.clone();
+        indexed.insert(&[0; PACK_BYTES], ());
+        assert_ne!(packed, indexed);
+        indexed.swap_remove_index(1);
+        assert!(matches!(
+            (&packed, &indexed),
+            (Table::Packed(_), Table::Indexed(_))
+        ));
+        assert_eq!(packed, indexed);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::Blob;
+use super::{Blob, shared};
 
 /// Longest string that is stored as a single piece. Each change copies such a string.
 const SHORT: usize = 4 << 10;
@@ -62,6 +62,19 @@ impl Text {
         match self {
             Self::Short(blob) => blob.len(),
             Self::Long(long) => long.len,
+        }
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Short(blob) => blob.heap_bytes(),
+            Self::Long(long) => {
+                let spare = long.pieces.last().map_or(0, |last| last.capacity() - last.len());
+                shared(size_of::<Long>())
+                    + long.pieces.len() * shared(size_of::<Vec<u8>>())
+                    + long.len
+                    + spare
+            }
         }
     }
 
@@ -154,6 +167,7 @@ impl Long {
             let piece = Arc::make_mut(self.pieces.last_mut().expect("one has room"));
             let (now, later) = bytes.split_at(bytes.len().min(PIECE - piece.len()));
             piece.extend_from_slice(now);
+            piece.shrink_to(PIECE);
             bytes = later;
         }
     }

@@ -1,9 +1,9 @@
 //! The keys and their entries in the order of their history, with a hash index.
 //!
-//! A snapshot shares only the entries and needs no index. The index is therefore a plain hash
-//! table, with the speed of one.
+//! A snapshot shares only the keys and entries. The index and the deadlines are therefore a plain
+//! hash table and a plain heap, with the speed of those.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
 
 use hashbrown::HashTable;
@@ -11,16 +11,28 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::Entry;
-use crate::cow::{Blob, Pages};
+use super::deadlines::Deadlines;
+use super::names::Names;
+use crate::cow::{Item, Pages};
 use crate::value::{Text, Value};
 
-/// The keys, their entries and the index.
+/// The index shrinks when it has room for this many times its keys, and for more than `FEW` keys.
+const SPARSE: usize = 8;
+const FEW: usize = 1024;
+
+/// The keys, their entries and the indices.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
-    entries: Pages<(Blob, Entry)>,
+    names: Names,
+    entries: Pages<Entry>,
     index: HashTable<Slot>,
     /// It affects only the search for a key, never the visible order.
     hasher: RandomState,
+    deadlines: Deadlines,
+    /// What the values point to, except the one at `lent`.
+    value_bytes: usize,
+    /// The place of the value that was last lent for a change. The next change counts it again.
+    lent: Option<usize>,
 }
 
 /// The place of a key. The hash is stored so that a growing table need not read the keys again.
@@ -42,7 +54,8 @@ impl Slot {
 #[derive(Clone, Debug)]
 pub(crate) struct Frozen {
     now_ms: u64,
-    entries: Pages<(Blob, Entry)>,
+    names: Names,
+    entries: Pages<Entry>,
 }
 
 impl PartialEq for Keys {
@@ -56,21 +69,28 @@ impl Keys {
         self.entries.len()
     }
 
+    pub(super) fn deadlines(&self) -> &Deadlines {
+        &self.deadlines
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let indices = self.index.allocation_size() + self.deadlines.heap_bytes();
+        indices + self.names.heap_bytes() + self.entries.heap_bytes() + self.value_bytes + self.lent_bytes()
+    }
+
     pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
         let hash = self.hash(key);
-        let is_it = |slot: &Slot| {
-            slot.hash == hash
-                && self
-                    .entries
-                    .get(slot.place as usize)
-                    .is_some_and(|(there, _)| **there == *key)
-        };
+        let is_it = |slot: &Slot| slot.hash == hash && self.is_at(slot.place as usize, key);
         let slot = self.index.find(Slot::spread(hash), is_it)?;
         Some(slot.place as usize)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        self.entries.get(self.find(key)?).map(|(_, entry)| entry)
+        self.entry(self.find(key)?)
+    }
+
+    pub(super) fn entry(&self, place: usize) -> Option<&Entry> {
+        self.entries.get(place)
     }
 
     /// As [`get`](Self::get) for each key. A lookup mostly waits for memory: for the index, then
@@ -79,19 +99,20 @@ impl Keys {
         let hashes: Vec<u32> = keys.iter().map(|key| self.hash(key)).collect();
         let candidate = |hash: u32| {
             let slot = self.index.find(Slot::spread(hash), |slot| slot.hash == hash)?;
-            self.entries.get(slot.place as usize)
+            let place = slot.place as usize;
+            Some((place, self.names.pack(place)?, self.entries.get(place)?))
         };
         let candidates: Vec<_> = hashes.into_iter().map(candidate).collect();
-        for (key, entry) in candidates.iter().flatten() {
-            prefetch(key);
+        for (_, names, entry) in candidates.iter().flatten() {
+            names.prefetch();
             if let Value::Text(Text::Short(value)) = &entry.value {
                 prefetch(value);
             }
         }
         candidates.into_iter().zip(keys).map(|(candidate, key)| {
-            let (there, entry) = candidate?;
+            let (place, _, entry) = candidate?;
             // Another key may have the same hash.
-            if **there == **key {
+            if self.is_at(place, key) {
                 Some(entry)
             } else {
                 self.get(key)
@@ -99,46 +120,74 @@ impl Keys {
         })
     }
 
-    pub(super) fn get_index(&self, place: usize) -> Option<(&Blob, &Entry)> {
-        self.entries.get(place).map(|(key, entry)| (key, entry))
+    pub(super) fn get_index(&self, place: usize) -> Option<(Item<'_>, &Entry)> {
+        self.names.get(place).zip(self.entries.get(place))
     }
 
-    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        self.entries.get_mut(self.find(key)?).map(|(_, entry)| entry)
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Item<'_>, &Entry)> {
+        self.names.iter().zip(self.entries.iter())
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Blob, &Entry)> {
-        self.entries.iter().map(|(key, entry)| (key, entry))
+    /// The value at a place that exists.
+    pub(super) fn value_mut(&mut self, place: usize) -> &mut Value {
+        self.count_lent();
+        let value = &mut self.entries.get_mut(place).expect("the place exists").value;
+        self.value_bytes -= value.heap_bytes();
+        self.lent = Some(place);
+        value
     }
 
-    /// Sets a key and returns its old entry. An existing key keeps its place; a new one comes last.
-    pub(super) fn insert(&mut self, key: Blob, entry: Entry) -> Option<Entry> {
-        if let Some(there) = self.get_mut(&key) {
-            return Some(std::mem::replace(there, entry));
-        }
-        let hash = self.hash(&key);
-        let place = u32::try_from(self.len()).expect("the keys alone would take hundreds of gigabytes");
-        self.entries.push((key, entry));
-        self.index
-            .insert_unique(Slot::spread(hash), Slot { hash, place }, |slot| {
-                Slot::spread(slot.hash)
-            });
-        None
-    }
-
-    /// Removes a key and moves the last one to its place.
-    pub(super) fn swap_remove(&mut self, key: &[u8]) -> Option<(Blob, Entry)> {
-        let place = self.find(key)?;
-        let last = self.len() - 1;
-        self.take_slot(self.hash(key), place);
-        let removed = self.entries.swap_remove(place)?;
-        if let Some((moved, _)) = self.entries.get(place) {
-            let hash = self.hash(moved);
-            if let Some(mut slot) = self.take_slot(hash, last) {
-                slot.place = u32::try_from(place).expect("a lower place");
-                self.index
-                    .insert_unique(Slot::spread(hash), slot, |slot| Slot::spread(slot.hash));
+    /// Sets the deadline at a place and returns the old one.
+    pub(super) fn set_deadline(&mut self, place: usize, deadline_ms: Option<u64>) -> Option<u64> {
+        let old_ms = self.entries.get(place)?.deadline_ms;
+        if old_ms != deadline_ms {
+            self.entries.get_mut(place)?.deadline_ms = deadline_ms;
+            if old_ms.is_some() {
+                self.deadlines.remove(place, &self.names);
             }
+            if let Some(deadline_ms) = deadline_ms {
+                self.deadlines.insert(place, deadline_ms, &self.names);
+            }
+        }
+        old_ms
+    }
+
+    /// Adds a key that does not exist yet, and returns its place, which is the last.
+    pub(super) fn push(&mut self, key: &[u8], entry: Entry) -> usize {
+        let place = self.len();
+        self.names.set(place, key);
+        self.add_slot(self.hash(key), place);
+        if let Some(deadline_ms) = entry.deadline_ms {
+            self.deadlines.insert(place, deadline_ms, &self.names);
+        }
+        self.value_bytes += entry.value.heap_bytes();
+        self.entries.push(entry);
+        place
+    }
+
+    /// Removes the key at a place and moves the last one there.
+    pub(super) fn swap_remove(&mut self, place: usize) -> Option<Entry> {
+        self.count_lent();
+        self.remove_slot(self.hash(&self.names.get(place)?), place);
+        let removed = self.entries.swap_remove(place)?;
+        self.value_bytes -= removed.value.heap_bytes();
+        if removed.deadline_ms.is_some() {
+            self.deadlines.remove(place, &self.names);
+        }
+        let last = self.len();
+        let key = self.names.pop(last)?;
+        if let Some(moved) = self.entries.get(place) {
+            if moved.deadline_ms.is_some() {
+                self.deadlines.relocate(last, place);
+            }
+            self.names.set(place, &key);
+            let hash = self.hash(&key);
+            self.remove_slot(hash, last);
+            self.add_slot(hash, place);
+        }
+        if self.index.num_buckets() > FEW.max(SPARSE * last) {
+            self.index.shrink_to_fit(|slot| Slot::spread(slot.hash));
+            self.deadlines.shrink_to(last);
         }
         Some(removed)
     }
@@ -147,19 +196,44 @@ impl Keys {
     pub(super) fn freeze(&self, now_ms: u64) -> Frozen {
         Frozen {
             now_ms,
+            names: self.names.clone(),
             entries: self.entries.clone(),
         }
     }
 
-    fn take_slot(&mut self, hash: u32, place: usize) -> Option<Slot> {
+    fn is_at(&self, place: usize, key: &[u8]) -> bool {
+        self.names.get(place).is_some_and(|there| *there == *key)
+    }
+
+    fn lent_bytes(&self) -> usize {
+        let lent = self.lent.and_then(|place| self.entries.get(place));
+        lent.map_or(0, |entry| entry.value.heap_bytes())
+    }
+
+    fn count_lent(&mut self) {
+        self.value_bytes += self.lent_bytes();
+        self.lent = None;
+    }
+
+    fn add_slot(&mut self, hash: u32, place: usize) {
+        let place = u32::try_from(place).expect("the keys alone would take hundreds of gigabytes");
+        let rehash = |slot: &Slot| Slot::spread(slot.hash);
+        self.index
+            .insert_unique(Slot::spread(hash), Slot { hash, place }, rehash);
+    }
+
+    fn remove_slot(&mut self, hash: u32, place: usize) {
         let is_it = |slot: &Slot| slot.place as usize == place;
-        let found = self.index.find_entry(Slot::spread(hash), is_it);
-        found.ok().map(|entry| entry.remove().0)
+        if let Ok(slot) = self.index.find_entry(Slot::spread(hash), is_it) {
+            slot.remove();
+        }
     }
 
     fn hash(&self, key: &[u8]) -> u32 {
-        let hash = self.hasher.hash_one(key);
-        u32::try_from(hash >> 32).expect("32 bits")
+        // `hash_one` would hash the length first, which a single string does not need.
+        let mut hasher = self.hasher.build_hasher();
+        hasher.write(key);
+        u32::try_from(hasher.finish() >> 32).expect("32 bits")
     }
 }
 
@@ -170,17 +244,17 @@ fn prefetch(bytes: &[u8]) {
 
 impl Serialize for Frozen {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        struct Entries<'a>(&'a Pages<(Blob, Entry)>);
+        struct Entries<'a>(&'a Frozen);
         impl Serialize for Entries<'_> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let mut map = serializer.serialize_map(Some(self.0.len()))?;
-                for (key, entry) in self.0.iter() {
-                    map.serialize_entry(key, entry)?;
+                let mut map = serializer.serialize_map(Some(self.0.entries.len()))?;
+                for (key, entry) in self.0.names.iter().zip(self.0.entries.iter()) {
+                    map.serialize_entry(&key, entry)?;
                 }
                 map.end()
             }
         }
-        (self.now_ms, Entries(&self.entries)).serialize(serializer)
+        (self.now_ms, Entries(self)).serialize(serializer)
     }
 }
 
@@ -192,14 +266,12 @@ mod tests {
     fn a_key_is_not_taken_for_another_with_the_same_hash() {
         let mut keys = Keys::default();
         let [first, second] = [b"1", b"2"].map(|text| Entry::lasting(Text::from(&text[..])));
-        keys.insert(b"first"[..].into(), first.clone());
+        keys.push(b"first", first.clone());
         // As if both had the hash of the first key.
         for hash in [keys.hash(b"second"), keys.hash(b"missing")] {
-            let rehash = |slot: &Slot| Slot::spread(slot.hash);
-            keys.index
-                .insert_unique(Slot::spread(hash), Slot { hash, place: 0 }, rehash);
+            keys.add_slot(hash, 0);
         }
-        keys.insert(b"second"[..].into(), second.clone());
+        keys.push(b"second", second.clone());
         let asked: [&[u8]; 3] = [b"second", b"missing", b"first"];
         assert_eq!(
             keys.get_each(&asked).collect::<Vec<_>>(),

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Entry, Store};
-use crate::cow::Blob;
+use crate::cow::Item;
 use crate::error::CommandError;
 use crate::random::Random;
 use crate::value::Kind;
@@ -73,16 +73,21 @@ impl<'a> View<'a> {
 
     /// Number of keys that have not expired.
     pub(crate) fn len(self) -> usize {
-        self.store.keys.len() - self.expired().count()
+        let keys = &self.store.keys;
+        keys.len() - keys.deadlines().len() + self.expiring().0
     }
 
-    /// Number of keys with a deadline in the future.
-    pub(crate) fn len_with_deadline(self) -> usize {
-        self.store.deadlines.len() - self.expired().count()
+    /// Number of keys with a deadline in the future, and their mean time to live in milliseconds.
+    pub(crate) fn expiring(self) -> (usize, i64) {
+        let (count, sum_ms) = self.store.keys.deadlines().after(self.now_ms);
+        let mean_ms = sum_ms
+            .checked_div(count as u128)
+            .map_or(0, |ms| ms - u128::from(self.now_ms));
+        (count, i64::try_from(mean_ms).unwrap_or(i64::MAX))
     }
 
     /// All keys that have not expired, with their entries.
-    pub(crate) fn iter(self) -> impl Iterator<Item = (&'a Blob, &'a Entry)> {
+    pub(crate) fn iter(self) -> impl Iterator<Item = (Item<'a>, &'a Entry)> {
         self.store
             .keys
             .iter()
@@ -96,7 +101,7 @@ impl<'a> View<'a> {
     /// place to the first. New keys are added at the end, and the last key takes the place of a
     /// removed one. A key that is not visited yet can therefore only move to a lower place. A key
     /// that exists during the whole iteration is always returned, but possibly twice.
-    pub(crate) fn scan(self, cursor: usize, count: usize) -> (Vec<(&'a Blob, &'a Entry)>, usize) {
+    pub(crate) fn scan(self, cursor: usize, count: usize) -> (Vec<(Item<'a>, &'a Entry)>, usize) {
         let keys = &self.store.keys;
         let (places, next) = next_places(keys.len(), cursor, count);
         let found = places
@@ -108,7 +113,7 @@ impl<'a> View<'a> {
     }
 
     /// A random key, determined by the seed.
-    pub(crate) fn random_key(self) -> Option<&'a Blob> {
+    pub(crate) fn random_key(self) -> Option<Item<'a>> {
         let keys = &self.store.keys;
         let from = Random::new(self.seed).below(keys.len());
         // Of expired keys, the next one that has not expired is taken.
@@ -117,13 +122,6 @@ impl<'a> View<'a> {
             .filter_map(|place| keys.get_index(place));
         let mut found = found.filter(|(_, entry)| !entry.is_expired(self.now_ms));
         found.next().map(|(key, _)| key)
-    }
-
-    fn expired(self) -> impl Iterator<Item = &'a (u64, Blob)> {
-        self.store
-            .deadlines
-            .iter()
-            .take_while(move |(deadline_ms, _)| *deadline_ms <= self.now_ms)
     }
 }
 

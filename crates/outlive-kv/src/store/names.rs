@@ -1,0 +1,58 @@
+//! The bytes of the keys, by their places.
+
+use crate::cow::{Blob, Item, Pack, Pages};
+
+/// Keys in a pack. An allocation costs about 48 bytes, which is as much as the rest of a counter.
+/// With more keys, a lookup would read more cache lines.
+const GROUP: usize = 8;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Names {
+    packs: Pages<Pack>,
+    pack_bytes: usize,
+}
+
+impl Names {
+    pub(super) fn get(&self, place: usize) -> Option<Item<'_>> {
+        self.pack(place)?.get(place % GROUP)
+    }
+
+    pub(super) fn pack(&self, place: usize) -> Option<&Pack> {
+        self.packs.get(place / GROUP)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Item<'_>> {
+        self.packs.iter().flat_map(Pack::iter)
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.packs.heap_bytes() + self.pack_bytes
+    }
+
+    /// Replaces the key at a place, or adds one behind the last.
+    pub(super) fn set(&mut self, place: usize, key: &[u8]) {
+        let at = place % GROUP;
+        match self.pack(place) {
+            Some(pack) => self.replace(place, pack.splice(at..at + 1, &[key])),
+            None => self.replace(place, Pack::of(&[key])),
+        }
+    }
+
+    /// Removes the last key, which has this place.
+    pub(super) fn pop(&mut self, last: usize) -> Option<Blob> {
+        let key = self.get(last)?.into();
+        match last % GROUP {
+            0 => self.pack_bytes -= self.packs.pop()?.heap_bytes(),
+            at => self.replace(last, self.pack(last)?.without(at..at + 1)),
+        }
+        Some(key)
+    }
+
+    fn replace(&mut self, place: usize, pack: Pack) {
+        self.pack_bytes += pack.heap_bytes();
+        match self.packs.get_mut(place / GROUP) {
+            Some(old) => self.pack_bytes -= std::mem::replace(old, pack).heap_bytes(),
+            None => self.packs.push(pack),
+        }
+    }
+}
