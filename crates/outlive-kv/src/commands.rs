@@ -7,21 +7,28 @@ use std::sync::LazyLock;
 use hashbrown::HashTable;
 
 use crate::error::CommandError;
+use crate::number::count;
 use crate::reply::Reply;
 use crate::step::Step;
-use crate::store::{Store, View};
+use crate::store::{Entry, Store, View};
+use crate::value::Kind;
 
 mod algebra;
+mod bitfield;
 mod bits;
 mod call;
 mod hashes;
 mod keys;
 mod lists;
+mod mpop;
 mod released;
+mod sampling;
 mod scan;
 mod server;
 mod sets;
+mod sort;
 mod strings;
+mod zalgebra;
 mod zrange;
 mod zsets;
 
@@ -210,6 +217,11 @@ impl Command {
             hashes::COMMANDS,
             sets::COMMANDS,
             zsets::COMMANDS,
+            zalgebra::COMMANDS,
+            mpop::COMMANDS,
+            sampling::COMMANDS,
+            sort::COMMANDS,
+            bitfield::COMMANDS,
             server::COMMANDS,
             TRANSACTIONS,
         ]
@@ -284,6 +296,21 @@ pub(crate) fn unknown(name: &[u8], args: &[&[u8]]) -> CommandError {
         name: cut(name, 128),
         args: shown,
     }
+}
+
+/// The keys among arguments that begin with their number.
+pub(crate) fn counted_keys(args: Args<'_>) -> Vec<&[u8]> {
+    let number = args.first().and_then(|number| count(number).ok());
+    args.iter().skip(1).take(number.unwrap_or(0)).copied().collect()
+}
+
+/// Replaces a key by a collection with `len` items, or removes the key if there are none.
+fn put_result(store: &mut Store, key: &[u8], len: usize, result: impl Kind) -> Reply {
+    match len {
+        0 => drop(store.remove(key)),
+        _ => store.put(key, Entry::lasting(result)),
+    }
+    Reply::count(len)
 }
 
 /// Whether an argument is this option, ignoring case.

@@ -60,7 +60,8 @@ pub(crate) fn float_text(value: f64) -> String {
     let digits = i32::try_from(mantissa.bytes().filter(u8::is_ascii_digit).count()).unwrap_or(i32::MAX);
     let scale = exponent - digits + 1;
     let plain = if scale >= 0 {
-        exponent < digits + 7
+        // Clients read whole scores, such as times, as integers.
+        exponent < 17 || exponent < digits + 7
     } else {
         scale > -7 || exponent.abs() < 4
     };
@@ -145,6 +146,7 @@ mod tests {
             (3.0, "3"),
             (-0.5, "-0.5"),
             (3.1, "3.1"),
+            (1.8e12, "1800000000000"),
             (1e20, "1e+20"),
             (1e-6, "0.000001"),
             (1e21, "1e+21"),

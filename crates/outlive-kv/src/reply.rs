@@ -74,6 +74,13 @@ impl Reply {
         Self::Array(values.into_iter().map(Self::bulk).collect())
     }
 
+    /// An array of arrays, each with two of these items.
+    pub(crate) fn pairs(items: impl IntoIterator<Item = Self>) -> Self {
+        let mut items = items.into_iter();
+        let pair = || Some(Self::Array(vec![items.next()?, items.next()?]));
+        Self::Array(std::iter::from_fn(pair).collect())
+    }
+
     /// About how many bytes its strings and arrays take.
     pub(crate) fn size(&self) -> usize {
         match self {

@@ -140,6 +140,16 @@ fn place(order: &Order, score: f64, member: &Blob) -> Position {
     order.find(|(there, other)| (*there, other) < (score, member))
 }
 
+impl<'a> FromIterator<(Item<'a>, f64)> for ZSet {
+    fn from_iter<T: IntoIterator<Item = (Item<'a>, f64)>>(members: T) -> Self {
+        let mut zset = Self::default();
+        for (member, score) in members {
+            zset.insert(&member, score);
+        }
+        zset
+    }
+}
+
 impl Serialize for ZSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         collect_seq(serializer, self.len(), self.scores.iter())

@@ -10,18 +10,74 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use outlive_kv::{Kv, request};
 use outlive_pair::{Moment, Service};
 use proptest::prelude::*;
+use proptest::strategy::Union;
+use proptest::string::string_regex;
 use proptest::test_runner::TestRunner;
 use redis::Redis;
 
 #[test]
 fn replies_are_those_of_redis() {
+    compare(&commands());
+}
+
+#[test]
+fn combined_and_sorted_collections_are_those_of_redis() {
+    let key = "([x-z]|[x-z]|[sldn])";
+    let keys = format!("(1 {key}|2 {key} {key}|2 [x-z] [x-z]|3 [x-z] [sx-z] [x-z]|(0|-1|9|x) x)");
+    let weight = "(-?[1-3]|0|0\\.5|inf|x)";
+    let options =
+        format!("( WITHSCORES| WEIGHTS {weight} {weight}| AGGREGATE (SUM|MIN|MAX|X)| LIMIT -?[0-2]){{0,2}}");
+    let number = "([1-3]|-[1-3]|[1-3]|0|9223372036854775807|x)";
+    compare(&lines(&[
+        "ZADD [x-z]( (-?[1-5](\\.5)?|[0-9]|-?inf) [1-6]){1,4}".into(),
+        "ZADD t 1800000000000 a|ZSCORE t a".into(),
+        "(RPUSH [lm]|SADD s)( [1-6]){1,6}|RPUSH m a|EXPIRE d 100000".into(),
+        "MSET w1 6 w2 -1 w3 10 w5 2 n 1|HSET h[1-6] f [1-9]".into(),
+        format!("Z(UNION|INTER|DIFF|INTERCARD) {keys}{options}"),
+        format!("Z(UNION|INTER) 2 [x-z] [sx-z] WEIGHTS {weight} {weight} AGGREGATE (SUM|MIN|MAX) WITHSCORES"),
+        format!("Z(UNION|INTER|DIFF)STORE [dx] {keys}{options}"),
+        format!("ZRANGESTORE [dx] {key} {number} {number}( BYSCORE( LIMIT [01] [12])?)?( REV| WITHSCORES)?"),
+        "ZRANGE [dx] 0 -1 WITHSCORES|LRANGE d 0 -1|PERSIST d".into(),
+        format!("ZMPOP {keys} (MIN|MAX|LEFT)( COUNT {number}){{0,2}}"),
+        format!("LMPOP [0-3] [lmd] [lmx] (LEFT|RIGHT|MIN)( COUNT( {number})?)?"),
+        format!("LPOS [lmd] [1-3]( (RANK|COUNT|MAXLEN) {number}){{0,3}}( RANK)?"),
+        format!(
+            "SORT(_RO)? ([lmsxn]( ALPHA| BY w\\*| BY h\\*->f)?|[lx] BY none)( DESC| ASC| STORE d| LIMIT {number} {number}| GET (#|w\\*|h\\*->f|h\\*->|n)){{0,3}}"
+        ),
+        // These have at most one member, so there is nothing to choose.
+        "(HRANDFIELD (h1|n)|ZRANDMEMBER [tn])( (-?[1-3]|0|x)( WITHVALUES| WITHSCORES)?)?".into(),
+    ]));
+}
+
+#[test]
+fn bit_fields_are_those_of_redis() {
+    let field = "[iu]([1-9]|[1-5][0-9]|6[2-4]|16|32) ([0-9]|[1-9][0-9]|#[0-3])";
+    let value = "(0|-?[1-9][0-9]{0,2}|-?[1-9][0-9]{3,17})";
+    let operation = format!("GET {field}|(SET|INCRBY) {field} {value}|OVERFLOW (WRAP|SAT|FAIL)");
+    compare(&lines(&[
+        format!("BITFIELD [ab]( ({operation})){{0,6}}"),
+        format!("BITFIELD(_RO)? [abl]( ({operation})){{1,2}}"),
+        "BITFIELD a OVERFLOW (WRAP|SAT|FAIL|X) INCRBY (i64|u63) [07] -?9223372036854775807".into(),
+        "BITFIELD a (GET|SET) (i0|i65|u|x8|u8) (-1|#|0|4294967296)( x)?".into(),
+        "(GET|STRLEN|DEL) [ab]|RPUSH l x".into(),
+    ]));
+}
+
+/// Commands that match one of these regular expressions.
+fn lines(patterns: &[String]) -> impl Strategy<Value = Vec<Vec<String>>> + use<> {
+    let line = |pattern: &String| string_regex(pattern).expect("a regular expression");
+    let command = Union::new(patterns.iter().map(line)).prop_map(|line| words(&line));
+    proptest::collection::vec(command, 1..80)
+}
+
+fn compare(commands: &impl Strategy<Value = Vec<Vec<String>>>) {
     let Some(redis) = Redis::start() else { return };
     let mut runner = TestRunner::new(ProptestConfig {
         cases: 300,
         failure_persistence: None,
         ..Default::default()
     });
-    let result = runner.run(&commands(), |commands| {
+    let result = runner.run(commands, |commands| {
         let mut connection = redis.connect();
         connection.ask(&words("FLUSHALL"));
         let mut kv = Kv::default();
@@ -59,7 +115,11 @@ fn ask(kv: &mut Kv, command: &[String]) -> Vec<u8> {
 
 /// Redis returns these items in its own order, so they are compared without their order.
 fn comparable(command: &[String], reply: Vec<u8>) -> Vec<String> {
-    let text = String::from_utf8_lossy(&reply).into_owned();
+    let mut text: String = reply.into_iter().map(char::from).collect();
+    // A sorted set has no negative zero here. In Redis, one that is not stored may have it.
+    if matches!(&command[0][..], "ZUNION" | "ZINTER") {
+        text = text.replace("$2\r\n-0\r\n", "$1\r\n0\r\n");
+    }
     let mut lines: Vec<String> = text.split("\r\n").map(str::to_owned).collect();
     let unordered = [
         "SMEMBERS", "HGETALL", "HKEYS", "HVALS", "KEYS", "SCAN", "SINTER", "SUNION", "SDIFF", "HSCAN",

@@ -1,11 +1,11 @@
 //! Intersections, unions and differences of sets.
 
-use super::{Args, Outcome, is_word};
+use super::{Args, Outcome, is_word, put_result};
 use crate::cow::{Item, Table};
 use crate::error::CommandError;
 use crate::number::{count, integer};
 use crate::reply::Reply;
-use crate::store::{Entry, Store, View};
+use crate::store::{Store, View};
 use crate::value::Set;
 
 type Members = Table<()>;
@@ -70,13 +70,7 @@ fn members(view: View<'_>, keys: Args<'_>, how: Combine) -> Outcome {
 
 fn put(store: &mut Store, args: Args<'_>, how: Combine) -> Outcome {
     let found = combine(store.view(), &args[1..], how)?;
-    let length = found.len();
-    if found.is_empty() {
-        store.remove(args[0]);
-    } else {
-        store.put(args[0], Entry::lasting(Set(found)));
-    }
-    Ok(Reply::count(length))
+    Ok(put_result(store, args[0], found.len(), Set(found)))
 }
 
 fn combine(view: View<'_>, keys: Args<'_>, how: Combine) -> Result<Members, CommandError> {

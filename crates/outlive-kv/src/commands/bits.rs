@@ -24,7 +24,12 @@ fn setrange(store: &mut Store, args: Args<'_>) -> Outcome {
     Ok(Reply::count(length.max(offset + args[2].len())))
 }
 
-fn overwrite(store: &mut Store, key: &[u8], offset: usize, bytes: &[u8]) -> Result<(), CommandError> {
+pub(super) fn overwrite(
+    store: &mut Store,
+    key: &[u8],
+    offset: usize,
+    bytes: &[u8],
+) -> Result<(), CommandError> {
     let length = store.view().read::<Text>(key)?.map_or(0, Text::len);
     // A string that is longer already can be changed, but not made longer.
     if offset.saturating_add(bytes.len()) > MAX_PADDED_BYTES.max(length) {

@@ -41,10 +41,11 @@ pub(super) const COMMANDS: &[Command] = &[
     }),
     read("lrange", 4, ONE_KEY, lrange),
     read("lindex", 3, ONE_KEY, lindex),
+    read("lpos", -3, ONE_KEY, lpos),
 ];
 
 #[derive(Clone, Copy)]
-enum End {
+pub(super) enum End {
     Left,
     Right,
 }
@@ -88,7 +89,7 @@ fn push_to_existing(store: &mut Store, args: Args<'_>, end: End) -> Outcome {
     }
 }
 
-fn pop(store: &mut Store, args: Args<'_>, end: End, command: &'static str) -> Outcome {
+pub(super) fn pop(store: &mut Store, args: Args<'_>, end: End, command: &'static str) -> Outcome {
     let wanted = match args {
         [_] => None,
         [_, number] => Some(count(number)?),
@@ -210,6 +211,41 @@ fn lindex(view: View<'_>, args: Args<'_>) -> Outcome {
     };
     let place = place(integer(args[1])?, list.len());
     Ok(Reply::maybe(place.and_then(|place| list.get(place))))
+}
+
+/// `LPOS key element [RANK first] [COUNT most] [MAXLEN compared]`. A limit of 0 is none.
+fn lpos(view: View<'_>, args: Args<'_>) -> Outcome {
+    const ZERO_RANK: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the \
+        second ... or use negative to start from the end of the list";
+    let limit = |text: &[u8], refusal| match count(text) {
+        Ok(0) => Ok(usize::MAX),
+        other => other.or(Err(CommandError::text(refusal))),
+    };
+    let (mut rank, mut most, mut compared) = (1, None, usize::MAX);
+    for option in args[2..].chunks(2) {
+        match (&option[0].to_ascii_uppercase()[..], &option[1..]) {
+            (b"RANK", [b"0"]) => return Err(CommandError::text(ZERO_RANK)),
+            (b"RANK", [number]) => rank = integer(number)?,
+            (b"COUNT", [number]) => most = Some(limit(number, "ERR COUNT can't be negative")?),
+            (b"MAXLEN", [number]) => compared = limit(number, "ERR MAXLEN can't be negative")?,
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let empty = List::default();
+    let List(list) = view.read(args[0])?.unwrap_or(&empty);
+    let mut elements = list.iter();
+    let places = (0..list.len().min(compared)).filter_map(|step| {
+        let (element, place) = match rank > 0 {
+            true => (elements.next()?, step),
+            false => (elements.next_back()?, list.len() - 1 - step),
+        };
+        (*element == *args[1]).then(|| Reply::count(place))
+    });
+    let mut places = places.skip(usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX));
+    Ok(match most {
+        Some(most) => Reply::Array(places.take(most).collect()),
+        None => places.next().unwrap_or(Reply::Nil),
+    })
 }
 
 /// Converts an index, which is negative from the end, to a position.

@@ -2,6 +2,7 @@
 
 use super::{Args, Command, Handler, NO_KEYS, Outcome, is_word, read, shrink};
 use crate::error::CommandError;
+use crate::number::integer;
 use crate::reply::Reply;
 use crate::store::Store;
 
@@ -20,6 +21,7 @@ pub(super) const COMMANDS: &[Command] = &[
         let (seconds, ms) = (view.now_ms() / 1000, view.now_ms() % 1000);
         Ok(Reply::bulks([seconds.to_string(), (ms * 1000).to_string()]))
     }),
+    read("wait", 3, NO_KEYS, |_, args| wait(args)),
     // The connection answers these itself, except inside of a transaction.
     read("ping", -1, NO_KEYS, |_, args| match args {
         [] => Ok(Reply::Status("PONG")),
@@ -29,6 +31,19 @@ pub(super) const COMMANDS: &[Command] = &[
     read("echo", 2, NO_KEYS, |_, args| Ok(Reply::bulk(args[0]))),
     read("unwatch", 1, NO_KEYS, |_, _| Ok(Reply::OK)),
 ];
+
+/// Like every read, it is answered after the commit of the writes before it. The pair's region then
+/// has them, and counts as the one replica.
+fn wait(args: Args<'_>) -> Outcome {
+    integer(args[0])?;
+    match integer(args[1]) {
+        Ok(0..) => Ok(Reply::Int(1)),
+        Ok(_) => Err(CommandError::text("ERR timeout is negative")),
+        Err(_) => Err(CommandError::text(
+            "ERR timeout is not an integer or out of range",
+        )),
+    }
+}
 
 /// `ASYNC` and `SYNC` are accepted but have no effect.
 fn flush(store: &mut Store, args: Args<'_>) -> Outcome {

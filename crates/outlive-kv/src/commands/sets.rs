@@ -1,11 +1,12 @@
 //! Sets.
 
-use super::{ALL_KEYS, Args, Command, NO_KEYS, ONE_KEY, Outcome, algebra, read, scan, shrink, write};
+use super::{
+    ALL_KEYS, Args, Command, NO_KEYS, ONE_KEY, Outcome, algebra, counted_keys, read, scan, shrink, write,
+};
 use crate::cow::Table;
 use crate::error::CommandError;
-use crate::limits::MAX_REPLY_BYTES;
-use crate::number::{count, integer};
-use crate::random::{Random, mix};
+use crate::number::count;
+use crate::random::mix;
 use crate::reply::Reply;
 use crate::store::{Store, View};
 use crate::value::Set;
@@ -24,7 +25,6 @@ pub(super) const COMMANDS: &[Command] = &[
         ))
     }),
     read("smismember", -3, ONE_KEY, smismember),
-    read("srandmember", -2, ONE_KEY, srandmember).random(),
     read("sscan", -3, ONE_KEY, scan::sscan),
     write("smove", 4, (1, 2, 1), smove),
     read("sinter", -2, ALL_KEYS, algebra::sinter),
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
     write("sinterstore", -3, ALL_KEYS, algebra::sinterstore),
     write("sunionstore", -3, ALL_KEYS, algebra::sunionstore),
     write("sdiffstore", -3, ALL_KEYS, algebra::sdiffstore),
-    read("sintercard", -3, NO_KEYS, algebra::sintercard),
+    read("sintercard", -3, NO_KEYS, algebra::sintercard).keys_by(counted_keys),
 ];
 
 fn sadd(store: &mut Store, args: Args<'_>) -> Outcome {
@@ -99,46 +99,6 @@ fn smismember(view: View<'_>, args: Args<'_>) -> Outcome {
         .iter()
         .map(|member| Reply::flag(set.is_some_and(|set| set.contains_key(member))));
     Ok(Reply::Array(found.collect()))
-}
-
-/// Most members that one call repeats.
-const MAX_REPEATED: u64 = 1 << 20;
-
-/// One random member; several different ones; or, with a negative number, several that may repeat.
-fn srandmember(view: View<'_>, args: Args<'_>) -> Outcome {
-    let wanted = match args {
-        [_] => None,
-        [_, number] => Some(integer(number)?),
-        _ => return Err(CommandError::Syntax),
-    };
-    let Some(set) = read_members(view, args)? else {
-        return Ok(if wanted.is_some() {
-            Reply::Array(vec![])
-        } else {
-            Reply::Nil
-        });
-    };
-    let mut random = Random::new(view.seed());
-    let member = |place| Reply::maybe(set.get_index(place).map(|(member, ())| member));
-    let Some(wanted) = wanted else {
-        return Ok(member(random.below(set.len())));
-    };
-    if let Ok(different) = usize::try_from(wanted) {
-        let places = random.different_below(set.len(), different).into_iter();
-        return Ok(Reply::Array(places.map(member).collect()));
-    }
-    if wanted.unsigned_abs() > MAX_REPEATED {
-        return Err(CommandError::OutOfRange);
-    }
-    let mut room = MAX_REPLY_BYTES;
-    let members = (0..wanted.unsigned_abs()).map(|_| {
-        let member = member(random.below(set.len()));
-        room = room
-            .checked_sub(member.size())
-            .ok_or(CommandError::ReplyTooLarge)?;
-        Ok(member)
-    });
-    members.collect::<Result<_, _>>().map(Reply::Array)
 }
 
 fn smove(store: &mut Store, args: Args<'_>) -> Outcome {

@@ -2,13 +2,16 @@
 
 use std::ops::Range;
 
-use super::{Args, Outcome, is_word};
+use super::{Args, Outcome, is_word, put_result};
 use crate::cow::{Blob, Item};
 use crate::error::CommandError;
 use crate::number::{float, float_text, index_range, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
 use crate::zset::ZSet;
+
+type Scored<'a> = (Item<'a>, f64);
+type Selection<'a> = Box<dyn Iterator<Item = Scored<'a>> + 'a>;
 
 #[derive(Clone, Copy, PartialEq)]
 enum By {
@@ -27,6 +30,16 @@ struct RangeOptions {
 }
 
 pub(super) fn zrange(view: View<'_>, args: Args<'_>) -> Outcome {
+    range(view, args, &zrange_options(args, true)?)
+}
+
+pub(super) fn zrangestore(store: &mut Store, args: Args<'_>) -> Outcome {
+    let options = zrange_options(&args[1..], false)?;
+    let found: ZSet = select(store.view(), &args[1..], &options)?.collect();
+    Ok(put_result(store, args[0], found.len(), found))
+}
+
+fn zrange_options(args: Args<'_>, may_show_scores: bool) -> Result<RangeOptions, CommandError> {
     let mut options = RangeOptions {
         by: By::Index,
         reversed: false,
@@ -40,6 +53,7 @@ pub(super) fn zrange(view: View<'_>, args: Args<'_>) -> Outcome {
             word if is_word(word, "BYSCORE") && options.by != By::Bytes => options.by = By::Score,
             word if is_word(word, "BYLEX") && options.by != By::Score => options.by = By::Bytes,
             word if is_word(word, "REV") => options.reversed = true,
+            word if is_word(word, "WITHSCORES") && !may_show_scores => return Err(CommandError::Syntax),
             word => rest = options.take_common(word, rest)?,
         }
     }
@@ -49,7 +63,7 @@ pub(super) fn zrange(view: View<'_>, args: Args<'_>) -> Outcome {
     if options.with_scores && options.by == By::Bytes {
         return Err(CommandError::ScoresByLex);
     }
-    range(view, args, &options)
+    Ok(options)
 }
 
 pub(super) fn zrevrange(view: View<'_>, args: Args<'_>) -> Outcome {
@@ -98,7 +112,7 @@ pub(super) fn zlexcount(view: View<'_>, args: Args<'_>) -> Outcome {
     let (min, max) = (BytesBorder::parse(args[1])?, BytesBorder::parse(args[2])?);
     let zset = view.read::<ZSet>(args[0])?;
     Ok(Reply::count(
-        zset.map_or(0, |zset| bytes_between(zset, &min, &max).count()),
+        zset.map_or(0, |zset| bytes_between(zset, min, max).count()),
     ))
 }
 
@@ -118,10 +132,10 @@ pub(super) fn zremrangebyscore(store: &mut Store, args: Args<'_>) -> Outcome {
 
 pub(super) fn zremrangebylex(store: &mut Store, args: Args<'_>) -> Outcome {
     let (min, max) = (BytesBorder::parse(args[1])?, BytesBorder::parse(args[2])?);
-    remove(store, args[0], |zset| members(bytes_between(zset, &min, &max)))
+    remove(store, args[0], |zset| members(bytes_between(zset, min, max)))
 }
 
-fn members<'a>(found: impl Iterator<Item = (Item<'a>, f64)>) -> Vec<Blob> {
+fn members<'a>(found: impl Iterator<Item = Scored<'a>>) -> Vec<Blob> {
     found.map(|(member, _)| member.into()).collect()
 }
 
@@ -170,61 +184,58 @@ impl RangeOptions {
         }
     }
 
-    fn show<'a>(&self, found: impl Iterator<Item = (Item<'a>, f64)>) -> Reply {
+    /// Applies the direction and the limit to members in ascending order.
+    fn limited<'a>(&self, found: impl DoubleEndedIterator<Item = Scored<'a>> + 'a) -> Selection<'a> {
         let (skip, take) = self.limit.unwrap_or((0, -1));
-        // A negative offset selects nothing, as in Redis.
-        let Ok(skip) = usize::try_from(skip) else {
-            return Reply::Array(vec![]);
-        };
         let take = usize::try_from(take).unwrap_or(usize::MAX);
-        let shown = found.skip(skip).take(take).flat_map(|(member, score)| {
-            let score = self.with_scores.then(|| Reply::bulk(float_text(score)));
-            std::iter::once(Reply::bulk(member)).chain(score)
-        });
-        Reply::Array(shown.collect())
+        // A negative offset selects nothing, as in Redis.
+        let (skip, take) = usize::try_from(skip).map_or((0, 0), |skip| (skip, take));
+        match self.reversed {
+            false => Box::new(found.skip(skip).take(take)),
+            true => Box::new(found.rev().skip(skip).take(take)),
+        }
     }
 }
 
+/// A reply with these members, each followed by its score if the client wants that.
+pub(super) fn show<'a>(found: impl Iterator<Item = Scored<'a>>, with_scores: bool) -> Reply {
+    let shown = found.flat_map(|(member, score)| {
+        let score = with_scores.then(|| Reply::bulk(float_text(score)));
+        std::iter::once(Reply::bulk(member)).chain(score)
+    });
+    Reply::Array(shown.collect())
+}
+
 fn range(view: View<'_>, args: Args<'_>, options: &RangeOptions) -> Outcome {
+    Ok(show(select(view, args, options)?, options.with_scores))
+}
+
+fn select<'a>(view: View<'a>, args: Args<'a>, options: &RangeOptions) -> Result<Selection<'a>, CommandError> {
     // With `REV` the client names the higher bound first, except for a range by index.
     let (low, high) = match (options.by, options.reversed) {
         (By::Index, _) | (_, false) => (args[1], args[2]),
         (_, true) => (args[2], args[1]),
     };
-    match options.by {
+    let zset = view.read::<ZSet>(args[0]);
+    let found = match options.by {
         By::Index => {
             let (start, stop) = (integer(low)?, integer(high)?);
-            let Some(zset) = view.read::<ZSet>(args[0])? else {
-                return Ok(Reply::Array(vec![]));
-            };
-            let (wanted, len) = (index_range(start, stop, zset.len()), zset.len());
-            Ok(match options.reversed {
-                false => options.show(zset.range(wanted)),
-                true => options.show(zset.range(len - wanted.end..len - wanted.start).rev()),
+            zset?.map(|zset| {
+                let (wanted, len) = (index_range(start, stop, zset.len()), zset.len());
+                let mirrored = len - wanted.end..len - wanted.start;
+                options.limited(zset.range(if options.reversed { mirrored } else { wanted }))
             })
         }
         By::Score => {
             let (min, max) = (ScoreBorder::parse(low)?, ScoreBorder::parse(high)?);
-            let Some(zset) = view.read::<ZSet>(args[0])? else {
-                return Ok(Reply::Array(vec![]));
-            };
-            let found = zset.range(ranks_between(zset, min, max));
-            Ok(match options.reversed {
-                false => options.show(found),
-                true => options.show(found.rev()),
-            })
+            zset?.map(|zset| options.limited(zset.range(ranks_between(zset, min, max))))
         }
         By::Bytes => {
             let (min, max) = (BytesBorder::parse(low)?, BytesBorder::parse(high)?);
-            let Some(zset) = view.read::<ZSet>(args[0])? else {
-                return Ok(Reply::Array(vec![]));
-            };
-            Ok(match options.reversed {
-                false => options.show(bytes_between(zset, &min, &max)),
-                true => options.show(bytes_between(zset, &min, &max).rev()),
-            })
+            zset?.map(|zset| options.limited(bytes_between(zset, min, max)))
         }
-    }
+    };
+    Ok(found.unwrap_or_else(|| Box::new(std::iter::empty())))
 }
 
 /// The ranks of the members between two scores.
@@ -236,9 +247,9 @@ fn ranks_between(zset: &ZSet, min: ScoreBorder, max: ScoreBorder) -> Range<usize
 
 fn bytes_between<'a>(
     zset: &'a ZSet,
-    min: &BytesBorder<'_>,
-    max: &BytesBorder<'_>,
-) -> impl DoubleEndedIterator<Item = (Item<'a>, f64)> {
+    min: BytesBorder<'a>,
+    max: BytesBorder<'a>,
+) -> impl DoubleEndedIterator<Item = Scored<'a>> {
     zset.iter()
         .filter(move |(member, _)| min.is_at_or_below(member) && max.is_at_or_above(member))
 }
@@ -267,6 +278,7 @@ impl ScoreBorder {
 }
 
 /// A bound by bytes: `[a`, `(a`, `-`, `+`.
+#[derive(Clone, Copy)]
 enum BytesBorder<'a> {
     Lowest,
     Highest,

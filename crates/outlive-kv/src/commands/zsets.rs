@@ -31,6 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
     shrink("zremrangebylex", 4, ONE_KEY, zrange::zremrangebylex),
     read("zscan", -3, ONE_KEY, scan::zscan),
     read("zrange", -4, ONE_KEY, zrange::zrange),
+    write("zrangestore", -5, (1, 2, 1), zrange::zrangestore),
     read("zrevrange", -4, ONE_KEY, zrange::zrevrange),
     read("zrangebyscore", -4, ONE_KEY, zrange::zrangebyscore),
     read("zrevrangebyscore", -4, ONE_KEY, zrange::zrevrangebyscore),
@@ -142,7 +143,7 @@ fn zrem(store: &mut Store, args: Args<'_>) -> Outcome {
     Ok(Reply::count(removed))
 }
 
-fn pop(store: &mut Store, args: Args<'_>, highest: bool) -> Outcome {
+pub(super) fn pop(store: &mut Store, args: Args<'_>, highest: bool) -> Outcome {
     let wanted = match args {
         [_] => 1,
         [_, number] => count(number)?,

@@ -93,7 +93,7 @@ impl Shape {
         };
         let count = items.len();
         let typed = |(at, item)| self.item(at, count).typed(item);
-        let mut items = items.into_iter().enumerate().map(typed);
+        let items = items.into_iter().enumerate().map(typed);
         let both = |pair| match pair {
             Reply::Array(both) => both,
             other => vec![other],
@@ -102,10 +102,7 @@ impl Shape {
             Self::Set => Reply::Set(items.collect()),
             Self::Map(_) => Reply::Map(items.collect()),
             Self::PairsAsMap => Reply::Map(items.flat_map(both).collect()),
-            Self::Pairs(_) => {
-                let pair = |_| Reply::Array(items.by_ref().take(2).collect());
-                Reply::Array((0..count / 2).map(pair).collect())
-            }
+            Self::Pairs(_) => Reply::pairs(items),
             _ => Reply::Array(items.collect()),
         }
     }

@@ -70,3 +70,37 @@ fn changing() {
         ("EXISTS l", "0"),
     ]);
 }
+
+#[test]
+fn lpos_counts_matches_from_either_end() {
+    check(&[
+        ("RPUSH l a b a a", "4"),
+        ("LPOS l a RANK 2", "2"),
+        ("LPOS l a RANK -1 COUNT 0 MAXLEN 3", "[3 2]"),
+        ("LPOS l a RANK -9223372036854775808", "nil"),
+    ]);
+}
+
+#[test]
+fn a_full_pair_knows_the_keys_after_a_count() {
+    use outlive_pair::{Service, Weight};
+    let mut session = crate::Session::new();
+    session.check(&[("RPUSH l a", "1"), ("ZADD z 1 a", "1"), ("SET LEFT x", "OK")]);
+    let weigh = |words: &[&str]| session.kv.weigh(&outlive_kv::request::encode(words));
+    assert_eq!(weigh(&["LMPOP", "2", "none", "l", "LEFT"]), Weight::Frees);
+    assert_eq!(weigh(&["ZMPOP", "2", "none", "z", "MIN"]), Weight::Frees);
+    assert_eq!(weigh(&["LMPOP", "1", "none", "LEFT"]), Weight::Nothing);
+}
+
+#[test]
+fn a_sort_that_would_fetch_too_much_stores_nothing() {
+    check(&[
+        ("SETRANGE long 4000000 x", "4000001"),
+        (&format!("RPUSH l{}", " long".repeat(17)), "17"),
+        (
+            "SORT l BY none GET * STORE l",
+            "TOOLARGE BY and GET would fetch more than 64 MiB",
+        ),
+        ("LINDEX l 0", "\"long\""),
+    ]);
+}

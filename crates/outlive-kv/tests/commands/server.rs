@@ -29,3 +29,12 @@ fn what_is_not_supported_is_unknown() {
         ),
     ]);
 }
+
+#[test]
+fn wait_counts_the_region_as_the_one_replica() {
+    check(&[
+        ("WAIT 1 0", "1"),
+        ("WAIT 2 0", "1"),
+        ("WAIT 1 -1", "ERR timeout is negative"),
+    ]);
+}

@@ -185,3 +185,16 @@ fn a_short_request_makes_no_huge_string() {
         ("STRLEN b", "1"),
     ]);
 }
+
+#[test]
+fn a_bitfield_beyond_the_limit_changes_nothing() {
+    check(&[
+        (
+            "BITFIELD b SET u8 0 1 SET i64 4294967295 1",
+            "ERR string exceeds maximum allowed size (4194304 bytes)",
+        ),
+        ("BITFIELD b GET i64 4294967295", "[0]"),
+        ("EXISTS b", "0"),
+        ("BITFIELD b OVERFLOW SAT INCRBY u16 #3 70000", "[65535]"),
+    ]);
+}
