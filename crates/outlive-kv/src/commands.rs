@@ -27,6 +27,7 @@ mod scan;
 mod server;
 mod sets;
 mod sort;
+pub(crate) mod streams;
 mod strings;
 mod zalgebra;
 mod zrange;
@@ -42,6 +43,9 @@ pub(crate) type Outcome = Result<Reply, CommandError>;
 
 /// Finds keys among a command's arguments, which may be malformed.
 pub(crate) type FindKeys = for<'a> fn(Args<'a>) -> Vec<&'a [u8]>;
+
+/// The reply to a write, if that would change nothing.
+pub(crate) type IdleReply = fn(View<'_>, Args<'_>) -> Result<Option<Reply>, CommandError>;
 
 /// How a command uses the state.
 #[derive(Clone, Copy)]
@@ -80,6 +84,8 @@ pub(crate) struct Command {
     pub keys: (i8, i8, i8),
     /// Finds further keys, whose positions depend on the arguments.
     pub movable_keys: Option<FindKeys>,
+    /// Clients poll with this command, so it is journalled only if it has an effect.
+    pub idle_reply: Option<IdleReply>,
     is_internal: bool,
     /// Whether the reply depends on chance. The connection then draws a seed for it.
     pub is_random: bool,
@@ -144,6 +150,7 @@ impl Command {
             arity,
             keys,
             movable_keys: None,
+            idle_reply: None,
             is_internal: false,
             is_random: false,
             handler,
@@ -167,6 +174,13 @@ impl Command {
     pub(crate) const fn keys_by(self, find: FindKeys) -> Self {
         Self {
             movable_keys: Some(find),
+            ..self
+        }
+    }
+
+    const fn polled(self, reply: IdleReply) -> Self {
+        Self {
+            idle_reply: Some(reply),
             ..self
         }
     }
@@ -222,6 +236,7 @@ impl Command {
             sampling::COMMANDS,
             sort::COMMANDS,
             bitfield::COMMANDS,
+            streams::COMMANDS,
             server::COMMANDS,
             TRANSACTIONS,
         ]

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use outlive_pair::Weight;
 
-use crate::commands::{Call, DATABASES, Handler, Outcome};
+use crate::commands::{Call, DATABASES, Handler, Outcome, streams};
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::number::count;
@@ -114,6 +114,7 @@ impl Databases {
     pub(crate) fn weigh(&self, call: Call<'_>) -> Weight {
         match call.command.handler {
             Handler::Read(_) | Handler::Watch => Weight::Nothing,
+            Handler::Write(_) if streams::frees(&call) => Weight::Frees,
             Handler::Write(_) | Handler::Replied => Weight::Adds,
             Handler::Transaction | Handler::Guarded => self.weigh_transaction(&call),
             _ if self.finds_nothing(&call) => Weight::Nothing,
@@ -196,7 +197,8 @@ pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<
         let reply = carry_out(call)?;
         let size = reply.size();
         // What a command has removed from the store is nowhere else.
-        if size > room && !matches!(handler, Handler::Shrink(_)) && !call.command.is_blocking() {
+        let removes = || matches!(handler, Handler::Shrink(_)) || call.command.is_blocking();
+        if size > room && (!removes() || streams::delivers(&call)) {
             room = 0;
             return Err(CommandError::ReplyTooLarge);
         }

@@ -113,6 +113,7 @@ mod service;
 mod snapshot;
 mod step;
 mod store;
+mod stream;
 mod transaction;
 mod value;
 mod waiters;

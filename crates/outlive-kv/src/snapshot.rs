@@ -1,7 +1,8 @@
 //! The bytes of a snapshot.
 //!
 //! Version 1 is database 0 alone. Version 2 is written only if other databases have keys, because
-//! earlier builds cannot read it: a list of databases, each with its number.
+//! earlier builds cannot read it: a list of databases, each with its number. Version 3 has the
+//! same form, and is written only if a key holds a stream.
 
 use std::io::{self, BufWriter, Write};
 
@@ -13,6 +14,7 @@ use crate::store::{Frozen, Store};
 
 const ONE: u8 = 1;
 const SEVERAL: u8 = 2;
+const WITH_STREAMS: u8 = 3;
 
 /// Size of the buffer through which a snapshot is written.
 const WRITE_BYTES: usize = 64 << 10;
@@ -35,6 +37,7 @@ impl Snapshot {
     pub(crate) fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
         let to = BufWriter::with_capacity(WRITE_BYTES, to);
         let written = match &self.databases[..] {
+            all if all.iter().any(|(_, one)| one.has_streams()) => postcard::to_io(&(WITH_STREAMS, all), to),
             [(_, only)] => postcard::to_io(&(ONE, only), to),
             all => postcard::to_io(&(SEVERAL, all), to),
         };
@@ -47,10 +50,10 @@ pub(crate) fn read(snapshot: &[u8]) -> Result<[Store; DATABASES], RestoreError> 
     let saved = match snapshot {
         [] => return Ok(Default::default()),
         [ONE, rest @ ..] => vec![(0, decode::<Store>(rest)?)],
-        [SEVERAL, rest @ ..] => decode::<Vec<(u8, Store)>>(rest)?,
+        [SEVERAL | WITH_STREAMS, rest @ ..] => decode::<Vec<(u8, Store)>>(rest)?,
         [version, ..] => {
             return Err(RestoreError::new(format!(
-                "version {version} was written by a newer release, or by another service; this is {SEVERAL}"
+                "version {version} was written by a newer release, or by another service; this is {WITH_STREAMS}"
             )));
         }
     };

@@ -9,7 +9,7 @@ use std::collections::{HashSet, VecDeque};
 
 use outlive_pair::{Journalled, Led, Turn};
 
-use crate::commands::{Call, Command, Handler, Outcome, unknown};
+use crate::commands::{Call, Command, Handler, Outcome, streams, unknown};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -40,7 +40,7 @@ impl Local {
             Handler::Step(_) => true,
             Handler::Read(_) | Handler::Watch | Handler::Replied => false,
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => {
-                !self.awaited_among(call).is_empty()
+                call.command.idle_reply.is_some() || !self.awaited_among(call).is_empty()
             }
             Handler::Transaction | Handler::Guarded => Transaction::parse(call)
                 .is_ok_and(|whole| whole.calls.iter().any(|call| self.needs_step(call))),
@@ -212,8 +212,13 @@ impl<'a> Step<'a> {
     }
 
     fn write(&mut self, call: Call<'_>) -> Outcome {
+        if let Some(idle_reply) = call.command.idle_reply
+            && let Some(reply) = idle_reply(self.view(call.database), call.args())?
+        {
+            return Ok(reply);
+        }
         let moves = matches!(call.command.name, "lmove" | "rpoplpush" | "smove");
-        let adds = matches!(call.command.handler, Handler::Write(_)) && !moves;
+        let adds = matches!(call.command.handler, Handler::Write(_)) && !moves && !streams::frees(&call);
         // As in Redis, a script that has begun to write may finish.
         if self.turn.is_full && !self.has_written && (adds || self.turn.room_bytes < LEAST_ROOM_BYTES) {
             return Err(FULL);

@@ -7,12 +7,15 @@
 //! A value shares its parts with its copy in a snapshot ([`cow`](crate::cow)), so a request copies
 //! at most a part of it.
 
+use std::sync::Arc;
+
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use crate::cow::Text;
 use crate::cow::{Blob, Strings, Table};
 use crate::items::{collect_seq, each_entry};
+use crate::stream::Stream;
 use crate::zset::ZSet;
 
 /// A list.
@@ -38,6 +41,8 @@ pub(crate) enum Value {
     Set(Set),
     /// `ZADD`, …
     ZSet(ZSet),
+    /// `XADD`, …
+    Stream(Arc<Stream>),
 }
 
 impl Value {
@@ -49,6 +54,7 @@ impl Value {
             Self::Hash(_) => "hash",
             Self::Set(_) => "set",
             Self::ZSet(_) => "zset",
+            Self::Stream(_) => "stream",
         }
     }
 
@@ -60,13 +66,14 @@ impl Value {
             Self::Hash(hash) => hash.0.heap_bytes(),
             Self::Set(set) => set.0.heap_bytes(),
             Self::ZSet(zset) => zset.heap_bytes(),
+            Self::Stream(stream) => stream.heap_bytes(),
         }
     }
 
     /// Whether it is an empty container. Redis does not keep those.
     pub(crate) fn is_empty_container(&self) -> bool {
         match self {
-            Self::Text(_) => false,
+            Self::Text(_) | Self::Stream(_) => false,
             Self::List(list) => list.0.is_empty(),
             Self::Hash(hash) => hash.0.is_empty(),
             Self::Set(set) => set.0.is_empty(),
@@ -86,7 +93,7 @@ pub(crate) trait Kind: Default {
 }
 
 macro_rules! kind {
-    ($kind:ident) => {
+    ($kind:ident $(, $unshare:path)?) => {
         impl Kind for $kind {
             fn of(value: &Value) -> Option<&Self> {
                 match value {
@@ -96,12 +103,12 @@ macro_rules! kind {
             }
             fn of_mut(value: &mut Value) -> Option<&mut Self> {
                 match value {
-                    Value::$kind(inner) => Some(inner),
+                    Value::$kind(inner) => Some(inner)$(.map($unshare))?,
                     _ => None,
                 }
             }
             fn into_value(self) -> Value {
-                Value::$kind(self)
+                Value::$kind(self.into())
             }
         }
     };
@@ -111,6 +118,7 @@ kind!(List);
 kind!(Hash);
 kind!(Set);
 kind!(ZSet);
+kind!(Stream, Arc::make_mut);
 
 impl Serialize for List {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -58,6 +58,14 @@ pub(crate) struct Frozen {
     entries: Pages<Entry>,
 }
 
+impl Frozen {
+    /// Whether any key holds a stream. It looks at each key.
+    pub(crate) fn has_streams(&self) -> bool {
+        let mut entries = self.entries.iter();
+        entries.any(|entry| matches!(entry.value, Value::Stream(_)))
+    }
+}
+
 impl PartialEq for Keys {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
