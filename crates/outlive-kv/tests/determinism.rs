@@ -1,5 +1,7 @@
 //! Two members that apply the same requests hold, answer and snapshot the same bytes.
 
+mod streams;
+
 use outlive_kv::{Kv, request};
 use outlive_pair::{Moment, Service, Weight};
 use proptest::prelude::*;
@@ -59,6 +61,14 @@ fn steps() -> impl Strategy<Value = Vec<(Vec<String>, u64)>> {
         Just(vec!["FLUSHALL".to_owned()]),
     ];
     proptest::collection::vec((line, 0_u64..20), 0..120)
+}
+
+/// As [`steps`], for streams. Some depend on the time, or trim approximately.
+fn stream_steps() -> impl Strategy<Value = Vec<(Vec<String>, u64)>> {
+    let inexact = "XADD s (MAXLEN ~ [1-3][0-9]{2} )?\\* a b|XTRIM s (MAXLEN|MINID) ~ [1-9][0-9] LIMIT 1[0-9]0|\
+                   XAUTOCLAIM s g c [1-9]0 0";
+    let line = prop_oneof![4 => streams::command(), 1 => inexact.prop_map(|line| streams::words(&line))];
+    proptest::collection::vec((line, 0_u64..20), 0..40)
 }
 
 fn apply(kv: &mut Kv, steps: &[(Vec<String>, u64)], from_ms: u64) -> (Vec<Vec<u8>>, u64) {
@@ -151,6 +161,28 @@ proptest! {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// Restoring packs a stream's entries anew, which no command may notice.
+    #[test]
+    fn a_restored_stream_goes_on_as_the_other(
+        filling in streams::filling(600), before in stream_steps(), after in stream_steps(),
+    ) {
+        let (mut primary, mut backup) = (Kv::default(), Kv::default());
+        let before: Vec<_> = filling.into_iter().map(|words| (words, 0)).chain(before).collect();
+        let (_, now_ms) = apply(&mut primary, &before, 1000);
+        let frozen = primary.freeze().expect("it can");
+        let replies = apply(&mut primary, &after, now_ms);
+        let mut written = Vec::new();
+        frozen.write_to(&mut written).expect("memory takes any bytes");
+        backup.restore(&written).expect("restores");
+        prop_assert_eq!(apply(&mut backup, &after, now_ms), replies);
+        prop_assert_eq!(backup.snapshot(), primary.snapshot());
+        prop_assert_eq!(backup, primary);
+    }
+}
+
 #[test]
 fn a_snapshot_names_its_version_and_ends_where_it_ends() {
     let mut kv = Kv::default();
@@ -158,13 +190,13 @@ fn a_snapshot_names_its_version_and_ends_where_it_ends() {
     let snapshot = kv.snapshot();
     let mut other = Kv::default();
     let mut newer = snapshot.clone();
-    newer[0] = 3;
+    newer[0] = 4;
     assert!(
         other
             .restore(&newer)
             .expect_err("a newer version")
             .to_string()
-            .contains("version 3")
+            .contains("version 4")
     );
     assert!(other.restore(&[&snapshot[..], b"x"].concat()).is_err());
     assert!(other.restore(&snapshot[..snapshot.len() - 1]).is_err());

@@ -4,6 +4,7 @@
 //! If `redis-server` is not installed, the test says so and checks nothing.
 
 mod redis;
+mod streams;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,6 +15,7 @@ use proptest::strategy::Union;
 use proptest::string::string_regex;
 use proptest::test_runner::TestRunner;
 use redis::Redis;
+use streams::words;
 
 #[test]
 fn replies_are_those_of_redis() {
@@ -70,6 +72,14 @@ fn lines(patterns: &[String]) -> impl Strategy<Value = Vec<Vec<String>>> + use<>
     proptest::collection::vec(command, 1..80)
 }
 
+#[test]
+fn streams_are_those_of_redis() {
+    let filling = prop_oneof![4 => streams::filling(20), 1 => streams::filling(320)];
+    let commands = (filling, proptest::collection::vec(streams::command(), 1..100));
+    let all = vec![words("XINFO STREAM s FULL COUNT 0")];
+    compare(&commands.prop_map(|(first, then)| [first, then, all.clone()].concat()));
+}
+
 fn compare(commands: &impl Strategy<Value = Vec<Vec<String>>>) {
     let Some(redis) = Redis::start() else { return };
     let mut runner = TestRunner::new(ProptestConfig {
@@ -94,10 +104,6 @@ fn compare(commands: &impl Strategy<Value = Vec<Vec<String>>>) {
         Ok(())
     });
     result.expect("all replies are the same");
-}
-
-fn words(line: &str) -> Vec<String> {
-    line.split(' ').map(str::to_owned).collect()
 }
 
 fn ask(kv: &mut Kv, command: &[String]) -> Vec<u8> {
@@ -131,7 +137,22 @@ fn comparable(command: &[String], reply: Vec<u8>) -> Vec<String> {
     {
         lines.sort();
     }
+    if matches!(&command[0][..], "XINFO" | "XPENDING") {
+        hide_times_and_nodes(&mut lines);
+    }
     lines
+}
+
+/// The time of a delivery is the only number that another one follows: the count of deliveries.
+fn hide_times_and_nodes(lines: &mut [String]) {
+    for at in 1..lines.len() - 1 {
+        let is_named = ["idle", "seen-time", "radix-tree-"]
+            .iter()
+            .any(|name| lines[at - 1].starts_with(name));
+        if is_named || lines[at..at + 2].iter().all(|line| line.starts_with(':')) {
+            lines[at].clear();
+        }
+    }
 }
 
 /// Commands whose replies depend only on the previous commands. Scores are multiples of one half,

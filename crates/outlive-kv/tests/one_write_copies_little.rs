@@ -19,6 +19,8 @@ const MEMBERS: usize = 30_000;
 /// piece of a string.
 const MOST_BYTES: usize = 256 << 10;
 
+const READ_GROUP: &[&str] = &["XREADGROUP", "GROUP", "group", "one", "STREAMS", "stream", ">"];
+
 const NOW: Moment = Moment { unix_ms: 1 };
 
 fn ask(kv: &mut Kv, words: &[&str]) {
@@ -41,10 +43,16 @@ fn large() -> Kv {
         ask(&mut kv, &["SADD", "set", &number]);
         ask(&mut kv, &["ZADD", "zset", &number, &number]);
         ask(&mut kv, &["RPUSH", "list", &number]);
+        ask(
+            &mut kv,
+            &["XADD", "stream", "*", "field", &format!("the value {number}")],
+        );
         if number.ends_with("00") {
             (0..10).for_each(|_| ask(&mut kv, &["APPEND", "text", &text]));
         }
     }
+    ask(&mut kv, &["XGROUP", "CREATE", "stream", "group", "0"]);
+    ask(&mut kv, READ_GROUP);
     kv
 }
 
@@ -68,6 +76,11 @@ fn one_request_copies_little_of_a_state_that_is_being_saved() {
         &["LINSERT", "list", "BEFORE", "20000", "new"],
         &["LREM", "list", "1", "25000"],
         &["APPEND", "text", "more"],
+        &["XADD", "stream", "MAXLEN", "~", "29000", "*", "field", "value"],
+        READ_GROUP,
+        &["XDEL", "stream", "1-20000"],
+        &["XACK", "stream", "group", "1-5000"],
+        &["XCLAIM", "stream", "group", "other", "0", "1-8000"],
     ];
     for words in requests {
         let region = Region::new(ALLOCATOR);
@@ -108,4 +121,24 @@ fn a_long_series_of_gets_allocates_as_often_as_a_short_one() {
         (0..100).map(count).min()
     };
     assert_eq!(allocations(32), allocations(2));
+}
+
+#[test]
+fn small_entries_of_a_stream_take_at_most_half_as_much_again_as_in_redis() {
+    let _alone = ALONE.lock();
+    // With the bytes of an entry in Redis 7.0, by `MEMORY USAGE`.
+    for (fields, in_redis) in [
+        ("event completed jobId 12345 prev active", 36),
+        ("a 1700000000 b 1700000001 c 1700000002", 26),
+    ] {
+        let words: Vec<_> = ["XADD", "stream", "*"]
+            .into_iter()
+            .chain(fields.split(' '))
+            .collect();
+        let (mut kv, region) = (Kv::default(), Region::new(ALLOCATOR));
+        (0..10_000).for_each(|_| ask(&mut kv, &words));
+        let each = (region.change().bytes_allocated - region.change().bytes_deallocated) / 10_000;
+        println!("{fields}: {each} bytes");
+        assert!(each * 2 <= in_redis * 3);
+    }
 }

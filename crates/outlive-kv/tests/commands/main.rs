@@ -5,6 +5,7 @@ mod keys;
 mod lists;
 mod server;
 mod sets;
+mod streams;
 mod strings;
 mod zsets;
 

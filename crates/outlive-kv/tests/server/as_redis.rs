@@ -159,3 +159,34 @@ fn resp3_has_the_same_types() {
         assert_eq!(ours, theirs, "{line}");
     }
 }
+
+#[test]
+fn streams_are_watched_and_typed_as_in_redis() {
+    let Some(redis) = Redis::start() else { return };
+    let lab = Lab::start();
+    let member = lab.member();
+    let mut clients = Clients::connect(&member, &redis);
+    clients.ask(0, "HELLO 3");
+    for line in [
+        "XGROUP CREATE s g 0 MKSTREAM",
+        "XINFO STREAM s",
+        "XINFO STREAM s FULL",
+        "XPENDING s g",
+        "WATCH s",
+        "XADD s 1 a b",
+        "MULTI",
+        "EXEC",
+        "XREAD STREAMS s none 0 0",
+        "MULTI",
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+        "EXEC",
+        "XDEL s 1",
+        "XREADGROUP GROUP g c STREAMS s 0",
+        "XINFO GROUPS s",
+        "XAUTOCLAIM s g d 0 0",
+    ] {
+        let (ours, theirs) = clients.ask(0, line);
+        assert_eq!(ours, theirs, "{line}");
+    }
+}

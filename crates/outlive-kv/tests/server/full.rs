@@ -87,3 +87,37 @@ fn what_has_expired_makes_room() {
     grows_again(&mut redis);
     assert_eq!(cmd("TTL").arg("after").query(&mut redis), Ok(Value::Int(-1)));
 }
+
+#[test]
+fn consumers_empty_the_stream_of_a_full_store() {
+    let lab = Lab::start();
+    let mut first = small_member(&lab);
+    let second = small_member(&lab);
+    let ask = |redis: &mut Connection, line: &str| {
+        let words: Vec<_> = line.split(' ').collect();
+        cmd(words[0]).arg(&words[1..]).query::<Value>(redis)
+    };
+    let mut redis = first.connect();
+    ask(&mut redis, "XGROUP CREATE s g 0 MKSTREAM").expect("made");
+    ask(&mut redis, "XGROUP CREATE s old 0").expect("made");
+    let add = format!("XADD s 0-* job {}", "v".repeat(1000));
+    let refused = (0..10_000).find_map(|_| ask(&mut redis, &add).err());
+    assert_eq!(refused.expect("it gets full").code(), Some("OOM"));
+    for line in [
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XCLAIM s g d 0 0-1",
+        "XAUTOCLAIM s g d 0 0 COUNT 3",
+        "XACK s g 0-1",
+        "XGROUP DELCONSUMER s g c",
+        "XGROUP DESTROY s old",
+        "XDEL s 0-1",
+        "XTRIM s MAXLEN 1",
+    ] {
+        assert_ne!(ask(&mut redis, line).expect(line), Value::Int(0), "{line}");
+    }
+    grows_again(&mut redis);
+    let before = ask(&mut redis, "XINFO STREAM s FULL").expect("told");
+    first.kill();
+    second.wait_for(Role::Primary);
+    assert_eq!(ask(&mut second.connect(), "XINFO STREAM s FULL"), Ok(before));
+}
