@@ -23,7 +23,7 @@ pub(crate) fn check(renews_picture: bool) -> Result<(), Failure> {
     test_in_browser(renews_picture)
 }
 
-/// Checks the lints and types of the page and its tests.
+/// Checks the lints and types of the page and its tests, and lints the other JavaScript.
 pub(crate) fn lint() -> Result<(), Failure> {
     step::run_if_possible("console: lints and types", || match install_tools() {
         Ok(()) => run_linters(),
@@ -43,7 +43,11 @@ pub(crate) fn test_in_browser(renews_picture: bool) -> Result<(), Failure> {
 
 fn run_linters() -> Result<Verdict, Failure> {
     let tool = |name| command(root().join(TOOLS).join("node_modules/.bin").join(name));
-    shown(tool("biome").args(["check", "--error-on-warnings"]))?;
+    for folder in [SOURCES, crate::queues::SOURCES] {
+        let mut biome = tool("biome");
+        biome.current_dir(root().join(folder));
+        shown(biome.args(["check", "--error-on-warnings"]))?;
+    }
     shown(tool("tsc").args(["--project", "page"]))?;
     shown(tool("tsc").args(["--project", "tests"]))?;
     Ok(Verdict::Holds)

@@ -17,6 +17,7 @@ mod manual;
 mod models;
 mod policy;
 mod python;
+mod queues;
 mod released;
 mod simulate;
 mod sources;

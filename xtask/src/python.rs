@@ -21,6 +21,7 @@ with outlive.testing.server() as server, server.connect().open('r', size='1MiB')
 ";
 /// Seen from the package's folder.
 const GROWTH: &str = "../xtask/growth";
+const QUEUES: &str = "../testing/queues";
 const MODULE: &str = "python/outlive/_outlive.abi3.so";
 /// The tests of the quick tier. All others belong to the long tier.
 const QUICK_TESTS: [&str; 3] = [
@@ -39,14 +40,16 @@ pub(crate) fn lint() -> Result<Verdict, Failure> {
         shown(&mut tools.run(&["ruff", "check", "--quiet"]))?;
         shown(&mut tools.run(&["ruff", "format", "--check", "--quiet"]))?;
         shown(&mut tools.run(&["mypy", "outlive"]))?;
-        let growth = ["--quiet", "--config", "pyproject.toml", GROWTH];
+        let scripts = ["--quiet", "--config", "pyproject.toml", GROWTH, QUEUES];
         shown(
             tools
                 .run(&["ruff", "check", "--ignore", "INP001,T201"])
-                .args(growth),
+                .args(scripts),
         )?;
-        shown(tools.run(&["ruff", "format", "--check"]).args(growth))?;
-        shown(&mut tools.run(&["mypy", GROWTH]))
+        shown(tools.run(&["ruff", "format", "--check"]).args(scripts))?;
+        shown(&mut tools.run(&["mypy", GROWTH]))?;
+        // The quick tier does not install the libraries that this test drives.
+        shown(&mut tools.run(&["mypy", "--ignore-missing-imports", QUEUES]))
     })
 }
 

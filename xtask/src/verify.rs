@@ -62,6 +62,11 @@ const PARTS: &[Part] = &[
         run: |_| python(),
     },
     Part {
+        name: "queues",
+        about: "Sidekiq, Celery, RQ, BullMQ and locks on `outlive kv`, through 30 kills",
+        run: |_| step::run_if_possible("job queues and locks", crate::queues::check),
+    },
+    Part {
         name: "upgrade",
         about: "to and from the previous release; OUTLIVE_PREVIOUS may name its built command",
         run: crate::upgrade::verify,

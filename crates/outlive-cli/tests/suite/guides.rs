@@ -5,6 +5,7 @@
 //! - `sh` blocks run in order, as one script. `# prints: TEXT` names a line of its output.
 //! - `rust` blocks are excerpts of [`RUST_SOURCES`], which these tests compile and run.
 //! - `python` blocks of `python.md` and `heap.md` run in `python/tests/test_documentation.py`.
+//! - The blocks of `queues.md` are the settings of `testing/queues`, which compares them.
 //! - A `text` block directly below an `sh` or `python` block is compared with its [`output`].
 //! - Any other block follows a paragraph that begins with [`NOT_RUN`] and gives the reason.
 
@@ -132,6 +133,7 @@ fn is_checked(guide: &str, block: &Block) -> bool {
         "rust" => RUST_SOURCES
             .iter()
             .any(|source| bare(source).contains(&bare(&block.code))),
+        "python" | "ruby" | "js" if guide == "queues.md" => true,
         "python" => ["python.md", "heap.md"].contains(&guide),
         _ => false,
     }

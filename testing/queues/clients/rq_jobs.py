@@ -1,0 +1,13 @@
+"""Enqueues RQ's jobs."""
+
+import rq_settings
+from recording import produce, record
+from rq import Queue, Retry
+from rq.cli.helpers import get_redis_from_config
+
+queue = Queue(connection=get_redis_from_config(vars(rq_settings)))
+produce(
+    "rq",
+    lambda: queue.count,
+    lambda job: queue.enqueue(record, "rq", "ran", job, retry=Retry(max=10)),
+)

@@ -1,0 +1,29 @@
+//! `cargo verify --all queues`: runs real job queues and locks on `outlive kv` while its primary
+//! fails. The test itself is in `testing/queues`.
+
+use std::process::Command;
+
+use crate::python;
+use crate::step::{Failure, Verdict, root, shown};
+
+pub(crate) const SOURCES: &str = "testing/queues";
+/// The exit code of `install.sh` if this machine cannot get the libraries.
+const IMPOSSIBLE: i32 = 3;
+
+pub(crate) fn check() -> Result<Verdict, Failure> {
+    let sources = root().join(SOURCES);
+    match shown(&mut Command::new(sources.join("install.sh"))) {
+        Err(Failure::Command { status, .. }) if status.code() == Some(IMPOSSIBLE) => {
+            return Ok(Verdict::Skipped("the libraries cannot be installed".to_owned()));
+        }
+        installed => installed?,
+    }
+    let interpreter = || {
+        let mut command = Command::new("python3");
+        command.arg("-u").current_dir(&sources);
+        command
+    };
+    shown(interpreter().args(["-m", "unittest"]))?;
+    shown(interpreter().arg("run.py").arg(python::server()?))?;
+    Ok(Verdict::Holds)
+}
