@@ -6,6 +6,8 @@ exports.connection = {
   }),
   failoverDetector: true,
   sentinelCommandTimeout: 1000,
+  sentinelReconnectStrategy: () => 500,
+  socketTimeout: 15000, // BullMQ blocks for up to 10 s.
   maxRetriesPerRequest: null,
   retryStrategy: () => 100,
 };
