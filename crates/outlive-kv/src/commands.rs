@@ -238,6 +238,7 @@ impl Command {
             bitfield::COMMANDS,
             streams::COMMANDS,
             server::COMMANDS,
+            crate::script::COMMANDS,
             TRANSACTIONS,
         ]
         .into_iter()

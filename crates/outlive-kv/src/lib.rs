@@ -107,6 +107,7 @@ mod number;
 mod random;
 mod reply;
 pub mod request;
+mod script;
 mod series;
 mod server;
 mod service;

@@ -46,6 +46,8 @@ mod transaction;
 
 use clients::Clients;
 use door::Door;
+pub(crate) use info::REDIS_VERSION;
+pub(crate) use local::is_local_command;
 use moves::Moves;
 use others::Others;
 pub use password::Password;

@@ -14,6 +14,7 @@ use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::reply::Reply;
+use crate::script::Scripts;
 use crate::store::View;
 use crate::transaction::{Effects, Transaction};
 use crate::waiters::Waiters;
@@ -30,6 +31,7 @@ const FULL: CommandError = CommandError::text(
 /// What a member keeps for its own clients. It is not replicated, and a restore leaves it alone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Local {
+    pub scripts: Scripts,
     pub waiters: Waiters,
 }
 
@@ -139,6 +141,7 @@ impl<'a> Step<'a> {
             words,
             database,
             seed,
+            resp3: false,
         })
     }
 

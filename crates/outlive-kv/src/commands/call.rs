@@ -5,10 +5,12 @@
 //! - `outlive.in DATABASE`: the client has selected a database other than 0.
 //! - `outlive.seed SEED`: the command makes random choices. The seed is part of the request, so
 //!   every member makes the same ones.
+//! - `outlive.resp3`: the client speaks RESP3, so a script may reply in its types. Earlier builds
+//!   do not know this word, so it is refused before a command that could be journalled.
 
 use bytes::Bytes;
 
-use super::{Args, Command};
+use super::{Args, Command, Handler};
 use crate::error::CommandError;
 use crate::number::count;
 
@@ -17,6 +19,7 @@ pub(crate) const DATABASES: usize = 16;
 
 const IN: &[u8] = b"outlive.in";
 const SEED: &[u8] = b"outlive.seed";
+const RESP3: &[u8] = b"outlive.resp3";
 
 /// One command of a request.
 #[derive(Clone, Copy)]
@@ -26,6 +29,7 @@ pub(crate) struct Call<'a> {
     pub words: Args<'a>,
     pub database: usize,
     pub seed: Option<u64>,
+    pub resp3: bool,
 }
 
 impl<'a> Call<'a> {
@@ -43,7 +47,7 @@ impl<'a> Call<'a> {
     /// # Errors
     /// As [`resolve`](Self::resolve).
     pub(crate) fn resolve_in(mut database: usize, mut words: Args<'a>) -> Result<Self, CommandError> {
-        let mut seed = None;
+        let (mut seed, mut resp3) = (None, false);
         loop {
             match words {
                 [name, number, command @ ..] if *name == IN => {
@@ -53,6 +57,9 @@ impl<'a> Call<'a> {
                 [name, number, command @ ..] if *name == SEED => {
                     seed = Some(count(number)? as u64);
                     words = command;
+                }
+                [RESP3, name, ..] if Command::find(name).is_some_and(is_step) => {
+                    (resp3, words) = (true, &words[1..]);
                 }
                 _ => break,
             }
@@ -65,6 +72,7 @@ impl<'a> Call<'a> {
             words,
             database,
             seed,
+            resp3,
         })
     }
 
@@ -75,6 +83,21 @@ impl<'a> Call<'a> {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
         self.command.keys_of(self.words)
     }
+}
+
+impl Command {
+    /// The words that a connection writes before the command.
+    pub(crate) fn address(&self, database: usize, resp3: bool) -> Vec<Bytes> {
+        let mut words = address(database, self.seed());
+        if resp3 && is_step(self) {
+            words.push(Bytes::from_static(RESP3));
+        }
+        words
+    }
+}
+
+fn is_step(command: &Command) -> bool {
+    matches!(command.handler, Handler::Step(_))
 }
 
 /// The words before a command that uses this database, in a request or among effects.

@@ -30,7 +30,7 @@ use super::resp3::Shape;
 use super::shared::Shared;
 use super::tls::{self, Input};
 use super::{auth, backpressure, events, failure, info, local, multi, pipeline, role, sentinel};
-use crate::commands::{Call, address, unknown};
+use crate::commands::{Call, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::request::{Framer, encode, words};
@@ -302,7 +302,7 @@ impl Reader {
         {
             return Ok(series);
         }
-        let mut addressed = address(self.peer.database, command.seed());
+        let mut addressed = command.address(self.peer.database, self.peer.resp3);
         if addressed.is_empty() {
             return Ok(Answer::Send(Request::plain(&request[..])));
         }

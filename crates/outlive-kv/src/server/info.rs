@@ -18,7 +18,7 @@ use crate::request;
 
 /// The Redis version whose replies and error texts this server uses. Client libraries use it to
 /// decide which features are available.
-pub(super) const REDIS_VERSION: &str = "7.0.15";
+pub(crate) const REDIS_VERSION: &str = "7.0.15";
 
 /// The sections of `INFO` in their order, and those of a sentinel.
 const SENTINEL_SECTIONS: &[&str] = &["server", "clients", "outlive", "sentinel"];

@@ -70,6 +70,10 @@ pub(super) fn find(name: &[u8]) -> Option<&'static LocalCommand> {
         .find(|command| name.eq_ignore_ascii_case(command.name.as_bytes()))
 }
 
+pub(crate) fn is_local_command(name: &[u8]) -> bool {
+    find(name).is_some()
+}
+
 impl LocalCommand {
     pub(super) fn answer(
         &self,

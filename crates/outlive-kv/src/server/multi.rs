@@ -11,7 +11,7 @@ use super::peer::{Face, Peer};
 use super::resp3::Shape;
 use super::shared::Shared;
 use super::transaction::Transaction;
-use crate::commands::{Args, Call, address, unknown};
+use crate::commands::{Args, Call, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 
@@ -33,7 +33,7 @@ pub(super) fn queue(
     }
     let queued = match Call::resolve(words) {
         Ok(call) if call.command.is_ordinary() => {
-            let mut all = address(peer.database, call.command.seed());
+            let mut all = call.command.address(peer.database, peer.resp3);
             // A part of the request would keep the whole read buffer in memory.
             all.extend(words.iter().map(|word| Bytes::copy_from_slice(word)));
             peer.transaction

@@ -20,8 +20,8 @@ fn flushing() {
 fn what_is_not_supported_is_unknown() {
     check(&[
         (
-            "EVAL script 0",
-            "ERR unknown command 'EVAL', with args beginning with: 'script' '0' ",
+            "FCALL script 0",
+            "ERR unknown command 'FCALL', with args beginning with: 'script' '0' ",
         ),
         (
             "SUBSCRIBE channel",

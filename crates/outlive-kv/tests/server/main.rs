@@ -10,6 +10,7 @@ mod password;
 mod protocol;
 #[path = "../redis/mod.rs"]
 mod redis_server;
+mod scripts;
 mod series;
 mod support;
 mod tools;

@@ -59,7 +59,7 @@ fn a_pipeline_in_a_transaction_is_all_or_nothing() {
     let refused = pipe()
         .atomic()
         .incr("n", 1)
-        .cmd("EVAL")
+        .cmd("FCALL")
         .arg("x")
         .arg(0)
         .query::<Value>(&mut redis);

@@ -1,0 +1,174 @@
+//! Lua scripts: `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT`.
+//!
+//! Only the primary runs a script, and the journal has the commands that it called (see
+//! [`Step`]). So a script need not be deterministic, and nothing here is part of the state.
+//!
+//! A script that fails keeps its earlier writes, as in Redis. A script that exceeds a bound
+//! (`budget.rs`) aborts its step, and changes nothing.
+
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::commands::{Args, Call, Command, NO_KEYS, Outcome, is_word, step};
+use crate::error::CommandError;
+use crate::number::integer;
+use crate::reply::Reply;
+use crate::step::Step;
+
+mod bit;
+mod budget;
+mod cache;
+mod calls;
+mod interpreter;
+mod json;
+mod math;
+mod msgpack;
+mod native;
+mod numbers;
+mod pattern;
+mod redis;
+mod replies;
+mod shebang;
+mod strings;
+mod structs;
+#[cfg(test)]
+mod tests;
+
+use cache::{Cache, Digest, Origin};
+use calls::Caller;
+use shebang::Access;
+
+pub(crate) const COMMANDS: &[Command] = &[
+    step("eval", -3, NO_KEYS, eval),
+    step("eval_ro", -3, NO_KEYS, eval),
+    step("evalsha", -3, NO_KEYS, eval),
+    step("evalsha_ro", -3, NO_KEYS, eval),
+    step("script", -2, NO_KEYS, script),
+];
+
+const NO_SCRIPT: CommandError = CommandError::text("NOSCRIPT No matching script. Please use EVAL.");
+
+/// The scripts that this member has received. The first one creates the interpreter.
+#[derive(Clone, Default)]
+pub(crate) struct Scripts(Arc<Shared>);
+
+/// The figures are outside the lock, so that `INFO` does not wait for a script.
+#[derive(Default)]
+struct Shared {
+    cache: Mutex<Cache>,
+    count: AtomicUsize,
+    heap_bytes: AtomicUsize,
+}
+
+impl Scripts {
+    pub(crate) fn count(&self) -> usize {
+        self.0.count.load(Ordering::Relaxed)
+    }
+
+    /// The size of Lua's heap.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes.load(Ordering::Relaxed)
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut Cache) -> T) -> T {
+        // A panic in a script drops the interpreter, and leaves the cache valid.
+        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = work(&mut cache);
+        self.0.count.store(cache.count(), Ordering::Relaxed);
+        self.0.heap_bytes.store(cache.heap_bytes(), Ordering::Relaxed);
+        result
+    }
+}
+
+impl fmt::Debug for Scripts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Scripts({} in {} bytes)", self.count(), self.heap_bytes())
+    }
+}
+
+fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
+    let (name, args, local) = (call.command.name, call.args(), step.local);
+    let keys = usize::try_from(integer(args[1])?)
+        .or(Err(CommandError::text("ERR Number of keys can't be negative")))?;
+    let (keys, arguments) = args[2..]
+        .split_at_checked(keys)
+        .ok_or(CommandError::TooManyKeys)?;
+    local.scripts.with(|cache| {
+        let digest = match name.starts_with("evalsha") {
+            true => Digest::parse(args[0]).ok_or(NO_SCRIPT)?,
+            false => cache.add(args[0], Origin::Eval)?,
+        };
+        let may_write = match (cache.access(&digest).ok_or(NO_SCRIPT)?, name.ends_with("_ro")) {
+            (Access::Writes, true) => {
+                return Err(CommandError::text(
+                    "ERR Can not execute a script with write flag using *_ro command.",
+                ));
+            }
+            (access, is_read_only) => !is_read_only && access != Access::Reads,
+        };
+        let caller = Caller {
+            step,
+            database: call.database,
+            may_write,
+            resp3: call.resp3,
+            keys,
+            arguments,
+        };
+        cache
+            .run(&digest, caller)
+            .inspect_err(|reason| step.abort(reason.clone()))
+    })
+}
+
+fn script(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
+    let subcommand = String::from_utf8_lossy(call.words[1]);
+    step.local.scripts.with(
+        |cache| match (&*subcommand.to_ascii_lowercase(), &call.words[2..]) {
+            ("load", [source]) => cache.add(source, Origin::Load).map(Reply::bulk),
+            ("exists", digests @ [_, ..]) => {
+                let find = |text| cache.access(&Digest::parse(text)?);
+                Ok(Reply::Array(
+                    digests
+                        .iter()
+                        .map(|text| Reply::flag(find(text).is_some()))
+                        .collect(),
+                ))
+            }
+            ("flush", options) => flush(cache, options),
+            // This command has waited for its turn, so any script has ended or been stopped.
+            ("kill", []) => Err(CommandError::text("NOTBUSY No scripts in execution right now.")),
+            ("debug", [mode]) if is_word(mode, "no") => Ok(Reply::OK),
+            ("debug", [_]) => Err(CommandError::text("ERR this server has no debugger for scripts")),
+            ("help", []) => {
+                let forms = [
+                    "SCRIPT LOAD <script>",
+                    "SCRIPT EXISTS <sha1> [<sha1> ...]",
+                    "SCRIPT FLUSH [ASYNC|SYNC]",
+                ];
+                Ok(Reply::Array(forms.map(Reply::Status).into()))
+            }
+            (known @ ("load" | "exists" | "kill" | "debug" | "help"), _) => {
+                Err(CommandError::Arity(format!("script|{known}")))
+            }
+            _ => Err(CommandError::UnknownSubcommand {
+                command: "SCRIPT",
+                subcommand: subcommand.to_string(),
+            }),
+        },
+    )
+}
+
+fn flush(cache: &mut Cache, options: Args<'_>) -> Outcome {
+    match options {
+        [] => {}
+        [mode] if is_word(mode, "sync") || is_word(mode, "async") => {}
+        _ => {
+            return Err(CommandError::text(
+                "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
+            ));
+        }
+    }
+    *cache = Cache::default();
+    Ok(Reply::OK)
+}
