@@ -16,11 +16,13 @@ use crate::value::Kind;
 mod algebra;
 mod bitfield;
 mod bits;
+pub(crate) mod blocking;
 mod call;
 mod hashes;
 mod keys;
 mod lists;
 mod mpop;
+mod pubsub;
 mod released;
 mod sampling;
 mod scan;
@@ -228,6 +230,8 @@ impl Command {
             strings::COMMANDS,
             bits::COMMANDS,
             lists::COMMANDS,
+            blocking::COMMANDS,
+            pubsub::COMMANDS,
             hashes::COMMANDS,
             sets::COMMANDS,
             zsets::COMMANDS,

@@ -93,6 +93,7 @@
 //!
 //! Every buffer and queue is bounded by a constant in the file that has it.
 
+mod channels;
 pub mod client;
 mod commands;
 mod cow;

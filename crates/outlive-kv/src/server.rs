@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::Kv;
+use crate::channels::Channels;
 
 mod answer;
 mod auth;
@@ -40,6 +41,7 @@ mod resp3;
 mod role;
 mod sentinel;
 mod shared;
+mod subscribe;
 mod subscriptions;
 mod tls;
 mod transaction;
@@ -227,7 +229,7 @@ impl Server {
         let others = Others::new(session.clone(), pair.clone(), advertise.clone());
         let max_request_bytes = options.pair.flow.batch_bytes;
         let kv = Kv::default();
-        let watches = kv.watches();
+        let (watches, local) = (kv.watches(), kv.local().clone());
         let member = Member::start_among(Handle::current(), session, options.pair, kv)?;
         let shared = Arc::new(Shared {
             member,
@@ -239,6 +241,8 @@ impl Server {
             password: options.password,
             tls: options.tls,
             watches,
+            local,
+            events: Channels::default(),
             moves: Moves::default(),
             others,
             max_request_bytes,
@@ -247,7 +251,18 @@ impl Server {
         let (stopping, stopped) = watch::channel(false);
         let mut accepting = JoinSet::new();
         let (follower, changes) = (shared.clone(), shared.member.changes());
-        let following = async move { follower.moves.follow(changes, &follower.advertise).await };
+        let following = async move {
+            let announce = |moved: &_| {
+                follower
+                    .events
+                    .address(events::switch(&follower.pair, moved))
+                    .deliver()
+            };
+            follower
+                .moves
+                .follow(changes, &follower.advertise, announce)
+                .await;
+        };
         let mut following = JoinSet::from_iter([following]);
         let mut open = |listener, address, face| {
             let door = Door::new(address, shared.max_clients);

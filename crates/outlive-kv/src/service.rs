@@ -114,6 +114,7 @@ impl Service for Kv {
 
     fn step_down(&mut self) {
         self.local.waiters.dismiss();
+        self.local.channels.dismiss();
     }
 
     /// The members of a pair may be of different releases, which word their replies differently.

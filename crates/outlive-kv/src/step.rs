@@ -9,6 +9,7 @@ use std::collections::{HashSet, VecDeque};
 
 use outlive_pair::{Journalled, Led, Turn};
 
+use crate::channels::Channels;
 use crate::commands::{Call, Command, Handler, Outcome, streams, unknown};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
@@ -32,6 +33,7 @@ const FULL: CommandError = CommandError::text(
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Local {
     pub scripts: Scripts,
+    pub channels: Channels,
     pub waiters: Waiters,
 }
 

@@ -1,25 +1,233 @@
-//! The clients that wait for keys.
+//! The clients that wait in a [blocking command](crate::commands::blocking).
+//!
+//! A wait ends when its entry is removed from the table, which happens once and under the lock. A
+//! step pops only for an entry that it has removed. So a client either times out or leaves, and
+//! takes nothing, or is served, and its connection awaits the commit.
+//!
+//! This table is not part of the replicated state.
 
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+
+use crate::commands::blocking::{Blocking, Family, Plain};
+use crate::commands::{DATABASES, Outcome};
+use crate::error::CommandError;
+use crate::reply::Reply;
 use crate::step::Step;
+use crate::store::View;
 use crate::watches::Name;
 
+/// The table that the service and the connections share.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Waiters {}
+pub(crate) struct Waiters(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// Number of clients in the queues. Lets writes skip the lock if there are none.
+    queued: AtomicUsize,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    last_turn: u64,
+    /// By the client's id.
+    waiters: HashMap<u64, Waiter>,
+    queues: [HashMap<Box<[u8]>, Queue>; DATABASES],
+}
+
+/// The clients that wait for one key, by the type that they expect and by their turn.
+type Queue = BTreeMap<(Family, u64), u64>;
+
+#[derive(Debug)]
+struct Waiter {
+    database: usize,
+    command: Box<Blocking>,
+    /// Its place in the queues. `None` until its first attempt has found nothing.
+    turn: Option<u64>,
+    reply: oneshot::Sender<Reply>,
+}
+
+/// One client's entry in the table. Dropping it cancels the wait.
+pub(crate) struct Wait {
+    client: u64,
+    waiters: Waiters,
+}
 
 impl Waiters {
+    /// Announces a client's command, before its [first attempt](Self::attempt). The receiver fails
+    /// if the wait is cancelled, or if this member stops being primary.
+    pub(crate) fn open(
+        &self,
+        client: u64,
+        database: usize,
+        command: Box<Blocking>,
+    ) -> (Wait, oneshot::Receiver<Reply>) {
+        let (reply, receiver) = oneshot::channel();
+        let waiter = Waiter {
+            database,
+            command,
+            turn: None,
+            reply,
+        };
+        self.lock().waiters.insert(client, waiter);
+        (
+            Wait {
+                client,
+                waiters: self.clone(),
+            },
+            receiver,
+        )
+    }
+
+    /// Carries out the client's command if a key is ready. Otherwise queues the client, unless it
+    /// has gone, and returns `None`.
+    pub(crate) fn attempt(&self, step: &mut Step<'_>, client: u64) -> Option<Outcome> {
+        let mut table = self.lock();
+        let Table {
+            last_turn,
+            waiters,
+            queues,
+        } = &mut *table;
+        let waiter = waiters.get_mut(&client)?;
+        let database = waiter.database;
+        if let Some(plain) = waiter.command.attempt(step.view(database)).transpose() {
+            waiters.remove(&client);
+            drop(table);
+            return Some(plain.and_then(|plain| plain.run(step, database)));
+        }
+        *last_turn += 1;
+        waiter.turn = Some(*last_turn);
+        for key in &waiter.command.keys {
+            let queue = queues[database].entry(key.clone()).or_default();
+            queue.insert((waiter.command.family, *last_turn), client);
+        }
+        self.0.queued.fetch_add(1, Ordering::Relaxed);
+        None
+    }
+
+    /// Serves the clients whose keys the step has written, the longest waiting first.
+    pub(crate) fn serve(&self, step: &mut Step<'_>) {
+        while let Some(name) = step.take_ready() {
+            for family in [Family::List, Family::SortedSet, Family::Stream] {
+                let mut turn = 0;
+                while let Some((waiter, plain)) =
+                    self.take_next(step.view(name.database), &name, family, &mut turn)
+                {
+                    let outcome = plain.and_then(|plain| plain.run(step, name.database));
+                    let reply = outcome.unwrap_or_else(Reply::from);
+                    // If the connection breaks meanwhile, this reply is lost like any other.
+                    step.after_commit(move || drop(waiter.reply.send(reply)));
+                }
+            }
+        }
+    }
+
+    /// Removes the first client from `turn` on that the key can serve, and advances `turn` to it.
+    fn take_next(
+        &self,
+        view: View<'_>,
+        name: &Name,
+        family: Family,
+        turn: &mut u64,
+    ) -> Option<(Waiter, Result<Plain, CommandError>)> {
+        let mut table = self.lock();
+        let queue = table.queues[name.database].get(&name.key)?;
+        // Readers of a stream await different entries. Others get nothing if the first does not.
+        let asked = if family == Family::Stream { usize::MAX } else { 1 };
+        let mut queue = queue.range((family, *turn)..=(family, u64::MAX)).take(asked);
+        let (client, plain) = queue.find_map(|(&(_, its_turn), client)| {
+            *turn = its_turn;
+            let command = &table.waiters.get(client)?.command;
+            Some((*client, command.wake(view, &name.key).transpose()?))
+        })?;
+        Some((self.remove(&mut table, client)?, plain))
+    }
+
+    /// Ends a queued client's wait with this reply. Returns whether it was queued.
+    pub(crate) fn release(&self, client: u64, reply: Reply) -> bool {
+        let mut table = self.lock();
+        table.is_queued(client)
+            && self
+                .remove(&mut table, client)
+                .is_some_and(|waiter| waiter.reply.send(reply).is_ok())
+    }
+
+    /// Ends a client's wait without a reply. Returns false if it has ended already.
+    pub(crate) fn cancel(&self, client: u64) -> bool {
+        self.remove(&mut self.lock(), client).is_some()
+    }
+
+    /// Cancels every wait, because this member is no longer primary.
+    pub(crate) fn dismiss(&self) {
+        let mut table = self.lock();
+        *table = Table::default();
+        self.0.queued.store(0, Ordering::Relaxed);
+    }
+
+    /// Number of queued clients.
+    pub(crate) fn len(&self) -> usize {
+        self.0.queued.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
-        true
+        self.len() == 0
     }
 
-    pub(crate) fn awaits(&self, _database: usize, _key: &[u8]) -> bool {
-        false
+    pub(crate) fn is_queued(&self, client: u64) -> bool {
+        self.lock().is_queued(client)
     }
 
+    /// Whether a client waits for this key.
+    pub(crate) fn awaits(&self, database: usize, key: &[u8]) -> bool {
+        self.lock().queues[database].contains_key(key)
+    }
+
+    /// Every key that a client waits for.
     pub(crate) fn all(&self) -> Vec<Name> {
-        vec![]
+        let table = self.lock();
+        let databases = table.queues.iter().enumerate();
+        databases
+            .flat_map(|(database, queues)| queues.keys().map(move |key| Name::new(database, key)))
+            .collect()
     }
 
-    pub(crate) fn serve(&self, _step: &mut Step<'_>) {}
+    fn remove(&self, table: &mut Table, client: u64) -> Option<Waiter> {
+        let waiter = table.waiters.remove(&client)?;
+        if let Some(turn) = waiter.turn {
+            let queues = &mut table.queues[waiter.database];
+            for key in &waiter.command.keys {
+                if let Some(queue) = queues.get_mut(key) {
+                    queue.remove(&(waiter.command.family, turn));
+                    if queue.is_empty() {
+                        queues.remove(key);
+                    }
+                }
+            }
+            self.0.queued.fetch_sub(1, Ordering::Relaxed);
+        }
+        Some(waiter)
+    }
 
-    pub(crate) fn dismiss(&self) {}
+    /// Ignores lock poisoning: the store is read only while the table is consistent.
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    fn is_queued(&self, client: u64) -> bool {
+        self.waiters
+            .get(&client)
+            .is_some_and(|waiter| waiter.turn.is_some())
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.waiters.cancel(self.client);
+    }
 }

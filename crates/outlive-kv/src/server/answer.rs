@@ -2,7 +2,11 @@
 
 use bytes::Bytes;
 
+use super::failure;
+use super::peer::Standing;
+use super::replies::Doubt;
 use super::transaction::Exec;
+use crate::commands::blocking::Blocking;
 use crate::reply::Reply;
 
 /// What the connection has to do for a command.
@@ -17,7 +21,9 @@ pub(super) enum Answer {
     /// one.
     Dismiss,
     /// Pass this request to the pair.
-    Send(outlive_pair::Request),
+    Send(outlive_pair::Request, Doubt),
+    /// Wait until this command is served.
+    Block(Box<Blocking>),
     /// Pass this series of so many reads to the pair.
     Series(outlive_pair::Request, u32),
     /// Pass this transaction to the pair.
@@ -30,4 +36,14 @@ pub(super) enum Answer {
     Info(Vec<String>),
     /// Answer this `SENTINEL` command.
     Sentinel(Vec<Bytes>),
+}
+
+impl Answer {
+    /// The answer of a member that does not serve.
+    pub(super) fn refusal(standing: &Standing, error: outlive_pair::CallError) -> Self {
+        match standing.is_ended_by(&error) {
+            true => Self::Dismiss,
+            false => Self::Now(failure::reply(error)),
+        }
+    }
 }

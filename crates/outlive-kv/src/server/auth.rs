@@ -12,7 +12,7 @@ use crate::error::CommandError;
 use crate::reply::Reply;
 
 /// The only user, as in a Redis without access lists.
-const USER: &[u8] = b"default";
+pub(super) const USER: &[u8] = b"default";
 
 /// Checks a user's password. Without a configured one, the user may give any.
 pub(super) fn authenticate(

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 
 use super::peer::{Face, Peer};
 use crate::error::CommandError;
+use crate::waiters::Waiters;
 
 /// The table of all connections.
 #[derive(Default)]
@@ -26,11 +28,50 @@ struct Connected {
     name: Bytes,
     library: Bytes,
     library_version: Bytes,
+    handle: Handle,
+}
+
+/// What a connection shares with the table, so that its commands need not lock the whole.
+#[derive(Clone, Default)]
+pub(super) struct Handle {
+    /// Ends the connection at once, whatever it waits for.
+    pub(super) kill: Arc<Notify>,
+    activity: Arc<Mutex<Activity>>,
+}
+
+/// The state of a connection after its latest command: see [`Peer`].
+#[derive(Clone, Copy, Default)]
+pub(super) struct Activity {
+    pub(super) at: Option<Instant>,
+    pub(super) command: Option<&'static str>,
+    pub(super) database: usize,
+    pub(super) resp3: bool,
+    pub(super) subscribed: [usize; 2],
+    pub(super) queued: Option<usize>,
+}
+
+/// A condition that selects clients.
+pub(super) enum Filter<'a> {
+    Id(u64),
+    Except(u64),
+    Address(&'a [u8]),
+    LocalAddress(&'a [u8]),
+    IsSubscriber(bool),
+    /// A link of Redis's replication, which no client is.
+    Replication,
+}
+
+impl Handle {
+    /// Ignores lock poisoning: the value is only ever replaced whole.
+    pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Clients {
     pub(super) fn enter(&self, address: SocketAddr, local_address: SocketAddr, face: Face) -> Peer {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
+        let handle = Handle::default();
         let connected = Connected {
             address,
             local_address,
@@ -38,9 +79,10 @@ impl Clients {
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
+            handle: handle.clone(),
         };
         self.lock().insert(id, connected);
-        Peer::new(id, face)
+        Peer::new(id, face, handle)
     }
 
     pub(super) fn leave(&self, id: u64) {
@@ -77,22 +119,36 @@ impl Clients {
         Ok(())
     }
 
-    /// The line of one client, as in [`describe_all`](Self::describe_all).
-    pub(super) fn describe(&self, id: u64) -> String {
+    /// A line for each client that passes all filters, as `CLIENT LIST` has them.
+    pub(super) fn describe(&self, filters: &[Filter<'_>], waiters: &Waiters) -> String {
+        let ids = match filters {
+            [Filter::Id(id)] => *id..=*id,
+            _ => 0..=u64::MAX,
+        };
         let mut text = String::new();
-        if let Some(client) = self.lock().get(&id) {
-            client.describe(id, &mut text);
+        for (id, client) in self.lock().range(ids) {
+            if client.passes(*id, filters) {
+                client.describe(*id, waiters.is_queued(*id), &mut text);
+            }
         }
         text
     }
 
-    /// A line for each client, as `CLIENT LIST` has them.
-    pub(super) fn describe_all(&self) -> String {
-        let mut text = String::new();
-        for (id, client) in self.lock().iter() {
-            client.describe(*id, &mut text);
-        }
-        text
+    /// Disconnects the clients that pass all filters, and returns their ids. The `caller` has to end
+    /// its own connection, after its reply.
+    pub(super) fn kill(&self, filters: &[Filter<'_>], caller: u64, waiters: &Waiters) -> Vec<u64> {
+        let mut killed = Vec::new();
+        self.lock().retain(|&id, client| {
+            let passes = client.passes(id, filters);
+            if passes && id != caller {
+                // Its connection may notice only after the caller's next push.
+                waiters.cancel(id);
+                client.handle.kill.notify_one();
+            }
+            killed.extend(passes.then_some(id));
+            !passes
+        });
+        killed
     }
 
     fn change(&self, id: u64, change: impl FnOnce(&mut Connected)) {
@@ -109,15 +165,44 @@ impl Clients {
 }
 
 impl Connected {
-    fn describe(&self, id: u64, text: &mut String) {
+    fn passes(&self, id: u64, filters: &[Filter<'_>]) -> bool {
+        filters.iter().all(|filter| match *filter {
+            Filter::Id(wanted) => id == wanted,
+            Filter::Except(spared) => id != spared,
+            Filter::Address(text) => self.address.to_string().as_bytes() == text,
+            Filter::LocalAddress(text) => self.local_address.to_string().as_bytes() == text,
+            Filter::IsSubscriber(wanted) => (self.handle.activity().subscribed != [0, 0]) == wanted,
+            Filter::Replication => false,
+        })
+    }
+
+    fn describe(&self, id: u64, is_blocked: bool, text: &mut String) {
+        let activity = *self.handle.activity();
+        let [channels, patterns] = activity.subscribed;
+        let flags = [
+            (channels + patterns > 0, 'P'),
+            (activity.queued.is_some(), 'x'),
+            (is_blocked, 'b'),
+        ];
+        let flags: String = flags
+            .iter()
+            .filter_map(|(is_set, flag)| is_set.then_some(flag))
+            .collect();
         let lossy = String::from_utf8_lossy;
         let _ = writeln!(
             text,
-            "id={id} addr={} laddr={} name={} age={} db=0 user=default resp=2 lib-name={} lib-ver={}",
+            "id={id} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} \
+             multi={} cmd={} user=default resp={} lib-name={} lib-ver={}",
             self.address,
             self.local_address,
             lossy(&self.name),
             self.since.elapsed().as_secs(),
+            activity.at.unwrap_or(self.since).elapsed().as_secs(),
+            if flags.is_empty() { "N" } else { &flags },
+            activity.database,
+            activity.queued.map_or(-1, usize::cast_signed),
+            activity.command.unwrap_or("NULL"),
+            if activity.resp3 { 3 } else { 2 },
             lossy(&self.library),
             lossy(&self.library_version),
         );

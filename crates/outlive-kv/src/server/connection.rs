@@ -23,18 +23,22 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::answer::Answer;
-use super::moves::Move;
 use super::peer::{Face, Peer};
-use super::replies::{self, Owed};
+use super::replies::{self, Doubt, Owed, Unanswered};
 use super::resp3::Shape;
 use super::shared::Shared;
 use super::tls::{self, Input};
-use super::{auth, backpressure, events, failure, info, local, multi, pipeline, role, sentinel};
-use crate::commands::{Call, unknown};
+use super::{auth, backpressure, failure, info, local, multi, pipeline, role, sentinel, subscribe};
+use crate::channels::Mail;
+use crate::commands::blocking::Blocking;
+use crate::commands::{Call, Handler, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::request::{Framer, encode, words};
 use crate::series::MAX_READS;
+
+mod blocked;
+mod messages;
 
 /// Commands of one client in progress. A deeper pipeline gains nothing: commands already share
 /// commits at a much smaller depth. Each command may hold a large reply that the client does not
@@ -76,6 +80,7 @@ pub(super) async fn run(
     let writing = tokio::spawn(replies::write(output, owed, shared.clone()));
     let mut peer = shared.clients.enter(address, local_address, face);
     peer.standing.was_served = role::is_primary(&shared.role());
+    let (id, kill) = (peer.id, peer.handle.kill.clone());
     let mut reader = Reader {
         input,
         owe,
@@ -83,20 +88,28 @@ pub(super) async fn run(
         peer,
         stopped: stopped.clone(),
         dismissals: shared.moves.dismissals(),
-        moves: shared.moves.subscribe(),
+        is_leaving: false,
         shared: shared.clone(),
     };
-    if let Err(error) = reader.run().await {
-        tracing::debug!(client = %address, %error, "connection lost");
-        if error.kind() == io::ErrorKind::TimedOut {
-            writing.abort();
+    // The reader's end closes the queue of replies. The writer sends the remaining ones, then closes
+    // the connection.
+    let reading = tokio::spawn(async move { reader.run().await });
+    let tasks = [reading.abort_handle(), writing.abort_handle()];
+    let served = async {
+        if let Ok(Err(error)) = reading.await {
+            tracing::debug!(client = %address, %error, "connection lost");
+            if error.kind() == io::ErrorKind::TimedOut {
+                writing.abort();
+            }
         }
+        let _ = writing.await;
+    };
+    // This task sleeps meanwhile, so no command pays for the check.
+    tokio::select! {
+        () = served => {}
+        () = kill.notified() => tasks.iter().for_each(|task| task.abort()),
     }
-    shared.clients.leave(reader.peer.id);
-    // This closes the queue of replies. The writer sends the remaining ones, then closes the
-    // connection.
-    drop(reader);
-    let _ = writing.await;
+    shared.clients.leave(id);
     // Keep `stopped` until here: the server waits until every connection has dropped its receiver.
     drop(stopped);
 }
@@ -110,15 +123,16 @@ struct Reader {
     shared: Arc<Shared>,
     stopped: watch::Receiver<bool>,
     dismissals: watch::Receiver<()>,
-    moves: watch::Receiver<Option<Move>>,
+    /// The connection ends after the commands that have arrived.
+    is_leaving: bool,
 }
 
 /// What an idle connection waits for.
 enum Next {
     /// This many bytes from the client; none if it has disconnected.
     Read(usize),
-    /// The primary has moved, which the client wants to know.
-    Moved,
+    /// The first of a subscriber's mail.
+    Mail(Option<Mail>),
     /// The server stops, or is not the primary any more.
     Leave,
 }
@@ -126,12 +140,15 @@ enum Next {
 impl Reader {
     async fn run(&mut self) -> io::Result<()> {
         let (mut framer, mut buffer) = (Framer::default(), BytesMut::new());
-        let mut is_leaving = false;
         let owe = self.owe.clone();
         loop {
             loop {
                 match framer.next(&mut buffer) {
                     Ok(Some(request)) => {
+                        if self.peer.subscriptions.is_some() {
+                            // What was published before a command comes before its reply.
+                            self.forward(None, &mut buffer).await?;
+                        }
                         self.await_room(&mut buffer).await?;
                         // Take a place in the queue first. Once a command is passed on, its reply
                         // must be sent even if the queue is closed meanwhile.
@@ -139,6 +156,9 @@ impl Reader {
                             return Ok(());
                         };
                         let (owed, goes_on) = self.carry_out(request, &mut buffer).await;
+                        if buffer.is_empty() {
+                            self.peer.show();
+                        }
                         place.send(owed);
                         if !goes_on {
                             return Ok(());
@@ -159,21 +179,18 @@ impl Reader {
                     }
                 }
             }
-            if is_leaving {
-                return Ok(());
+            if self.is_leaving {
+                return self.forward(None, &mut buffer).await;
             }
-            // The buffer grows with the bytes that arrive, not with the length that the client
-            // announces.
-            buffer.reserve(READ_BYTES / 4);
             match self.next(&mut buffer).await? {
                 Next::Read(0) => return Ok(()),
                 Next::Read(_) => {}
-                Next::Moved => self.tell_of_move().await,
+                Next::Mail(mail) => self.forward(mail, &mut buffer).await?,
                 Next::Leave => {
                     // Answer what has already arrived. A client that gets no reply could not know
                     // whether its command was executed.
                     read_now(&mut self.input, &mut buffer).await;
-                    is_leaving = true;
+                    self.is_leaving = true;
                 }
             }
         }
@@ -202,28 +219,20 @@ impl Reader {
     }
 
     async fn next(&mut self, buffer: &mut BytesMut) -> io::Result<Next> {
-        let is_subscriber = !self.peer.subscriptions.is_empty();
-        let follows_primary = self.peer.face == Face::Member && !is_subscriber;
+        let subscriptions = self.peer.subscriptions.as_mut();
+        let follows_primary =
+            self.peer.face == Face::Member && subscriptions.as_ref().is_none_or(|it| it.needs_primary());
+        let is_subscriber = subscriptions.is_some();
+        // The buffer grows with the bytes that arrive, not with the length that the client
+        // announces.
+        buffer.reserve(READ_BYTES / 4);
         let mut input = (&mut self.input).take(READ_BYTES as u64);
         tokio::select! {
             read = input.read_buf(buffer) => read.map(Next::Read),
             _ = self.stopped.wait_for(|stopped| *stopped) => Ok(Next::Leave),
             _ = self.dismissals.changed(), if follows_primary => Ok(Next::Leave),
-            _ = self.moves.changed(), if is_subscriber => Ok(Next::Moved),
+            mail = async { subscriptions?.inbox.recv().await }, if is_subscriber => Ok(Next::Mail(mail)),
         }
-    }
-
-    async fn tell_of_move(&mut self) {
-        let moved = self.moves.borrow_and_update().clone();
-        let messages = moved.map(|moved| self.peer.subscriptions.messages(&self.shared.pair, &moved));
-        let messages = Owed::Now(replies::joined(messages.unwrap_or_default()));
-        let shaped = if self.peer.resp3 {
-            messages.in_resp3(Shape::Push)
-        } else {
-            messages
-        };
-        // If the client has disconnected, the next read says so.
-        let _ = self.owe.send(shaped).await;
     }
 
     /// Executes one command, and with a read those that follow it in `buffer`. Returns the reply,
@@ -235,11 +244,8 @@ impl Reader {
             Ok(Answer::Exec(exec)) => exec.shape.clone(),
             _ => words(&request).map_or(Shape::Plain, |words| Shape::of(&words)),
         });
-        let goes_on = !matches!(answer, Ok(Answer::Close(_)));
-        let owed = match answer {
-            Ok(answer) => self.owe_for(answer).await,
-            Err(error) => Owed::Now(Reply::from(error).encode()),
-        };
+        let answer = answer.unwrap_or_else(|error| Answer::Now(error.into()));
+        let (owed, goes_on) = self.owe_for(answer, buffer).await;
         let owed = match shape {
             Some(shape) => owed.in_resp3(shape),
             None => owed,
@@ -247,31 +253,38 @@ impl Reader {
         (owed, goes_on)
     }
 
-    async fn owe_for(&mut self, answer: Answer) -> Owed {
-        let reply = match answer {
-            Answer::Now(reply) | Answer::Close(reply) => reply,
-            Answer::Messages(messages) => return Owed::Now(replies::joined(messages)),
-            Answer::Dismiss => return Owed::Refused(1),
-            Answer::Send(request) => return self.send(request, 1, ()).await,
+    async fn owe_for(&mut self, answer: Answer, buffer: &mut BytesMut) -> (Owed, bool) {
+        let now = |reply: Reply| Owed::Now(reply.encode());
+        let owed = match answer {
+            Answer::Now(reply) => now(reply),
+            Answer::Close(reply) => return (now(reply), false),
+            // Boxed, because its future would make that of every command larger.
+            Answer::Block(command) => return Box::pin(self.block(command, buffer)).await,
+            Answer::Messages(messages) => Owed::Now(replies::joined(messages)),
+            Answer::Dismiss => Owed::Refused(1),
+            Answer::Send(request, doubt) => self.send(request, 1, doubt, ()).await,
             Answer::Series(request, reads) => {
                 let permits = self.in_series.clone().acquire_many_owned(reads).await;
-                return self.send(request, reads as usize, permits).await;
+                self.send(request, reads as usize, Doubt::Tell, permits).await
             }
-            Answer::Exec(exec) => return self.send(Request::plain(exec.request), 1, exec.watch).await,
-            Answer::Watch(keys) => return self.watch(keys).await,
+            Answer::Exec(exec) => {
+                self.send(Request::plain(exec.request), 1, Doubt::Tell, exec.watch)
+                    .await
+            }
+            Answer::Watch(keys) => self.watch(keys).await,
             Answer::OpenSession => match self.shared.member.open_session().await {
                 Ok(id) => {
                     self.peer.session = Some(id);
-                    Reply::bulk(id.to_string())
+                    now(Reply::bulk(id.to_string()))
                 }
-                Err(error) => failure::reply(error),
+                Err(error) => now(failure::reply(error)),
             },
-            Answer::Info(sections) => info::reply(&self.shared, self.peer.face, &sections).await,
-            Answer::Sentinel(words) => sentinel::reply(&self.shared, &words)
+            Answer::Info(sections) => now(info::reply(&self.shared, self.peer.face, &sections).await),
+            Answer::Sentinel(words) => now(sentinel::reply(&self.shared, &words)
                 .await
-                .unwrap_or_else(Reply::from),
+                .unwrap_or_else(Reply::from)),
         };
-        Owed::Now(reply.encode())
+        (owed, true)
     }
 
     fn answer(&mut self, request: &Bytes, buffer: &mut BytesMut) -> Result<Answer, CommandError> {
@@ -282,20 +295,30 @@ impl Reader {
         if !auth::admits(&self.shared, &self.peer, &words) {
             return Err(CommandError::NoAuthentication);
         }
-        events::admits(&self.peer, words[0])?;
+        subscribe::admits(&self.peer, words[0])?;
         let local = local::find(words[0]);
         if self.peer.transaction.is_open() && !local.is_some_and(|command| command.is_immediate) {
             return multi::queue(&self.shared, &mut self.peer, &words, local.is_some());
         }
         if let Some(command) = local {
+            self.peer.command = Some(command.name);
             return command.answer(&self.shared, &mut self.peer, &words);
         }
         if self.peer.face == Face::Sentinel {
             return Err(unknown(words[0], &words[1..]));
         }
-        let command = Call::resolve(&words)?.command;
+        let call = Call::resolve(&words)?;
+        let command = call.command;
         if command.is_internal() {
             return Err(unknown(words[0], &words[1..]));
+        }
+        self.peer.command = Some(command.name);
+        // The pair refuses a longer request, and honours a prefix such as `outlive.in`.
+        if request.len() <= self.shared.max_request_bytes
+            && call.words.len() == words.len()
+            && let Some(blocking) = Blocking::parse(&call)?
+        {
+            return Ok(Answer::Block(blocking));
         }
         if command.is_plain_read()
             && let Some(series) = pipeline::take_series(&self.shared, &self.peer, (request, &words), buffer)
@@ -303,11 +326,15 @@ impl Reader {
             return Ok(series);
         }
         let mut addressed = command.address(self.peer.database, self.peer.resp3);
+        let doubt = match command.handler {
+            Handler::Step(_) => Doubt::Disconnect,
+            _ => Doubt::Tell,
+        };
         if addressed.is_empty() {
-            return Ok(Answer::Send(Request::plain(&request[..])));
+            return Ok(Answer::Send(Request::plain(&request[..]), doubt));
         }
         addressed.extend(words.iter().map(|word| request.slice_ref(word)));
-        Ok(Answer::Send(Request::plain(encode(&addressed))))
+        Ok(Answer::Send(Request::plain(encode(&addressed)), doubt))
     }
 
     /// Begins to watch keys. Later commands wait until the primary reports their changes.
@@ -327,10 +354,17 @@ impl Reader {
     }
 
     /// Passes a request with so many commands to the pair, and keeps `held` until it is answered.
-    async fn send(&mut self, request: Request, commands: usize, held: impl Send + 'static) -> Owed {
+    async fn send(
+        &mut self,
+        request: Request,
+        commands: usize,
+        doubt: Doubt,
+        held: impl Send + 'static,
+    ) -> Owed {
         let reply = match self.shared.member.send(request).await {
             Ok(reply) => reply,
             Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused(commands),
+            Err(error) if doubt.hides(&error) => return Owed::Refused(commands),
             Err(error) => return Owed::Now(failure::bytes(Err(error), commands)),
         };
         self.shared
@@ -342,8 +376,9 @@ impl Reader {
             let outcome = reply.await;
             drop(held);
             match outcome {
-                Err(error) if standing.is_ended_by(&error) => None,
-                outcome => Some(failure::bytes(outcome, commands)),
+                Err(error) if standing.is_ended_by(&error) => Err(Unanswered::Refused),
+                Err(error) if doubt.hides(&error) => Err(Unanswered::Unknown),
+                outcome => Ok(failure::bytes(outcome, commands)),
             }
         };
         Owed::Later(commands, Box::pin(later))

@@ -2,7 +2,7 @@
 
 use super::answer::Answer;
 use super::peer::{Face, Peer};
-use super::{Shared, auth, client, command, events, info, multi, numbered, role, sentinel};
+use super::{Shared, auth, client, command, info, multi, numbered, role, sentinel, subscribe};
 use crate::commands::{Args, DATABASES, check_arity};
 use crate::error::CommandError;
 use crate::glob;
@@ -34,10 +34,10 @@ pub(super) const LOCAL_COMMANDS: &[LocalCommand] = &[
     immediate("discard", 1, multi::discard),
     immediate("watch", -2, multi::watch),
     local("unwatch", 1, multi::unwatch),
-    local("subscribe", -2, events::subscribe),
-    local("psubscribe", -2, events::psubscribe),
-    local("unsubscribe", -1, events::unsubscribe),
-    local("punsubscribe", -1, events::punsubscribe),
+    local("subscribe", -2, subscribe::subscribe),
+    local("psubscribe", -2, subscribe::psubscribe),
+    local("unsubscribe", -1, subscribe::unsubscribe),
+    local("punsubscribe", -1, subscribe::punsubscribe),
     local("client", -2, client::client),
     local("command", -1, list_commands),
     local("config", -2, config),
@@ -97,7 +97,7 @@ fn ping(_: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandEr
     match args {
         [_, _, ..] => Err(CommandError::Arity("ping".into())),
         // Between messages, the reply looks like one.
-        _ if !peer.resp3 && !peer.subscriptions.is_empty() => now(Reply::bulks([
+        _ if !peer.resp3 && peer.subscriptions.is_some() => now(Reply::bulks([
             &b"pong"[..],
             args.first().copied().unwrap_or_default(),
         ])),

@@ -27,7 +27,6 @@ pub(super) struct Move {
 
 /// What connections can wait for.
 pub(super) struct Moves {
-    last: watch::Sender<Option<Move>>,
     /// Changes when clients have to look for the primary again.
     dismissals: watch::Sender<()>,
 }
@@ -35,25 +34,24 @@ pub(super) struct Moves {
 impl Default for Moves {
     fn default() -> Self {
         Self {
-            last: watch::Sender::new(None),
             dismissals: watch::Sender::new(()),
         }
     }
 }
 
 impl Moves {
-    /// The moves from now on. If several follow each other quickly, only the last one is seen.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Option<Move>> {
-        self.last.subscribe()
-    }
-
     /// Changes when this member's clients have to look for the primary again.
     pub(super) fn dismissals(&self) -> watch::Receiver<()> {
         self.dismissals.subscribe()
     }
 
-    /// Follows the member's role until it ends.
-    pub(super) async fn follow(&self, mut changes: watch::Receiver<RoleView>, advertise: &str) {
+    /// Follows the member's role until it ends, and calls `announce` for each move.
+    pub(super) async fn follow(
+        &self,
+        mut changes: watch::Receiver<RoleView>,
+        advertise: &str,
+        announce: impl Fn(&Move),
+    ) {
         let mut history = History::default();
         let mut deadline = None;
         loop {
@@ -63,7 +61,7 @@ impl Moves {
                 deadline = Some(Instant::now() + PATIENCE);
             }
             if let Some(to_another) = seen.moved {
-                self.last.send_replace(Some(to_another));
+                announce(&to_another);
             }
             if history.is_primary {
                 deadline = None;

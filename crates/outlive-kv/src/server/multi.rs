@@ -6,7 +6,6 @@
 use bytes::Bytes;
 
 use super::answer::Answer;
-use super::failure;
 use super::peer::{Face, Peer};
 use super::resp3::Shape;
 use super::shared::Shared;
@@ -26,10 +25,7 @@ pub(super) fn queue(
     if let Some(error) = shared.member.refusal() {
         // If this member is soon primary again, `EXEC` must not carry out the later commands alone.
         peer.transaction.refuse();
-        return Ok(match peer.standing.is_ended_by(&error) {
-            true => Answer::Dismiss,
-            false => Answer::Now(failure::reply(error)),
-        });
+        return Ok(Answer::refusal(&peer.standing, error));
     }
     let queued = match Call::resolve(words) {
         Ok(call) if call.command.is_ordinary() => {

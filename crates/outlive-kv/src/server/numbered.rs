@@ -14,6 +14,7 @@ use outlive_pair::{Request, SessionId};
 
 use super::answer::Answer;
 use super::peer::{Face, Peer};
+use super::replies::Doubt;
 use super::{Shared, info};
 use crate::commands::{Args, Call, address, check_arity, unknown};
 use crate::error::CommandError;
@@ -48,7 +49,10 @@ pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Resul
             let mut body = address(peer.database, None);
             body.extend(rest[1..].iter().map(|word| Bytes::copy_from_slice(word)));
             let body = request::encode(&body);
-            Ok(Answer::Send(Request::numbered(session, number, &body[..])))
+            Ok(Answer::Send(
+                Request::numbered(session, number, &body[..]),
+                Doubt::Tell,
+            ))
         }
         (b"status", []) => {
             let fields = info::status(shared).into_iter();

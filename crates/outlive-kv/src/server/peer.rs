@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use outlive_pair::{CallError, SessionId};
 
+use super::clients::{Activity, Handle};
 use super::subscriptions::Subscriptions;
 use super::transaction::Transaction;
+use crate::channels::Kind;
 
 /// The role that a connection sees, which depends on the address that the client chose.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,14 +32,18 @@ pub(super) struct Peer {
     /// The database that it has selected.
     pub(super) database: usize,
     pub(super) transaction: Transaction,
-    pub(super) subscriptions: Subscriptions,
+    /// `None` while there are none.
+    pub(super) subscriptions: Option<Subscriptions>,
+    /// The name of its latest command.
+    pub(super) command: Option<&'static str>,
+    pub(super) handle: Handle,
     pub(super) standing: Standing,
     /// Whether it has given the password, if there is one.
     pub(super) is_authenticated: bool,
 }
 
 impl Peer {
-    pub(super) fn new(id: u64, face: Face) -> Self {
+    pub(super) fn new(id: u64, face: Face, handle: Handle) -> Self {
         Self {
             id,
             face,
@@ -44,10 +51,30 @@ impl Peer {
             resp3: false,
             database: 0,
             transaction: Transaction::default(),
-            subscriptions: Subscriptions::default(),
+            subscriptions: None,
+            command: None,
+            handle,
             standing: Standing::default(),
             is_authenticated: false,
         }
+    }
+
+    /// The numbers of its channels and of its patterns.
+    pub(super) fn subscribed(&self) -> [usize; 2] {
+        let subscriptions = self.subscriptions.as_ref();
+        [Kind::Channel, Kind::Pattern].map(|kind| subscriptions.map_or(0, |it| it.of(kind).len()))
+    }
+
+    /// Brings up to date what `CLIENT LIST` shows of this connection.
+    pub(super) fn show(&self) {
+        *self.handle.activity() = Activity {
+            at: Some(Instant::now()),
+            command: self.command,
+            database: self.database,
+            resp3: self.resp3,
+            subscribed: self.subscribed(),
+            queued: self.transaction.queued(),
+        };
     }
 
     /// Forgets everything that the client has set (`RESET`). The commands in progress keep their
@@ -55,7 +82,7 @@ impl Peer {
     pub(super) fn reset(&mut self) {
         *self = Self {
             standing: std::mem::take(&mut self.standing),
-            ..Self::new(self.id, self.face)
+            ..Self::new(self.id, self.face, self.handle.clone())
         };
     }
 }

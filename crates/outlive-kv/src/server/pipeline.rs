@@ -46,6 +46,7 @@ pub(super) fn take_series(
 }
 
 fn is_read(words: Args<'_>) -> bool {
+    let never_waits = |command: &Command| command.is_plain_read() && command.name != "xread";
     series::key_of_get(words).is_some()
-        || Command::resolve(words).is_ok_and(Command::is_plain_read) && local::find(words[0]).is_none()
+        || Command::resolve(words).is_ok_and(never_waits) && local::find(words[0]).is_none()
 }

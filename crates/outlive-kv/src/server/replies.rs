@@ -17,16 +17,48 @@ use super::{Shared, failure};
 use crate::reply::Reply;
 
 /// Replies are sent once this many bytes are buffered, or earlier if the next reply is not ready.
-const WRITE_BYTES: usize = 64 << 10;
+pub(super) const WRITE_BYTES: usize = 64 << 10;
 
 /// A reply that the client is still to receive.
 pub(super) enum Owed {
     Now(Bytes),
-    /// The replies to so many commands. `None` is as [`Refused`](Self::Refused).
-    Later(usize, Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>),
+    /// The replies to so many commands.
+    Later(
+        usize,
+        Pin<Box<dyn Future<Output = Result<Bytes, Unanswered>> + Send>>,
+    ),
     /// This member is no longer primary and has not carried out so many commands. The connection
     /// ends without a reply, because many clients then send them again to the new primary.
     Refused(usize),
+}
+
+/// Why a command gets no reply.
+pub(super) enum Unanswered {
+    /// As [`Owed::Refused`].
+    Refused,
+    /// It may have been carried out. The connection ends here, as if this member had died.
+    Unknown,
+}
+
+/// What a client sees if this member stops serving while its command is in progress.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Doubt {
+    /// An error reply.
+    Tell,
+    /// The end of the connection. After an error reply to a script, libraries fall back to commands
+    /// that are not atomic. After one to a blocking command, workers exit.
+    Disconnect,
+}
+
+impl Doubt {
+    /// Whether the connection ends in place of this error.
+    pub(super) fn hides(self, error: &CallError) -> bool {
+        self == Self::Disconnect
+            && matches!(
+                error,
+                CallError::OutcomeUnknown { .. } | CallError::Stopped { .. }
+            )
+    }
 }
 
 impl Owed {
@@ -63,7 +95,7 @@ pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Owed>, shared
     let _ = output.shutdown().await;
 }
 
-/// Returns whether a command was refused.
+/// Returns whether a command was left without a reply.
 ///
 /// A client may send all commands without a reply again. So if one after a refused command has a
 /// reply, perhaps that its outcome is unknown, the client must get it. The refused ones before it
@@ -77,8 +109,8 @@ async fn send_all(
     let (mut is_ending, mut unanswered) = (false, 0);
     while let Some(next) = owed.recv().await {
         let (commands, reply) = match next {
-            Owed::Now(bytes) => (1, Some(bytes)),
-            Owed::Refused(commands) => (commands, None),
+            Owed::Now(bytes) => (1, Ok(bytes)),
+            Owed::Refused(commands) => (commands, Err(Unanswered::Refused)),
             Owed::Later(commands, mut reply) => {
                 match poll_fn(|context| Poll::Ready(reply.as_mut().poll(context))).await {
                     Poll::Ready(bytes) => (commands, bytes),
@@ -89,7 +121,12 @@ async fn send_all(
                 }
             }
         };
-        if let Some(reply) = reply {
+        if let Err(Unanswered::Unknown) = reply {
+            owed.close();
+            send(output, &mut gathered).await?;
+            return Ok(true);
+        }
+        if let Ok(reply) = reply {
             (0..mem::take(&mut unanswered)).for_each(|_| gathered.extend_from_slice(&refusal()));
             if gathered.is_empty() && owed.is_empty() {
                 // A single reply needs no copy.
@@ -147,9 +184,21 @@ mod tests {
 
     #[tokio::test]
     async fn each_read_of_a_refused_series_gets_a_refusal_before_a_later_reply() {
-        let series = Owed::Later(2, Box::pin(async { None })).in_resp3(Shape::Plain);
+        let series = Owed::Later(2, Box::pin(async { Err(Unanswered::Refused) })).in_resp3(Shape::Plain);
         let all = vec![series, Owed::Refused(3), Owed::Now(Bytes::from_static(b"OK"))];
         assert_eq!(sent(all).await, "refused ".repeat(5) + "OK");
+    }
+
+    #[tokio::test]
+    async fn no_reply_follows_a_script_whose_outcome_is_unknown() {
+        let script = Owed::Later(1, Box::pin(async { Err(Unanswered::Unknown) }));
+        let all = vec![
+            Owed::Now("OK".into()),
+            Owed::Refused(1),
+            script,
+            Owed::Now("later".into()),
+        ];
+        assert_eq!(sent(all).await, "OK");
     }
 
     #[tokio::test]
@@ -160,7 +209,7 @@ mod tests {
                 1,
                 Box::pin(async move {
                     tokio::task::yield_now().await;
-                    reply.map(|text| Bytes::from_static(text.as_bytes()))
+                    reply.map(Bytes::from).ok_or(Unanswered::Refused)
                 }),
             )
         };

@@ -11,6 +11,8 @@ use super::password::Password;
 use super::pulse::Pulse;
 use super::role::without_itself;
 use super::tls::Tls;
+use crate::channels::Channels;
+use crate::step::Local;
 use crate::watches::Watches;
 
 pub(super) struct Shared {
@@ -24,6 +26,9 @@ pub(super) struct Shared {
     pub(super) password: Option<Password>,
     pub(super) tls: Option<Tls>,
     pub(super) watches: Watches,
+    pub(super) local: Local,
+    /// The subscriptions to the sentinel's events. Those to data are in `local`.
+    pub(super) events: Channels,
     pub(super) moves: Moves,
     pub(super) others: Others,
     pub(super) pulse: Pulse,

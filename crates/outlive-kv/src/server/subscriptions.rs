@@ -1,59 +1,109 @@
 //! What a connection has subscribed to, and the messages that it gets.
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::moves::Move;
-use super::role::split_address;
-use crate::glob;
+use bytes::Bytes;
+use tokio::sync::{Notify, mpsc};
+
+use super::events;
+use super::shared::Shared;
+use crate::channels::{Channels, Kind, Mail, Mailbox, Message};
 use crate::reply::Reply;
 
-/// The event that a sentinel reports when the primary has moved.
-const SWITCH: &[u8] = b"+switch-master";
+/// Bytes that a subscription counts for, beside its name.
+const SUBSCRIPTION_BYTES: usize = 512;
 
-/// What one connection has subscribed to.
-#[derive(Default)]
+/// What one connection has subscribed to. Dropping it ends the subscriptions.
 pub(super) struct Subscriptions {
-    channels: Vec<Bytes>,
-    patterns: Vec<Bytes>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Kind {
-    Channel,
-    Pattern,
+    /// For each [`Kind`].
+    names: [BTreeSet<Bytes>; 2],
+    bytes: usize,
+    data: Channels,
+    events: Channels,
+    mailbox: Arc<Mailbox>,
+    pub(super) inbox: mpsc::UnboundedReceiver<Mail>,
+    needs_primary: bool,
 }
 
 impl Subscriptions {
-    pub(super) fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.channels.len() + self.patterns.len()
-    }
-
-    pub(super) fn of(&mut self, kind: Kind) -> &mut Vec<Bytes> {
-        match kind {
-            Kind::Channel => &mut self.channels,
-            Kind::Pattern => &mut self.patterns,
+    pub(super) fn new(shared: &Shared, client: u64, kill: Arc<Notify>) -> Self {
+        let (mailbox, inbox) = Mailbox::open(client, kill);
+        Self {
+            names: Default::default(),
+            bytes: 0,
+            data: shared.local.channels.clone(),
+            events: shared.events.clone(),
+            mailbox,
+            inbox,
+            needs_primary: false,
         }
     }
 
-    /// The messages that this connection gets when the primary moves.
-    pub(super) fn messages(&self, pair: &str, moved: &Move) -> Vec<Reply> {
-        let address = |address: &str| {
-            let (host, port) = split_address(address).unwrap_or_default();
-            format!("{host} {port}")
-        };
-        let text = format!("{pair} {} {}", address(&moved.from), address(&moved.to));
-        let channels = self.channels.iter().filter(|channel| **channel == SWITCH);
-        let patterns = self
-            .patterns
-            .iter()
-            .filter(|pattern| glob::matches(pattern, SWITCH));
-        let messages = channels.map(|_| Reply::bulks([b"message", SWITCH, text.as_bytes()]));
-        messages
-            .chain(patterns.map(|pattern| Reply::bulks([b"pmessage", &pattern[..], SWITCH, text.as_bytes()])))
-            .collect()
+    pub(super) fn of(&self, kind: Kind) -> &BTreeSet<Bytes> {
+        &self.names[kind as usize]
     }
+
+    /// About how much memory the subscriptions take.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether the client expects messages of other clients, which only the primary has.
+    pub(super) fn needs_primary(&self) -> bool {
+        self.needs_primary
+    }
+
+    /// Without `sees_data`, the subscription never enters the table in which `PUBLISH` looks.
+    pub(super) fn add(&mut self, kind: Kind, name: &[u8], sees_data: bool) {
+        let name = Bytes::copy_from_slice(name);
+        if self.names[kind as usize].insert(name.clone()) {
+            self.bytes += weight(&name);
+        }
+        if !sees_data || events::may_be_event(&name) {
+            self.events.add(kind, name.clone(), &self.mailbox);
+        }
+        if sees_data {
+            self.needs_primary |= !events::is_event(&name);
+            self.data.add(kind, name, &self.mailbox);
+        }
+    }
+
+    pub(super) fn remove(&mut self, kind: Kind, name: &[u8]) {
+        if self.names[kind as usize].remove(name) {
+            self.bytes -= weight(name);
+            self.data.remove(kind, name, &self.mailbox);
+            self.events.remove(kind, name, &self.mailbox);
+        }
+    }
+
+    /// A message as the client gets it. `None` if it has unsubscribed since the publication.
+    pub(super) fn receive(&mut self, message: &Message, pattern: Option<Bytes>) -> Option<Reply> {
+        // This shows that `*` was not meant for a sentinel alone.
+        self.needs_primary |= message.is_data;
+        let head = match pattern {
+            None if self.of(Kind::Channel).contains(&message.channel) => vec!["message".into()],
+            Some(pattern) if self.of(Kind::Pattern).contains(&pattern) => vec!["pmessage".into(), pattern],
+            _ => return None,
+        };
+        let words = head
+            .into_iter()
+            .chain([message.channel.clone(), message.text.clone()]);
+        Some(Reply::Array(words.map(Reply::Bulk).collect()))
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        for kind in [Kind::Channel, Kind::Pattern] {
+            while let Some(name) = self.of(kind).first().cloned() {
+                self.remove(kind, &name);
+            }
+        }
+    }
+}
+
+/// Bytes that a subscription to this name counts for.
+pub(super) fn weight(name: &[u8]) -> usize {
+    name.len() + SUBSCRIPTION_BYTES
 }

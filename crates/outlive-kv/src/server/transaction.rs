@@ -58,6 +58,11 @@ impl Transaction {
         self.queue.is_some()
     }
 
+    /// Number of commands since `MULTI`, if it is open.
+    pub(super) fn queued(&self) -> Option<usize> {
+        self.queue.as_ref().map(|queue| queue.shapes.len())
+    }
+
     /// Queues commands from now on.
     pub(super) fn open(&mut self) {
         self.queue = Some(Queue::default());

@@ -1,6 +1,6 @@
 //! A real `redis-server`, to compare replies with.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -77,9 +77,18 @@ impl Connection {
             .get_mut()
             .write_all(&request::encode(command))
             .expect("sends");
+        self.receive().expect("a reply")
+    }
+
+    /// The next reply, or `None` if the server has ended the connection.
+    pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
+        match self.0.fill_buf() {
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => return None,
+            bytes => bytes.expect("no timeout").first()?,
+        };
         let mut reply = Vec::new();
         self.read_reply(&mut reply);
-        reply
+        Some(reply)
     }
 
     fn read_reply(&mut self, reply: &mut Vec<u8>) {

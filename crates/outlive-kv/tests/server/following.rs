@@ -73,14 +73,15 @@ fn subscribers_are_told_when_the_primary_moves() {
     expect(&mut sentinel, message.as_bytes());
     let message = format!(">4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$14\r\n+switch-master\r\n{text}");
     expect(&mut member, message.as_bytes());
-    // Other channels would stay silent for ever.
-    let mut redis = backup.connect();
+    // Other channels would stay silent at a member that is not primary.
+    let standby = lab.member();
+    let mut redis = standby.connect();
     let refused = cmd("SUBSCRIBE").arg("news").query::<Value>(&mut redis);
     assert!(
         refused
             .expect_err("no channel")
             .to_string()
-            .contains("unknown command")
+            .contains("not primary")
     );
 }
 

@@ -2,12 +2,14 @@
 //! member has its own runtime, so that the test can kill it.
 
 mod as_redis;
+mod blocking;
 mod clients;
 mod following;
 mod full;
 mod members;
 mod password;
 mod protocol;
+mod pubsub;
 #[path = "../redis/mod.rs"]
 mod redis_server;
 mod scripts;
@@ -15,3 +17,4 @@ mod series;
 mod support;
 mod tools;
 mod transactions;
+mod wire;

@@ -12,7 +12,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::redis_server::Connection;
-use crate::support::{Lab, ask, send_and_read_to_end};
+use crate::support::{Lab, ask, eventually, send_and_read_to_end};
 
 #[test]
 fn without_the_password_nothing_is_answered_but_where_the_primary_is() {
@@ -137,8 +137,12 @@ fn a_connection_with_tls_is_served_like_any_other() {
         .with_root_certificates(trusted)
         .with_no_client_auth();
     let name = ServerName::try_from("localhost").expect("a name");
-    let connection = ClientConnection::new(Arc::new(config), name).expect("a connection");
-    let mut stream = StreamOwned::new(connection, member.socket());
+    let config = Arc::new(config);
+    let connect = || {
+        let connection = ClientConnection::new(config.clone(), name.clone()).expect("a connection");
+        StreamOwned::new(connection, member.socket())
+    };
+    let mut stream = connect();
     // More than one TLS record in each direction.
     let value = "x".repeat(100_000);
     write!(
@@ -155,6 +159,19 @@ fn a_connection_with_tls_is_served_like_any_other() {
         replies,
         format!("+OK\r\n:60001\r\n$60001\r\n{}y\r\n+OK\r\n", &value[..60_000])
     );
+    // A waiting client that goes without closing TLS takes nothing.
+    let shows = |commands: &str, part: &str| {
+        let (mut stream, mut replies) = (connect(), String::new());
+        write!(stream, "{commands}\r\nQUIT\r\n").expect("sends");
+        stream.read_to_string(&mut replies).expect("replies");
+        replies.contains(part)
+    };
+    let mut waiter = connect();
+    waiter.write_all(b"BLPOP q 0\r\nPING\r\n").expect("sends");
+    eventually(|| shows("INFO clients", "blocked_clients:1").then_some(()));
+    drop(waiter);
+    eventually(|| shows("INFO clients", "blocked_clients:0").then_some(()));
+    assert!(shows("RPUSH q job\r\nLPOP q", "job"));
     // Without TLS nothing is answered.
     let mut plain = member.socket();
     plain.write_all(b"PING\r\n").expect("sends");

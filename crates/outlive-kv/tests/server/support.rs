@@ -39,7 +39,16 @@ impl Lab {
     }
 
     pub(crate) fn member_with(&self, change: impl FnOnce(&mut KvOptions)) -> Member {
-        let session = self.0.session();
+        Self::member_of(self.0.session(), change)
+    }
+
+    /// Killing the process cuts this member off from unit and manager, but not from its clients.
+    pub(crate) fn member_in_process(&self) -> (Member, outlive_testing::Process) {
+        let process = self.0.process();
+        (Self::member_of(process.session(), |_| {}), process)
+    }
+
+    fn member_of(session: outlive::Session, change: impl FnOnce(&mut KvOptions)) -> Member {
         let mut pair = PairConfig::new(PAIR, "", Some(RegionSpec::checkpoint(32 << 20)));
         // A busy machine must not look like a silent primary. A killed primary is still detected
         // immediately, because its connection closes.

@@ -1,0 +1,85 @@
+//! A connection whose client waits in a blocking command.
+//!
+//! It carries out no further command meanwhile. But it keeps reading, because the end of the stream
+//! shows only behind the commands that the client has pipelined.
+
+use std::pin::pin;
+
+use bytes::{Bytes, BytesMut};
+use outlive_pair::Request;
+
+use super::{Next, Reader};
+use crate::commands::blocking::{Blocking, NOT_READY, WAIT};
+use crate::reply::Reply;
+use crate::request::encode;
+use crate::server::backpressure::MAX_AHEAD_BYTES;
+use crate::server::replies::{Doubt, Owed, Unanswered};
+
+impl Reader {
+    /// Returns the command's reply once it is known, and whether the connection continues.
+    pub(super) async fn block(&mut self, command: Box<Blocking>, buffer: &mut BytesMut) -> (Owed, bool) {
+        if self.is_leaving {
+            return (Owed::Refused(1), false);
+        }
+        let (client, timeout) = (self.peer.id, command.timeout);
+        let waiters = self.shared.local.waiters.clone();
+        self.peer.show();
+        let (_wait, mut served) = waiters.open(client, self.peer.database, command);
+        let request = Request::plain(encode(&[WAIT, &client.to_string()]));
+        let attempt = match self.send(request, 1, Doubt::Disconnect, ()).await {
+            Owed::Later(_, attempt) => attempt,
+            refused => return (refused, true),
+        };
+        let mut outcome = pin!(async {
+            // However short the timeout is, the client gets what is there.
+            let reply = attempt.await?;
+            if reply != NOT_READY.encode() {
+                return Ok(reply);
+            }
+            let reply = match timeout {
+                None => served.await,
+                Some(timeout) => match tokio::time::timeout(timeout, &mut served).await {
+                    Ok(reply) => reply,
+                    Err(_) => {
+                        // This does nothing if a step has served the client, whose commit follows.
+                        waiters.release(client, Reply::NilArray);
+                        served.await
+                    }
+                },
+            };
+            reply.map(Reply::encode).map_err(|_| Unanswered::Unknown)
+        });
+        let last = loop {
+            if self.is_leaving {
+                break Owed::Refused(1);
+            }
+            if buffer.len() > MAX_AHEAD_BYTES {
+                let why =
+                    format!("TOOLARGE more than {MAX_AHEAD_BYTES} bytes wait behind a blocking command");
+                break Owed::Now(Reply::Error(why).encode());
+            }
+            let next = tokio::select! {
+                biased;
+                outcome = &mut outcome => return finish(outcome),
+                next = self.next(buffer) => next,
+            };
+            match next {
+                Ok(Next::Read(0) | Next::Leave) | Err(_) => self.is_leaving = true,
+                Ok(Next::Read(_)) => {}
+                Ok(Next::Mail(mail)) => self.is_leaving |= self.forward(mail, buffer).await.is_err(),
+            }
+        };
+        match waiters.cancel(client) {
+            true => (last, false),
+            false => finish(outcome.await),
+        }
+    }
+}
+
+fn finish(outcome: Result<Bytes, Unanswered>) -> (Owed, bool) {
+    match outcome {
+        Ok(reply) => (Owed::Now(reply), true),
+        // No reply follows, so the client is never told that the command was refused.
+        Err(_) => (Owed::Refused(1), false),
+    }
+}
