@@ -6,6 +6,7 @@ use super::native::Native;
 use super::numbers::{general, number_of};
 use super::redis::Protocol;
 use super::replies::to_lua;
+use crate::commands::streams::Read;
 use crate::commands::{Args, Command, DATABASES, Handler, Outcome, check_arity, is_word};
 use crate::error::CommandError;
 use crate::number::integer;
@@ -88,8 +89,14 @@ impl Caller<'_, '_> {
         if REFUSED.contains(&command.name) || super::COMMANDS.iter().any(|own| own.name == command.name) {
             return Err(NOT_ALLOWED);
         }
-        if !self.may_write && !matches!(command.handler, Handler::Read(_)) {
+        if !self.may_write && !matches!(command.handler, Handler::Read(_)) && command.name != "pubsub" {
             return Err(READ_ONLY);
+        }
+        if matches!(command.name, "xread" | "xreadgroup") && Read::parse(words)?.block_ms().is_some() {
+            return Err(CommandError::formatted(format!(
+                "ERR {} command is not allowed with BLOCK option from scripts",
+                name.escape_ascii()
+            )));
         }
         self.step.call(self.database, words)
     }
