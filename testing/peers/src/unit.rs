@@ -189,6 +189,12 @@ impl Unit {
         Ok(Session::connect(&Context::load(&self.context)?)?)
     }
 
+    /// Starts the primary and the backup process of a pair at level *persistent*.
+    pub(crate) fn pair(&self) -> Result<[Member; 2]> {
+        let member = |role| self.member(role, Listens::somewhere()?, "persistent", role);
+        Ok([member("primary")?, member("backup")?])
+    }
+
     /// Starts a member of the pair and waits until it has this role. `name` is the name of its log.
     ///
     /// # Errors

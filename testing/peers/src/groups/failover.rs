@@ -17,7 +17,7 @@ use crate::etcd;
 use crate::redis_server::RedisServer;
 use crate::server::{Server, free_address};
 use crate::stage::{Stage, summary};
-use crate::unit::{Listens, PAIR, Unit};
+use crate::unit::{Member, PAIR, Unit};
 
 /// Pause between two attempts of a client, so that it does not take processor time from the
 /// processes that take over.
@@ -37,14 +37,14 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let mut peers = vec![
         (
             "Redis Sentinel, down-after 1 s",
-            sentinel(stage, Duration::from_secs(1), few)?,
+            sentinel::<Client>(stage, "everysec", Duration::from_secs(1), few)?,
         ),
         ("etcd, leader of three members", etcd(stage, few)?),
     ];
     if !stage.quick {
         peers.push((
             "Redis Sentinel, down-after 30 s (default)",
-            sentinel(stage, DEFAULT_DOWN_AFTER, 1)?,
+            sentinel::<Client>(stage, "everysec", DEFAULT_DOWN_AFTER, 1)?,
         ));
     }
     let row = |(baseline, theirs)| Row {
@@ -58,24 +58,37 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     Ok(peers.into_iter().map(row).collect())
 }
 
-/// Kills the primary of a pair again and again. Each time the backup takes over, and a new backup
-/// starts.
+/// A client that finds the primary through sentinels.
+pub(super) trait Follower: Sized {
+    fn connect(sentinels: &[SocketAddr]) -> Result<Self>;
+
+    /// Kills the primary. Returns the time until another one has served this client.
+    fn gap(&mut self, stage: &Stage<'_>, primary: &Server) -> Result<Duration>;
+}
+
 fn ours(stage: &Stage<'_>, kills: usize) -> Result<Summary> {
     let unit = Unit::start(stage, "pair", "600MiB")?;
-    let member =
-        |number: usize, listens, role| unit.member(&format!("member-{number}"), listens, "persistent", role);
-    let mut primary = member(0, Listens::somewhere()?, "primary")?;
-    let mut backup = member(1, Listens::somewhere()?, "backup")?;
+    kill_members::<Client>(stage, &unit, unit.pair()?, kills)
+}
+
+/// Kills the primary of a pair again and again. Each time the backup takes over, and a new backup
+/// starts.
+pub(super) fn kill_members<F: Follower>(
+    stage: &Stage<'_>,
+    unit: &Unit,
+    [mut primary, mut backup]: [Member; 2],
+    kills: usize,
+) -> Result<Summary> {
     let sentinels = [&primary, &backup].map(|member| member.listens.sentinel);
-    let mut client = Client::new(&sentinels, PAIR)?;
+    let mut client = F::connect(&sentinels)?;
     let mut took = Samples::default();
     for kill in 0..kills {
-        took.took(client.write_after_kill(stage, &primary.server)?);
+        took.took(client.gap(stage, &primary.server)?);
         let listens = primary.listens;
         // Dropping it waits until it has ended, since the next member uses its address.
         drop(primary);
         primary = backup;
-        backup = member(kill + 2, listens, "backup")?;
+        backup = unit.member(&format!("member-{kill}"), listens, "persistent", "backup")?;
     }
     Ok(summary(took, Counts::Microseconds))
 }
@@ -90,10 +103,15 @@ fn each(kills: usize, kill: impl Fn(usize) -> Result<Duration>) -> Result<Summar
 }
 
 /// Starts a new primary, replica and set of sentinels for each kill.
-fn sentinel(stage: &Stage<'_>, down_after: Duration, kills: usize) -> Result<Summary> {
+pub(super) fn sentinel<F: Follower>(
+    stage: &Stage<'_>,
+    appendfsync: &str,
+    down_after: Duration,
+    kills: usize,
+) -> Result<Summary> {
     let kill = |kill| {
         let name = |what: &str| format!("{what}-{}s-{kill}", down_after.as_secs());
-        let primary = RedisServer::start(stage, &name("primary"), "everysec", &[])?;
+        let primary = RedisServer::start(stage, &name("primary"), appendfsync, &[])?;
         let _replica = RedisServer::replica(stage, &name("replica"), &primary)?;
         let mut sentinels = Vec::new();
         for number in 0..SENTINELS {
@@ -108,7 +126,7 @@ fn sentinel(stage: &Stage<'_>, down_after: Duration, kills: usize) -> Result<Sum
         for address in &addresses {
             await_watch(stage, *address)?;
         }
-        Client::new(&addresses, PAIR)?.write_after_kill(stage, &primary.server)
+        F::connect(&addresses)?.gap(stage, &primary.server)
     };
     each(kills, kill)
 }
@@ -163,20 +181,19 @@ struct Client {
     primary: Connection,
 }
 
-impl Client {
-    fn new(sentinels: &[SocketAddr], name: &str) -> Result<Self> {
+impl Follower for Client {
+    fn connect(sentinels: &[SocketAddr]) -> Result<Self> {
         let sentinels = sentinels
             .iter()
             .map(|address| format!("redis://{address}/"))
             .collect();
         let mut sentinels =
-            SentinelClient::build(sentinels, name.to_owned(), None, SentinelServerType::Master)?;
+            SentinelClient::build(sentinels, PAIR.to_owned(), None, SentinelServerType::Master)?;
         let primary = sentinels.get_connection()?;
         Ok(Self { sentinels, primary })
     }
 
-    /// Kills the primary. Returns the time until another one has accepted a write.
-    fn write_after_kill(&mut self, stage: &Stage<'_>, primary: &Server) -> Result<Duration> {
+    fn gap(&mut self, stage: &Stage<'_>, primary: &Server) -> Result<Duration> {
         write(&mut self.primary)?;
         let killed = Instant::now();
         primary.kill();

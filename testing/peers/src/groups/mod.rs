@@ -8,6 +8,7 @@ use crate::stage::Stage;
 use crate::{etcd, postgres, redis_server};
 use outlive_chaos::packages::Wanted;
 
+mod bullmq;
 mod failover;
 mod files;
 mod heap;
@@ -25,6 +26,9 @@ pub(crate) enum Group {
     Redis,
     /// From the kill of a primary to the first write after it: against Redis Sentinel and etcd
     Failover,
+    /// BullMQ on a mirrored pair against Redis and Sentinel: jobs a second, and from a kill to the
+    /// next finished job; needs Node.js and npm
+    Bullmq,
     /// Unmodified programs under `outlive run`, against the same programs on the local disk
     Run,
     /// Small files under `outlive run`, against the plain directory and plain FUSE; needs root
@@ -54,7 +58,7 @@ impl Group {
     /// The programs of other systems that this group needs.
     pub(crate) fn programs(self) -> Vec<Wanted> {
         let of = match self {
-            Self::Redis | Self::Waits => [redis_server::PROGRAMS, &[]],
+            Self::Redis | Self::Bullmq | Self::Waits => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
@@ -72,6 +76,7 @@ impl Group {
         match self {
             Self::Redis => redis::measure(stage),
             Self::Failover => failover::measure(stage),
+            Self::Bullmq => bullmq::measure(stage),
             Self::Files => files::measure_small(stage),
             Self::Bulk => files::measure_bulk(stage),
             Self::BulkOnce => files::measure_bulk_once(stage),

@@ -48,23 +48,49 @@ fn persistent(stage: &Stage<'_>) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
+/// A pair on a mirrored region, and a Redis with a replica. Each flushes two copies.
+pub(super) struct Mirrored {
+    /// The primary and the backup process. They are dropped before their site.
+    pub(super) members: [Member; 2],
+    pub(super) site: Unit,
+    _replica: RedisServer,
+    redis: RedisServer,
+}
+
+impl Mirrored {
+    pub(super) fn start(stage: &Stage<'_>) -> Result<Self> {
+        let site = Unit::start_site(stage, "mirrored-kv", MEDIUM)?;
+        let members = site.pair()?;
+        site.await_zeroed()?;
+        let at_once = ["--repl-diskless-sync-delay", "0"];
+        let redis = RedisServer::start(stage, "replicated", "always", &at_once)?;
+        let _replica = RedisServer::replica(stage, "replica", &redis)?;
+        // A new replica takes up to a second to acknowledge its first write.
+        Burst::new(1, true).rate(redis.address, 1, stage.round_time())?;
+        Ok(Self {
+            members,
+            site,
+            _replica,
+            redis,
+        })
+    }
+
+    /// The addresses of the pair's primary and of Redis's.
+    pub(super) fn addresses(&self) -> [SocketAddr; 2] {
+        [self.members[0].listens.clients, self.redis.address]
+    }
+}
+
 fn mirrored(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let site = Unit::start_site(stage, "mirrored-kv", MEDIUM)?;
-    let ours = site.member("primary", Listens::somewhere()?, "persistent", "primary")?;
-    let _backup = site.member("backup", Listens::somewhere()?, "persistent", "backup")?;
-    site.await_zeroed()?;
+    let both = Mirrored::start(stage)?;
+    let [ours, theirs] = both.addresses();
     let relay = Relay::start(stage.folder, 2)?;
-    let at_once = ["--repl-diskless-sync-delay", "0"];
-    let theirs = RedisServer::start(stage, "replicated", "always", &at_once)?;
-    let _replica = RedisServer::replica(stage, "replica", &theirs)?;
-    // A new replica takes up to a second to acknowledge its first write.
-    Burst::new(1, true).rate(theirs.address, 1, stage.round_time())?;
     let mut rows = Vec::new();
     for clients in [1, 50] {
         let systems = [
-            (ours.listens.clients, Burst::new(1, false)),
+            (ours, Burst::new(1, false)),
             (relay.address, Burst::new(1, false)),
-            (theirs.address, Burst::new(1, true)),
+            (theirs, Burst::new(1, true)),
         ];
         let sides = stage.compare(systems, stage.rounds(), Counts::PerSecond, |(address, burst)| {
             burst.rate(*address, clients, stage.round_time())
