@@ -121,7 +121,7 @@ impl Exit {
             Self::Failure => "failed; for demo: something acknowledged was lost, or done twice",
             Self::Usage => "wrong usage, or input that makes no sense",
             Self::NoSuchRegion => "no region (or pair) of that name",
-            Self::Exists => "a region of that name exists already",
+            Self::Exists => "a region of that name exists already; for kv-copy: the target holds other keys",
             Self::Full => "the region is full, or the set larger than the region takes",
             Self::NoSpace => "the unit has no room for the region, or the disk below its medium is full",
             Self::Owned => "another primary owns the region and is alive (or won the race for it)",
@@ -132,13 +132,15 @@ impl Exit {
             Self::Unreachable => "manager or unit could not be reached within the time allowed",
             Self::Corrupt => "a committed set does not verify, or is lost",
             Self::MediaFailed => "the unit's medium failed, or is in use, or cannot be opened",
-            Self::Found => "fsck, scrub or status --check found something wrong",
+            Self::Found => {
+                "fsck, scrub or status --check found something wrong; for kv-copy: something cannot be copied"
+            }
             Self::NotConfirmed => "not confirmed: nothing was changed",
             Self::NoSuchSet => "the region does not hold the set that was asked for",
             Self::Missed => "bench --check: a target was missed",
             Self::ProducerFailed => "the program that was to print the input failed: nothing was stored",
             Self::Changed => {
-                "save --if-sequence: the region has changed since it was loaded: nothing was stored"
+                "save --if-sequence: the region has changed since it was loaded: nothing was stored; for kv-copy: keys changed meanwhile"
             }
             Self::TryAgain => "run: an obstacle that may pass, such as a busy port: start it again",
             Self::Interrupted => "ended by Ctrl-C",

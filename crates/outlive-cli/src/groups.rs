@@ -26,6 +26,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
         &[
             "run",
             "kv",
+            "kv-copy",
             "takeover",
             "switchover",
             "pause",

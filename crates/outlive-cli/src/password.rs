@@ -1,8 +1,25 @@
 //! Finds the password in a file that an editor has written.
 
+use std::path::Path;
+
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::secret_file;
+
+/// Reads a password, and warns if it has parts that are easy to overlook.
+pub(crate) fn read(path: &Path, output: Output) -> Result<Vec<u8>, Failure> {
+    let text = secret_file::read("the password", path)?;
+    let about = |what| format!("{} {what}", path.display());
+    let password = in_file(&text).map_err(|why| Failure::usage(about(why)))?;
+    if let Some(surprise) = surprise(password) {
+        output.warn(&about(surprise));
+    }
+    Ok(password.to_vec())
+}
+
 /// The password, without a byte-order mark before it and without line ends or blank lines after it.
 /// The error completes a sentence that begins with the file's name.
-pub(crate) fn in_file(text: &[u8]) -> Result<&[u8], &'static str> {
+fn in_file(text: &[u8]) -> Result<&[u8], &'static str> {
     if matches!(text, [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..]) {
         return Err("is UTF-16 text, which no client sends: save it as UTF-8");
     }
@@ -17,7 +34,7 @@ pub(crate) fn in_file(text: &[u8]) -> Result<&[u8], &'static str> {
 }
 
 /// What is part of the password, though its author may not see it.
-pub(crate) fn surprise(password: &[u8]) -> Option<&'static str> {
+fn surprise(password: &[u8]) -> Option<&'static str> {
     if password.contains(&b'\n') {
         Some("has several lines, which together are the password")
     } else if password.trim_ascii() != password {

@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisError, Value, cmd};
 
 use self::link::Link;
+pub(crate) use self::link::connect;
 use self::search::Search;
 
 /// Time limits of a session client.
@@ -163,7 +164,7 @@ impl SessionClient {
     /// # Errors
     /// [`ClientError`]. [`ClientError::Reply`] is an error from the service itself.
     pub fn request<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, ClientError> {
-        self.begin(words(command).collect())
+        self.begin(words(command).map(Vec::from).collect())
     }
 
     /// As [`request`](Self::request) with all commands of a pipeline, which are carried out in one
@@ -177,7 +178,7 @@ impl SessionClient {
         let mut all = vec![b"outlive.exec".to_vec(), b"0".to_vec()];
         for command in commands.cmd_iter() {
             all.push(words(command).count().to_string().into_bytes());
-            all.extend(words(command));
+            all.extend(words(command).map(Vec::from));
         }
         self.begin(all)
     }
@@ -291,11 +292,11 @@ impl SessionClient {
     }
 }
 
-fn words(command: &Cmd) -> impl Iterator<Item = Vec<u8>> {
+pub(crate) fn words(command: &Cmd) -> impl Iterator<Item = &[u8]> {
     command.args_iter().map(|arg| match arg {
-        Arg::Simple(word) => word.to_vec(),
+        Arg::Simple(word) => word,
         // A cursor argument. An iteration begins with cursor 0.
-        _ => b"0".to_vec(),
+        _ => b"0",
     })
 }
 

@@ -117,6 +117,9 @@ mod step;
 mod store;
 mod stream;
 mod transaction;
+// Only the `outlive` command uses this, so its names may change in any release.
+#[doc(hidden)]
+pub mod transfer;
 mod value;
 mod waiters;
 mod watches;

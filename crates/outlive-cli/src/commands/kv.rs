@@ -318,13 +318,7 @@ impl Kv {
     /// Reads the password and the certificate.
     fn protect(&self, options: &mut KvOptions, output: Output) -> Result<(), Failure> {
         if let Some(path) = &self.password_file {
-            let text = secret_file::read("the password", path)?;
-            let about = |what| format!("{} {what}", path.display());
-            let password = password::in_file(&text).map_err(|why| Failure::usage(about(why)))?;
-            if let Some(surprise) = password::surprise(password) {
-                output.warn(&about(surprise));
-            }
-            options.password = Some(Password::new(password));
+            options.password = Some(Password::new(password::read(path, output)?));
         }
         if let (Some(certificate), Some(key)) = (&self.tls_certificate, &self.tls_key) {
             let chain = std::fs::read(certificate);

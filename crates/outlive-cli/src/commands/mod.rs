@@ -21,6 +21,7 @@ pub(crate) mod host;
 mod host_events;
 pub(crate) mod install;
 pub(crate) mod kv;
+pub(crate) mod kv_copy;
 pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod login;

@@ -41,6 +41,7 @@ mod joined_hosts;
 mod json;
 mod killed_primaries;
 mod killed_units;
+mod kv_copy;
 mod last_checkpoint;
 mod leaving_units;
 mod medium_flips;

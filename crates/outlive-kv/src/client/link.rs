@@ -26,12 +26,7 @@ impl Link {
         let ConnectionAddr::Tcp(host, port) = info.addr() else {
             return Err(io::Error::from(ErrorKind::InvalidInput).into());
         };
-        let mut connected = Err(ErrorKind::AddrNotAvailable.into());
-        for peer in (host.as_str(), *port).to_socket_addrs()? {
-            connected = connected.or_else(|_| TcpStream::connect_timeout(&peer, options.connect_timeout));
-        }
-        let stream = connected?;
-        stream.set_nodelay(true)?;
+        let stream = connect(host, *port, options.connect_timeout)?;
         stream.set_write_timeout(Some(options.reply_timeout))?;
         let mut link = Self {
             peer: stream.peer_addr()?,
@@ -75,6 +70,17 @@ impl Link {
         };
         self.parser.parse_value(reply)?.extract_error()
     }
+}
+
+/// Connects to the first of a host's addresses that answers within `timeout`.
+pub(crate) fn connect(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
+    let mut connected = Err(ErrorKind::AddrNotAvailable.into());
+    for peer in (host, port).to_socket_addrs()? {
+        connected = connected.or_else(|_| TcpStream::connect_timeout(&peer, timeout));
+    }
+    let stream = connected?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// The bytes of a reply.

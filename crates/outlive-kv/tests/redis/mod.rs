@@ -1,7 +1,7 @@
 //! A real `redis-server`, to compare replies with.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,11 @@ pub(crate) struct Connection(BufReader<TcpStream>);
 impl Redis {
     /// Starts one without data; `None` if it is not installed.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with(&[])
+    }
+
+    /// The same with further options.
+    pub(crate) fn start_with(options: &[&str]) -> Option<Self> {
         // The port is free now. If another process takes it first, Redis does not start and the
         // test fails.
         let port = TcpListener::bind("127.0.0.1:0")
@@ -36,6 +41,7 @@ impl Redis {
                 "--appendonly",
                 "no",
             ])
+            .args(options)
             .stdout(Stdio::null())
             .spawn();
         let Ok(process) = process else {
@@ -54,8 +60,12 @@ impl Redis {
         Some(redis)
     }
 
+    pub(crate) fn address(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.port).into()
+    }
+
     pub(crate) fn connect(&self) -> Connection {
-        Connection::new(TcpStream::connect(("127.0.0.1", self.port)).expect("connects"))
+        Connection::new(TcpStream::connect(self.address()).expect("connects"))
     }
 }
 

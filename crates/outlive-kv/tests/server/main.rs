@@ -17,4 +17,5 @@ mod series;
 mod support;
 mod tools;
 mod transactions;
+mod transfer;
 mod wire;
