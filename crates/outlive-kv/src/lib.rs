@@ -24,6 +24,8 @@
 //!    `server/connection.rs` shows the path of one command.
 //! 6. `client.rs`: numbered requests for clients that need a request to be executed only once.
 //!
+//! `transfer.rs` is another client, which copies all keys from or to a Redis.
+//!
 //! The same without a network:
 //!
 //! ```

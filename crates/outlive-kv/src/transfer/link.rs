@@ -103,8 +103,8 @@ impl Link {
                 TransferError::Refused { command, details, .. } if command == "AUTH" => {
                     *details = "(check the user and the password, and that the server needs one)".into();
                 }
-                TransferError::Unreachable { why, .. } if !why.contains("ertificate") => {
-                    *why += "; the address must begin with rediss:// if, and only if, the server uses TLS";
+                TransferError::Unreachable { why, .. } => {
+                    *why += "; check whether it uses TLS (rediss://), and which certificates that needs";
                 }
                 _ => {}
             }

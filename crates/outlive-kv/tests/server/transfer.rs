@@ -226,8 +226,8 @@ fn unsuitable_servers_are_refused() {
     let Some(redis) = Redis::start() else { return };
     let lab = Lab::start();
     let (primary, backup) = (lab.member(), lab.member());
-    let cluster = relay(&redis, |_| Some("+cluster_enabled:1\r\n")).0;
-    let replica = relay(&redis, |_| Some("+role:slave\r\n")).0;
+    let cluster = relay(&redis, |_| Some("$17\r\ncluster_enabled:1\r\n")).0;
+    let replica = relay(&redis, |_| Some("$10\r\nrole:slave\r\n")).0;
     for (source, target, expected) in [
         (primary.address, backup.address, "the same server"),
         (redis.address(), relay(&redis, |_| None).0, "the same server"),
@@ -270,7 +270,7 @@ fn users_passwords_and_certificates_are_checked() {
     let source = format!("redis://mover:se%2Fcret@{}", redis.address());
     let target = format!("rediss://:secret@{}", members[1].address);
     for (source, expected) in [
-        (source.clone(), "certificate"),
+        (source.clone(), "UnknownIssuer"),
         (source.replace("%2F", ""), "WRONGPASS"),
         (redis.address().to_string(), "NOAUTH"),
     ] {
