@@ -59,8 +59,8 @@ pub(crate) enum Handler {
     Write(fn(&mut Store, Args<'_>) -> Outcome),
     /// As `Write`, but makes the state smaller, now or later. A full pair still executes it.
     Shrink(fn(&mut Store, Args<'_>) -> Outcome),
-    /// As `Shrink`, but in every database.
-    ShrinkAll(fn(&mut Store, Args<'_>) -> Outcome),
+    /// As `Shrink`, but for all databases. It adds nothing to their total.
+    ShrinkAll(fn(&mut [Store], Args<'_>) -> Outcome),
     /// Only the primary carries it out, and journals its effects: see [`Step`].
     Step(fn(&mut Step<'_>, Call<'_>) -> Outcome),
     /// The effects of a numbered request, with its reply.

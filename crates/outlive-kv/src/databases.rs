@@ -38,10 +38,7 @@ impl Databases {
         let args = call.args();
         match call.command.handler {
             Handler::Write(write) | Handler::Shrink(write) => write(&mut self.stores[call.database], args),
-            Handler::ShrinkAll(write) => {
-                let replies = self.stores.iter_mut().map(|store| write(store, args));
-                replies.fold(Ok(Reply::Nil), Result::and)
-            }
+            Handler::ShrinkAll(write) => write(&mut self.stores, args),
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
             }
@@ -74,7 +71,8 @@ impl Databases {
     /// The reply to a write that finds nothing, which is that of an empty store.
     pub(crate) fn on_empty(call: Call<'_>, now_ms: u64) -> Outcome {
         match call.command.handler {
-            Handler::Write(write) | Handler::Shrink(write) | Handler::ShrinkAll(write) => {
+            Handler::ShrinkAll(write) => write(&mut <[Store; DATABASES]>::default(), call.args()),
+            Handler::Write(write) | Handler::Shrink(write) => {
                 write(&mut Store::empty_at(now_ms), call.args())
             }
             _ => Err(CommandError::NotACommand),

@@ -55,6 +55,7 @@ fn steps() -> impl Strategy<Value = Vec<(Vec<String>, u64)>> {
             "Z(UNION|INTER|DIFF)STORE k[0-4] 2 k[0-4] k[0-4]",
             "ZRANGESTORE k[0-4] k[0-4] 0 -1|SORT k[0-4] (ALPHA|BY none) STORE k[0-4]",
             "LMPOP 2 k[0-4] k[0-4] LEFT|ZMPOP 2 k[0-4] k[0-4] MAX COUNT 2",
+            "SWAPDB [01] [0-3]",
             "BITFIELD k[0-4] INCRBY u5 [0-9] [0-9]",
         ]
         .prop_map(|line| line.split(' ').map(str::to_owned).collect()),

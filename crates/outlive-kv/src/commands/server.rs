@@ -16,7 +16,10 @@ pub(super) const COMMANDS: &[Command] = &[
         ]))
     }),
     Command::new("flushall", -1, NO_KEYS, Handler::ShrinkAll(flush)),
-    shrink("flushdb", -1, NO_KEYS, flush),
+    shrink("flushdb", -1, NO_KEYS, |store, args| {
+        flush(std::slice::from_mut(store), args)
+    }),
+    Command::new("swapdb", 3, NO_KEYS, Handler::ShrinkAll(swapdb)),
     read("time", 1, NO_KEYS, |view, _| {
         let (seconds, ms) = (view.now_ms() / 1000, view.now_ms() % 1000);
         Ok(Reply::bulks([seconds.to_string(), (ms * 1000).to_string()]))
@@ -45,13 +48,23 @@ fn wait(args: Args<'_>) -> Outcome {
     }
 }
 
+fn swapdb(stores: &mut [Store], args: Args<'_>) -> Outcome {
+    let one = integer(args[0]).or(Err(CommandError::text("ERR invalid first DB index")))?;
+    let other = integer(args[1]).or(Err(CommandError::text("ERR invalid second DB index")))?;
+    match (usize::try_from(one), usize::try_from(other)) {
+        (Ok(one), Ok(other)) if one.max(other) < stores.len() => stores.swap(one, other),
+        _ => return Err(CommandError::DatabaseIndex),
+    }
+    Ok(Reply::OK)
+}
+
 /// `ASYNC` and `SYNC` are accepted but have no effect.
-fn flush(store: &mut Store, args: Args<'_>) -> Outcome {
+fn flush(stores: &mut [Store], args: Args<'_>) -> Outcome {
     match args {
         [] => {}
         [word] if is_word(word, "ASYNC") || is_word(word, "SYNC") => {}
         _ => return Err(CommandError::Syntax),
     }
-    store.clear();
+    stores.iter_mut().for_each(Store::clear);
     Ok(Reply::OK)
 }

@@ -78,6 +78,7 @@ impl Shape {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reply::Reply;
 
     fn seen(command: &str, resp2: &'static str) -> String {
         let words: Vec<_> = command.split(' ').map(str::as_bytes).collect();
@@ -111,6 +112,32 @@ mod tests {
         assert_eq!(seen("ZRANGE z 0 -1", "*1\r\n$1\r\na\r\n"), "*1 $1 a ");
         assert_eq!(seen("ZPOPMIN z", "*2\r\n$1\r\na\r\n$1\r\n1\r\n"), "*2 $1 a ,1 ");
         assert_eq!(seen("HGETALL h", "-WRONGTYPE x\r\n"), "-WRONGTYPE x ");
+    }
+
+    #[test]
+    fn scripts_see_the_same_types_and_can_return_them() {
+        let pair = || Reply::bulks(["a", "1"]);
+        let named = |item| Reply::Array(vec![Reply::bulk("k"), Reply::Array(vec![item])]);
+        for (command, reply, expected) in [
+            ("ZMPOP 1 k MIN", named(pair()), "*2 $1 k *1 *2 $1 a ,1 "),
+            ("ZUNION 1 k WITHSCORES", pair(), "*1 *2 $1 a ,1 "),
+            ("SMEMBERS k", pair(), "~2 $1 a $1 1 "),
+            ("XREAD STREAMS a 0", Reply::Array(vec![pair()]), "%1 $1 a $1 1 "),
+            (
+                "XINFO STREAM k FULL",
+                named(named(pair())),
+                "%1 $1 k *1 %1 $1 k *1 %1 $1 a $1 1 ",
+            ),
+        ] {
+            let shape = Shape::of(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            let typed = shape.typed(reply.clone());
+            let transaction = Shape::Each(vec![Shape::Plain, shape]);
+            let both = transaction.apply(Reply::Array(vec![typed, reply]).encode());
+            assert_eq!(
+                String::from_utf8_lossy(&both).replace("\r\n", " "),
+                format!("*2 {expected}{expected}")
+            );
+        }
     }
 
     #[test]
