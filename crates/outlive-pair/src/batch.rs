@@ -302,8 +302,8 @@ mod tests {
         let mut set = encode(&Record::Ended { at_ms: 5 });
         set.push(0);
         assert!(matches!(decode(&set), Err(BatchError::Trailing(1))));
-        set[0] = 9;
-        assert!(matches!(decode(&set), Err(BatchError::Version(9))));
+        set[0] = 4;
+        assert!(matches!(decode(&set), Err(BatchError::Version(4))));
         assert!(matches!(decode(&[]), Err(BatchError::Empty)));
     }
 }

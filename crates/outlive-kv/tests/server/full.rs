@@ -121,3 +121,21 @@ fn consumers_empty_the_stream_of_a_full_store() {
     second.wait_for(Role::Primary);
     assert_eq!(ask(&mut second.connect(), "XINFO STREAM s FULL"), Ok(before));
 }
+
+#[test]
+fn workers_drain_the_queue_of_a_full_store() {
+    let lab = Lab::start();
+    let member = small_member(&lab);
+    let mut redis = member.connect();
+    assert_eq!(redis.rpush("jobs", &[1, 2, 3]), Ok(3));
+    fill(&mut redis, &[]);
+    let mut eval = |script: &str| cmd("EVAL").arg((script, 0)).query::<u64>(&mut redis);
+    let refused = eval("return redis.call('RPUSH', 'jobs', 4)").expect_err("it adds");
+    assert_eq!(refused.code(), Some("OOM"), "{refused}");
+    let take =
+        "local job = redis.call('RPOPLPUSH', 'jobs', 'active') redis.call('SET', 'lock', job) return job";
+    assert_eq!(eval(take), Ok(3));
+    assert_eq!(redis.brpoplpush("jobs", "active", 0.0), Ok(2));
+    assert_eq!(redis.brpop("jobs", 0.0), Ok(("jobs".to_owned(), 1)));
+    assert_eq!(redis.publish("news", "drained"), Ok(0));
+}

@@ -2,6 +2,7 @@
 
 mod deploys;
 mod divergence;
+mod effects;
 mod room;
 mod trials;
 

@@ -6,6 +6,7 @@
 //! - Members crash, restart, or pause for longer than any timeout.
 //! - The unit loses power, or comes back without its medium or with an older copy of it.
 //! - Clocks disagree and jump.
+//! - From the seed [`EFFECTS`] to [`DEPLOYS`], requests journal long effects, or are undone.
 //! - From the seed [`DEPLOYS`] on, members leave and return with other code, and requests panic.
 //!
 //! Clients repeat unanswered requests. For the checks during each run, see [`check`].
@@ -41,10 +42,13 @@ const REPLIES: ReplyBounds = ReplyBounds {
 /// Seeds per test run.
 const SEEDS: u64 = 1500;
 
+/// The first seed with effects.
+const EFFECTS: u64 = 500_000_000;
+
 /// The first seed with deploys.
 const DEPLOYS: u64 = 1_000_000_000;
 
-/// Seeds with deploys per test run.
+/// Seeds with deploys, and with effects, per test run.
 const DEPLOY_SEEDS: u64 = 400;
 
 /// Later seeds that have failed once. Every test run plays them, too.
@@ -91,6 +95,7 @@ struct Summary {
     final_snapshots: u64,
     refusals: u64,
     rollbacks: u64,
+    actions: u64,
 }
 
 impl Summary {
@@ -112,6 +117,7 @@ impl Summary {
         self.final_snapshots += other.final_snapshots;
         self.refusals += other.refusals;
         self.rollbacks += other.rollbacks;
+        self.actions += other.actions;
     }
 }
 
@@ -201,6 +207,18 @@ fn deploys_change_nothing_that_was_acknowledged() {
     }
     eprintln!("{seeds} seeds: {sum:?}");
     let rarest = sum.final_snapshots.min(sum.refusals).min(sum.rollbacks);
+    assert!(rarest >= seeds / 10, "too few to prove anything: {sum:?}");
+}
+
+#[test]
+fn effects_are_committed_before_their_actions_run() {
+    let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
+    let (sum, failed) = run_seeds(EFFECTS..EFFECTS + seeds, Bug::None);
+    if let Some((seed, violation)) = failed {
+        panic!("seed {seed}: {violation}\nreplay with OUTLIVE_SEED={seed}");
+    }
+    eprintln!("{seeds} seeds: {sum:?}");
+    let rarest = sum.unknown_outcomes.min(sum.actions / 100).min(sum.rollbacks);
     assert!(rarest >= seeds / 10, "too few to prove anything: {sum:?}");
 }
 

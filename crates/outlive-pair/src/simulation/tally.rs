@@ -1,7 +1,9 @@
 //! The service that the simulated pairs run.
 
+use std::sync::{Arc, Mutex};
+
 use super::Bug;
-use crate::{Frozen, Moment, RestoreError, Service, Weight};
+use crate::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 /// Bytes that each addition leaves in the state until it is trimmed or tidied.
 const LITTER_BYTES: usize = 24;
@@ -10,7 +12,7 @@ const LITTER_BYTES: usize = 24;
 /// and the time, 8 bytes each.
 ///
 /// Only positive numbers are added, so a sum identifies a point in the history.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
     pub(super) sum: u64,
     litter: Vec<u8>,
@@ -20,6 +22,8 @@ pub(super) struct Tally {
     fees: u8,
     /// See [`Bug::ReplayUnverified`].
     is_careless: bool,
+    /// In runs with effects: the replies whose actions have run.
+    pub(super) acted: Option<Arc<Mutex<Vec<Vec<u8>>>>>,
 }
 
 /// A request that adds.
@@ -44,7 +48,7 @@ pub(super) fn added(request: &[u8]) -> Option<u64> {
     let (b'+', number) = request.split_first()? else {
         return None;
     };
-    Some(u64::from_le_bytes(number.try_into().ok()?))
+    Some(u64::from_le_bytes(*number.first_chunk()?))
 }
 
 /// Sum and time of a reply.
@@ -99,6 +103,31 @@ impl Service for Tally {
             None => self.litter.clear(),
         }
         self.reply(at, fees_before)
+    }
+
+    /// In runs with effects, some additions take all their room, and some trims are undone.
+    fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        let Some(acted) = self.acted.clone() else {
+            return Some(Led::new(self.apply(request, turn.at), Journalled::Request));
+        };
+        if turn.may_wait {
+            return None;
+        }
+        let mut entry = request.to_vec();
+        match added(request) {
+            Some(number) if number.is_multiple_of(3) => entry.resize(turn.room_bytes, 0),
+            None if self.sum.is_multiple_of(3) && !turn.is_full => {
+                let mut led = Led::new(self.query(request, turn.at), Journalled::Nothing);
+                (self.sum, led.rolls_back) = (self.sum + 1, true);
+                return Some(led);
+            }
+            _ => {}
+        }
+        let reply = self.apply(&entry, turn.at);
+        let mut led = Led::new(reply.clone(), Journalled::Instead(entry));
+        led.after_commit
+            .push(Box::new(move || acted.lock().expect("no panic").push(reply)));
+        Some(led)
     }
 
     fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {

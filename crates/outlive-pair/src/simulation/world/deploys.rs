@@ -36,7 +36,9 @@ impl World {
             true => Some(EDITIONS[self.random.index(EDITIONS.len())]),
             false => self.last_edition(),
         };
-        Tally::new(edition, self.bug)
+        let mut tally = Tally::new(edition, self.bug);
+        tally.acted = self.has_effects.then(Default::default);
+        tally
     }
 
     pub(super) fn last_edition(&self) -> Option<u8> {

@@ -234,6 +234,7 @@ impl World {
     pub(super) fn release(&mut self, life: Life, answers: Vec<Answer>) {
         let generation = self.members[life.0].node.as_ref().map_or(0, Node::generation);
         for answer in answers {
+            self.act_on(life, &answer);
             if let Err(violation) = self.check.left(life, generation, &answer, &self.region) {
                 self.violation.get_or_insert(violation);
             }
@@ -244,6 +245,24 @@ impl World {
             let (client, attempt) = self.members[life.0].callers[index];
             if !self.random.chance(20) {
                 self.after((30, 2000), Action::Reply(client, attempt, answer.result));
+            }
+        }
+    }
+
+    /// An action may run only together with its reply, for which the other checks then hold.
+    fn act_on(&mut self, life: Life, answer: &Answer) {
+        let Some(node) = &mut self.members[life.0].node else {
+            return;
+        };
+        node.act_on(std::slice::from_ref(answer));
+        let Some(acted) = &node.replica().service().acted else {
+            return;
+        };
+        for reply in acted.lock().expect("no panic").drain(..) {
+            self.summary.actions += 1;
+            if !answer.journalled || answer.result != Ok(reply) {
+                self.violation
+                    .get_or_insert("an action ran without its commit".into());
             }
         }
     }

@@ -19,7 +19,7 @@ use super::client::{Client, Doing, Heard};
 use super::random::Random;
 use super::region::{Conn, Fenced, Name, Reader, Region, Snapshot};
 use super::tally::Tally;
-use super::{Bug, DEPLOYS, MEMBERS, REPLIES, Summary};
+use super::{Bug, DEPLOYS, EFFECTS, MEMBERS, REPLIES, Summary};
 use medium::Kept;
 
 const CLIENTS: usize = 5;
@@ -158,6 +158,7 @@ pub(in crate::simulation) struct World {
     bug: Bug,
     trace: bool,
     has_deploys: bool,
+    has_effects: bool,
     /// The edition of each generation.
     editions: BTreeMap<u64, u8>,
     random: Random,
@@ -202,6 +203,7 @@ impl World {
         };
         let mut world = Self {
             has_deploys: seed >= DEPLOYS,
+            has_effects: (EFFECTS..DEPLOYS).contains(&seed),
             editions: BTreeMap::new(),
             max_snapshot,
             bug,
