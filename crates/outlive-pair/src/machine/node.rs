@@ -444,13 +444,17 @@ impl<S: Service> Node<S> {
     }
 
     fn start_over(&mut self, now: Clock) -> Vec<Effect> {
+        // A backup that had to read the region again has skipped sets, so it must not read on.
+        let was_backup = matches!(self.role, Role::Backup | Role::Suspecting);
+        let mut effects = Vec::from_iter(was_backup.then_some(Effect::Abandon));
         // A member in the role `Holding` keeps it until it has opened a region again.
         if self.role != Role::Holding {
             self.role = Role::Starting;
         }
-        vec![Effect::Rest {
+        effects.push(Effect::Rest {
             ms: self.back_off(now),
-        }]
+        });
+        effects
     }
 
     fn back_off(&mut self, now: Clock) -> u64 {

@@ -130,13 +130,14 @@ pub(super) fn serve<S: Service>(
         }
     }
     served.answered = answers.len();
-    // Requests that were expected to free space and did nothing must not use up the journal of a
-    // full pair, or no deletion would fit any more. Its next tidying journals their time.
-    let was_idle = |(call, answer): (&Call, &Answer)| {
-        answer.result.is_ok() && admission(replica, call) == Admission::Frees
+    // Requests without effects must not use up the journal of a full pair, or no deletion would fit
+    // any more. Its next tidying journals their time.
+    let needs_no_time = replica.at_ms() == before_ms || budget.is_full;
+    let had_no_effect = |(call, answer): (&Call, &Answer)| {
+        answer.result.is_ok() && admission(replica, call) != Admission::Read
     };
-    let needs_no_set = entries.is_empty()
-        && (replica.at_ms() == before_ms || budget.is_full && calls.iter().zip(&answers).any(was_idle));
+    let needs_no_set =
+        entries.is_empty() && (!journal || needs_no_time && calls.iter().zip(&answers).any(had_no_effect));
     served.effects = match needs_no_set {
         true => vec![Effect::Confirm { answers }],
         false => append(replica, entries, answers),

@@ -523,3 +523,13 @@ fn a_successor_goes_on_with_the_pairs_time_whatever_its_own_clock_says() {
         assert_eq!(node.replica().at_ms(), 1_001_210, "host {skew_ms} ms ahead");
     }
 }
+
+#[test]
+fn a_backup_that_cannot_open_its_region_again_drops_its_old_connection() {
+    let (why, fatal) = ("no manager".into(), false);
+    let effects = backup().handle(at(1), Event::OpenFailed { why, fatal });
+    assert!(
+        matches!(effects[..], [Effect::Abandon, Effect::Rest { .. }]),
+        "{effects:?}"
+    );
+}

@@ -447,6 +447,9 @@ impl<S: Service> Core<S> {
             if let Event::OpenFailed { why, .. } | Event::Missing(Missing { why, .. }) = &event {
                 self.waits_for = Some(why.clone());
             }
+            if matches!(event, Event::OpenedBehind { .. }) && self.node.replica().is_spoilt() {
+                self.log_finding("the region was lost during a rollback, so the state keeps what a failed request has changed");
+            }
             let fingerprinting = matches!(event, Event::FingerprintDue).then(Instant::now);
             let effects = self.node.handle(self.clock(), event);
             if let Some(began) = fingerprinting {

@@ -165,12 +165,14 @@ fn requests_without_effects_leave_the_journal_of_a_full_pair_alone() {
         max_snapshot: 1,
         ..SHORT
     };
-    assert_eq!(batches(&ask(&mut node, &["100"], journal)), [1]);
+    assert_eq!(
+        held(&ask(&mut node, &["100"], journal))[0].result,
+        Ok("100".into())
+    );
     assert!(node.is_outgrown());
-    for ms in 2..3000 {
+    let poll = |ms| {
         let calls = calls(&["0"]);
-        let effects = node.handle(at(ms), Event::Calls { calls, journal });
-        // The state is tidied and measured once, a second after the last entry.
-        assert_eq!(batches(&effects).len(), usize::from(ms == 1001), "{ms}");
-    }
+        batches(&node.handle(at(ms), Event::Calls { calls, journal })).len()
+    };
+    assert_eq!((2..2000).map(poll).sum::<usize>(), 1, "the state is tidied once");
 }

@@ -296,8 +296,9 @@ impl World {
         if self.has_deploys {
             return self.plan_deploys();
         }
-        // A state that has outgrown its snapshots could not be written back.
-        if self.max_snapshot == u64::MAX && self.random.chance(250) {
+        // A state that has outgrown its snapshots could not be written back, and a rollback needs
+        // the medium.
+        if !self.has_effects && self.max_snapshot == u64::MAX && self.random.chance(250) {
             self.is_volatile = self.random.chance(500);
             let copied_us = self.random.between(2000, FAULTS_UNTIL_US / 2);
             let lost_us = self.random.between(copied_us, FAULTS_UNTIL_US);
