@@ -1,5 +1,6 @@
 //! The commands by data type: each line has a command and Redis's reply to it.
 
+mod effects;
 mod hashes;
 mod keys;
 mod lists;

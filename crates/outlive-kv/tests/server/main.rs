@@ -4,6 +4,7 @@
 mod as_redis;
 mod blocking;
 mod clients;
+mod effects;
 mod following;
 mod full;
 mod members;
