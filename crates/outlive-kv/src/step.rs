@@ -75,7 +75,6 @@ pub(crate) struct Step<'a> {
     charged_bytes: usize,
     /// A write command was admitted, even if it has found nothing to change.
     has_written: bool,
-    is_nested: bool,
     /// The awaited keys that were written, in order and as a set.
     ready: (VecDeque<Name>, HashSet<Name>),
     after_commit: Vec<Box<dyn FnOnce() + Send>>,
@@ -98,7 +97,6 @@ impl<'a> Step<'a> {
             effects: Effects::default(),
             charged_bytes: 0,
             has_written: false,
-            is_nested: false,
             ready: Default::default(),
             after_commit: Vec::new(),
         }
@@ -138,7 +136,7 @@ impl<'a> Step<'a> {
             return Err(unknown(words[0], &words[1..]));
         }
         let seed = command.seed();
-        self.run_nested(Call {
+        self.run(Call {
             command,
             words,
             database,
@@ -154,16 +152,6 @@ impl<'a> Step<'a> {
 
     pub(crate) fn view(&self, database: usize) -> View<'_> {
         self.databases.stores[database].view_at(self.now_ms())
-    }
-
-    /// Whether the client may wait. A transaction, a script and a numbered request need their reply
-    /// within the step.
-    pub(crate) fn may_block(&self) -> bool {
-        !self.is_nested && !self.turn.is_numbered
-    }
-
-    pub(crate) fn has_written(&self) -> bool {
-        self.has_written
     }
 
     /// See [`Led::after_commit`]. An aborted step drops the action.
@@ -204,16 +192,9 @@ impl<'a> Step<'a> {
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => self.write(call),
             Handler::Transaction | Handler::Guarded => {
                 let calls = self.databases.calls_of(&call, self.now_ms())?;
-                Ok(each(calls, |call| self.run_nested(call)))
+                Ok(each(calls, |call| self.run(call)))
             }
         }
-    }
-
-    fn run_nested(&mut self, call: Call<'_>) -> Outcome {
-        let was_nested = std::mem::replace(&mut self.is_nested, true);
-        let outcome = self.run(call);
-        self.is_nested = was_nested;
-        outcome
     }
 
     fn write(&mut self, call: Call<'_>) -> Outcome {

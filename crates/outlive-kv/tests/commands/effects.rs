@@ -83,10 +83,10 @@ fn only_what_may_change_the_state_is_journalled() {
 #[test]
 fn a_step_keeps_within_its_room_or_leaves_nothing() {
     let mut outcomes = [0, 0];
-    for room_bytes in (200..800).step_by(7) {
+    for room_bytes in (200..2000).step_by(17) {
         let mut turn = Turn::new(AT);
         (turn.room_bytes, turn.is_numbered) = (room_bytes, room_bytes % 2 == 0);
-        let led = script(&mut Kv::default(), &["PUBLISH news a", "INCR n"].repeat(4), turn);
+        let led = script(&mut Kv::default(), &["INCR n", "PUBLISH news a"].repeat(4), turn);
         let mut follower = Kv::default();
         if let Journalled::Instead(entry) = &led.journalled {
             assert!(entry.len() <= room_bytes);
