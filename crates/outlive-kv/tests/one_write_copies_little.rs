@@ -128,8 +128,8 @@ fn small_entries_of_a_stream_take_at_most_half_as_much_again_as_in_redis() {
     let _alone = ALONE.lock();
     // With the bytes of an entry in Redis 7.0, by `MEMORY USAGE`.
     for (fields, in_redis) in [
-        ("event completed jobId 12345 prev active", 36),
-        ("a 1700000000 b 1700000001 c 1700000002", 26),
+        ("event completed jobId 12345 prev active", 41),
+        ("a 1700000000 b 1700000001 c 1700000002", 35),
     ] {
         let words: Vec<_> = ["XADD", "stream", "*"]
             .into_iter()

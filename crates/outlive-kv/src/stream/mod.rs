@@ -85,7 +85,8 @@ impl Log {
     }
 
     /// Removes the oldest entries, and returns their number. With a limit, trimming is approximate:
-    /// it removes whole [steps](Self::step), or all entries.
+    /// unless all entries go, it stops where the number ever removed is a multiple of the
+    /// [step](Self::step).
     pub(crate) fn trim(&mut self, keep: Keep, limit: Option<usize>) -> usize {
         let (len, most) = (self.entries.len(), limit.unwrap_or(usize::MAX));
         let mut count = match keep {
@@ -98,7 +99,9 @@ impl Log {
                 .count(),
         };
         if limit.is_some() && count < len {
-            count -= count % self.step();
+            let gone = self.entries_added.wrapping_sub((len - count) as u64);
+            let beyond = usize::try_from(gone % self.step() as u64).expect("less than a step");
+            count = count.saturating_sub(beyond);
         }
         self.entries.remove_first(count);
         count

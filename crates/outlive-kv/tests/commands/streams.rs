@@ -58,7 +58,9 @@ fn approximate_trimming_takes_steps_of_100_small_entries_or_4_kib() {
         ("XTRIM small MINID ~ 650", "200"),
         ("XTRIM small MAXLEN ~ 0 LIMIT 199", "100"),
         ("XTRIM small MAXLEN 250", "50"),
-        ("XTRIM small MAXLEN ~ 0", "250"),
+        ("XTRIM small MAXLEN ~ 140", "50"),
+        ("XDEL small 1000", "1"),
+        ("XTRIM small MAXLEN ~ 0", "199"),
     ]);
 }
 
