@@ -48,7 +48,7 @@ fn run(input: &[u8]) {
 }
 
 fn seeds() -> Vec<Seed> {
-    let scripts: [(&'static str, &[u8]); 7] = [
+    let scripts: [(&'static str, &[u8]); 8] = [
         (
             "strings",
             b"SET a 1 EX 10\nINCRBY a 5\nAPPEND a xy\nGETRANGE a 0 -2\nSETRANGE a 9 z\nSTRLEN a\nMSET b 2 c 3\nMGET a b c d\nGETDEL b\nSET c 4 NX GET\nINCRBYFLOAT c 1.5\nDECR c\nGETEX a PX 5\nSETNX q 1\n",
@@ -72,6 +72,10 @@ fn seeds() -> Vec<Seed> {
         (
             "zsets",
             b"ZADD z 1 a 2.5 b -inf c +inf d\nZADD z NX GT CH 3 a\nZINCRBY z 1 a\nZRANGE z 0 -1 WITHSCORES\nZRANGE z (1 +inf BYSCORE LIMIT 0 2\nZRANGEBYSCORE z -inf 5\nZRANGEBYLEX z - +\nZREVRANGE z 0 1\nZRANK z a\nZSCORE z b\nZCOUNT z 0 9\nZREM z d\nZPOPMIN z\nZPOPMAX z 1\nZCARD z\nZREMRANGEBYRANK z 0 0\nZSCAN z 0\n",
+        ),
+        (
+            "streams",
+            b"XADD x 1-* a 1\nXADD x MAXLEN ~ 5 * b c\nXGROUP CREATE x g 0 ENTRIESREAD 0\nXREADGROUP GROUP g c COUNT 2 STREAMS x >\nXCLAIM x g d 0 1 IDLE 5\nXDEL x 1\nXAUTOCLAIM x g c 1 0\nXPENDING x g - + 9\nXACK x g 1\nXREVRANGE x + (1\nXINFO STREAM x FULL\nXTRIM x MINID 2\nXSETID x 2000000 ENTRIESADDED 9\n",
         ),
         ("arrays", b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\r\n\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*4\r\n$8\r\nSETRANGE\r\n$1\r\nk\r\n$6\r\n100000\r\n$1\r\nx\r\n"),
     ];

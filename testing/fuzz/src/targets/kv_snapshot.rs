@@ -25,7 +25,7 @@ fn run(input: &[u8]) {
     again.restore(&saved).expect("its own snapshot");
     assert_eq!(again, kv);
     assert_eq!(again.snapshot(), saved);
-    let commands: [&[&str]; 12] = [
+    let commands: [&[&str]; 14] = [
         &["KEYS", "*"],
         &["SCAN", "0"],
         &["DBSIZE"],
@@ -37,6 +37,8 @@ fn run(input: &[u8]) {
         &["HSET", "h", "x", "1"],
         &["LPUSH", "l", "x"],
         &["APPEND", "a", "x"],
+        &["XADD", "x", "MAXLEN", "1", "*", "f", "v"],
+        &["XAUTOCLAIM", "x", "g", "d", "0", "0"],
         &["FLUSHALL"],
     ];
     for words in commands {
@@ -47,11 +49,19 @@ fn run(input: &[u8]) {
 }
 
 fn seeds() -> Vec<Seed> {
-    let scripts: [(&'static str, &[&[&str]]); 4] = [
+    let scripts: [(&'static str, &[&[&str]]); 5] = [
         ("strings", &[&["SET", "a", "1"], &["SET", "b", "2", "PX", "5000"]]),
         (
             "sets-and-hashes",
             &[&["SADD", "s", "a", "b"], &["HSET", "h", "f", "v"]],
+        ),
+        (
+            "streams",
+            &[
+                &["XADD", "x", "*", "f", "1"],
+                &["XGROUP", "CREATE", "x", "g", "0"],
+                &["XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">"],
+            ],
         ),
         ("lists", &[&["RPUSH", "l", "a", "b"]]),
         ("zsets", &[&["ZADD", "z", "1", "a", "2.5", "b", "-inf", "c"]]),
