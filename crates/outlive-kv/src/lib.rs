@@ -7,17 +7,18 @@
 //!
 //! # Structure
 //!
-//! 1. `store.rs`: the state. `value.rs` and `zset.rs`: the values of keys. Nothing here reads a
-//!    clock or depends on random hashing, so two members that apply the same requests hold the same
-//!    bytes. `cow/`: copy-on-write collections, which allow a snapshot while requests continue.
-//!    Without this requirement, plain maps would do.
+//! 1. `store.rs`: the state. `value.rs`, `zset.rs` and `stream/`: the values of keys. Nothing here
+//!    reads a clock or depends on random hashing, so two members that apply the same requests hold
+//!    the same bytes. `cow/`: copy-on-write collections, which allow a snapshot while requests
+//!    continue. Without this requirement, plain maps would do.
 //! 2. `commands.rs`: a table from a command's name to its arity, whether it reads or writes, and
 //!    its function. The functions are in `commands/`, one file per data type. `transaction.rs`:
 //!    several commands in one request, and what watched keys must still hold.
 //! 3. `service.rs`: the store as a [`Service`](outlive_pair::Service). A state needs only this to
 //!    outlive its process: apply a request, answer a query, snapshot, restore. `databases.rs`
 //!    carries out plain commands, which a backup repeats. `step.rs` carries out what only the
-//!    primary can, such as scripts and blocking commands, and journals their effects.
+//!    primary can, and journals its effects: scripts (`script.rs`), blocking commands
+//!    (`waiters.rs`) and messages (`channels.rs`).
 //! 4. `request.rs` and `reply.rs`: convert bytes to commands and replies to bytes, with the
 //!    `redis-protocol` crate.
 //! 5. `server.rs`: listens, and passes requests to the pair's [`Member`](outlive_pair::Member).
