@@ -124,10 +124,14 @@ impl Builder<'_> {
         let (mut items, budget) = (Vec::new(), self.call.budget);
         let mut add = |value| self.reply(value, depth).map(|reply| items.push(reply));
         let typed: fn(Vec<Reply>) -> Reply = if let Value::Table(map) = table.raw_get("map")? {
-            map.for_each(|key, value| add(key).and_then(|()| add(value)))?;
+            for entry in map.pairs() {
+                let (key, value) = entry?;
+                add(key)?;
+                add(value)?;
+            }
             Reply::Map
         } else if let Value::Table(set) = table.raw_get("set")? {
-            set.for_each(|member, _: bool| add(member))?;
+            set.pairs::<_, bool>().try_for_each(|entry| add(entry?.0))?;
             Reply::Set
         } else {
             table.sequence_values().try_for_each(|item| add(item?))?;

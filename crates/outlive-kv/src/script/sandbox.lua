@@ -90,7 +90,9 @@ local function index(number)
 end
 
 function visible.unpack(list, first, last)
-  if first then index(first) index(last or #list) end
+  if not (first or last) then return unpack(list) end
+  index(first)
+  index(last or #list)
   return unpack(list, first, last)
 end
 
@@ -189,7 +191,11 @@ local function run(script, keys, arguments, call, protected_call)
   visible.KEYS, visible.ARGV = false, false
   if ok then return result end
   result = recover(result)
-  if type(result) ~= "table" then return { err = "ERR " .. tostring(result) }, failed_line end
+  if type(result) ~= "table" then
+    -- A function in C names the line of its caller, which may be a wrapper in this file.
+    local place = failed_line and "user_script:" .. failed_line or "%0"
+    return { err = "ERR " .. gsub(tostring(result), "^library:%d+", place) }, failed_line
+  end
   local text = rawget(result, "err")
   return { err = type(text) == "string" and text or "ERR unknown error" }, failed_line
 end

@@ -61,7 +61,9 @@ impl Encoder<'_> {
     fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
         self.put("{")?;
         let mut separator = "";
-        table.for_each(|key, value| {
+        // `for_each` would use up a level of Lua's C stack for each level of the document.
+        for entry in table.pairs() {
+            let (key, value) = entry?;
             let quote = match type_name(&key) {
                 "string" => "",
                 "number" => "\"",
@@ -72,8 +74,8 @@ impl Encoder<'_> {
             self.value(&key, depth)?;
             self.put(quote)?;
             self.put(":")?;
-            self.value(&value, depth)
-        })?;
+            self.value(&value, depth)?;
+        }
         self.put("}")
     }
 
