@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 NOTICE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
+# This crate runs only during the build, but the Lua interpreter in it is linked.
+LUA = "lua-src"
 
 
 def cargo(*arguments: str) -> str:
@@ -28,14 +30,26 @@ def linked(target: str) -> list[dict[str, Any]]:
     wanted = {tuple(line.split()[:2]) for line in tree.splitlines()}
     metadata = json.loads(cargo("metadata", "--format-version", "1", "--filter-platform", target))
     crates = [it for it in metadata["packages"] if (it["name"], f"v{it['version']}") in wanted]
+    crates.append(next(it for it in metadata["packages"] if it["name"] == LUA))
     return sorted((it for it in crates if it["source"]), key=lambda it: (it["name"], it["version"]))
 
 
 def texts(crate: dict[str, Any]) -> list[str]:
     """Return the crate's notices, including those of code that it bundles."""
-    files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
+    folder = Path(crate["manifest_path"]).parent
+    if crate["name"] == LUA:
+        return [lua_notice(folder)]
+    files = sorted(folder.rglob("*"))
     notices = [it for it in files if NOTICE.match(it.name) and it.is_file() and it.suffix != ".rs"]
     return [it.read_text(encoding="utf-8", errors="replace").strip() for it in notices]
+
+
+def lua_notice(folder: Path) -> str:
+    """Return the licence of Lua 5.1, which is the last comment of its header."""
+    (header,) = folder.glob("lua-5.1.*/lua.h")
+    text = header.read_text(encoding="utf-8")
+    comment = text[text.rindex("* Copyright") : text.rindex("*/")]
+    return "\n".join(line.lstrip("* ") for line in comment.splitlines()).strip()
 
 
 def main(target: str) -> None:

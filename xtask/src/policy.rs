@@ -28,11 +28,11 @@ pub(crate) const BANNED: &[(&str, &str)] = &[
     ("atty", "unmaintained; std has IsTerminal"),
 ];
 
-/// Packages that may compile or link foreign code in their build. `ring` compiles portable C with
-/// the same `cc` that links Rust programs. `fuser` looks for a library only on systems other than
-/// Linux, for which it is not built. No other package is allowed, so that a Rust toolchain and a
-/// linker are sufficient.
-pub(crate) const FOREIGN_CODE: &[&str] = &["fuser", "ring"];
+/// Packages that may compile or link foreign code in their build. `ring` and `mlua-sys` (Lua, for
+/// `outlive kv`) compile portable C with the same `cc` that links Rust programs. `fuser` looks for
+/// a library only on systems other than Linux, for which it is not built. No other package is
+/// allowed, so that a Rust toolchain and a linker are sufficient.
+pub(crate) const FOREIGN_CODE: &[&str] = &["fuser", "mlua-sys", "ring"];
 
 /// Build dependencies that indicate foreign code.
 pub(crate) const FOREIGN_CODE_TOOLS: &[&str] =
