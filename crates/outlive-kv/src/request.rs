@@ -18,8 +18,8 @@ use crate::number::integer;
 
 /// Most words in one request, the traditional limit of Redis.
 pub const MAX_WORDS: i64 = 1 << 20;
-/// Longest request in bytes. This is larger than a pair's default batch, so a request that is
-/// slightly too large for the pair gets an error instead of a closed connection.
+/// Longest request in bytes. A longer one ends the connection. A pair may have a lower limit,
+/// above which a request only gets an error.
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// Longest line in bytes: an inline command or a length. As in Redis.
 const MAX_LINE_BYTES: usize = 64 << 10;

@@ -227,7 +227,7 @@ impl Server {
         options.pair.certificate_validity = options.tls.as_ref().and_then(Tls::validity);
         let (pair, advertise) = (options.pair.pair.clone(), options.pair.advertise.clone());
         let others = Others::new(session.clone(), pair.clone(), advertise.clone());
-        let max_request_bytes = options.pair.flow.batch_bytes;
+        let max_request_bytes = options.pair.flow.batch_bytes.max(options.pair.long_request_bytes);
         let kv = Kv::default();
         let (watches, local) = (kv.watches(), kv.local().clone());
         let member = Member::start_among(Handle::current(), session, options.pair, kv)?;

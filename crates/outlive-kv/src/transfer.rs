@@ -42,9 +42,9 @@ impl Transfer {
     /// If a server cannot be reached or used, or both are the same.
     pub fn connect(source: &Endpoint, target: &Endpoint, tls: &ClientTls, timeout: Duration) -> Result<Self> {
         let source = Link::to_primary("source", source, tls, timeout)?;
-        let target = Link::to_primary("target", target, tls, timeout)?;
+        let mut target = Link::to_primary("target", target, tls, timeout)?;
         let mut transfer = Self {
-            limits: Limits::between(&source, &target),
+            limits: Limits::between(&source, &mut target)?,
             source,
             target,
             timeout,

@@ -41,6 +41,10 @@ pub struct PairConfig {
     pub replies: ReplyBounds,
     /// Bounds on requests in progress.
     pub flow: FlowBounds,
+    /// Admits *long* requests, which exceed [`FlowBounds::batch_bytes`], up to this size. Each gets
+    /// a set of its own, and only one is queued at a time. The default of 0 admits none.
+    #[doc(hidden)]
+    pub long_request_bytes: usize,
     /// Share of the journal at which a snapshot is saved: above 0, at most 0.9.
     pub snapshot_at: f64,
     /// When a pair that keeps failing stops.
@@ -82,6 +86,7 @@ impl PairConfig {
             restart_grace: Duration::from_secs(2),
             replies: ReplyBounds::default(),
             flow: FlowBounds::default(),
+            long_request_bytes: 0,
             snapshot_at: 0.5,
             crash_loop: CrashLoop::default(),
             remember_in: None,

@@ -293,6 +293,7 @@ impl Kv {
         pair.crash_loop.takeovers = self.crash_loop;
         pair.crash_loop.window = Duration::from_secs(60);
         pair.rehome = self.discard_state;
+        pair.long_request_bytes = outlive_kv::request::MAX_REQUEST_BYTES;
         pair.max_size = self.member.max_size;
         let mut options = KvOptions::new(self.listen, pair);
         options.sentinel = self.sentinel;

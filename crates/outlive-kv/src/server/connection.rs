@@ -46,6 +46,8 @@ mod messages;
 const MAX_PIPELINE: usize = 128;
 /// Most bytes per read.
 const READ_BYTES: usize = 64 << 10;
+/// After a longer request, the connection frees its input buffer.
+const KEPT_BYTES: usize = 1 << 20;
 
 /// Longest request of a client that has not given the password. `AUTH` and `HELLO` need far less.
 const MAX_UNKNOWN_BYTES: usize = 16 << 10;
@@ -145,6 +147,9 @@ impl Reader {
             loop {
                 match framer.next(&mut buffer) {
                     Ok(Some(request)) => {
+                        if request.len() > KEPT_BYTES {
+                            buffer = BytesMut::from(&buffer[..]);
+                        }
                         if self.peer.subscriptions.is_some() {
                             // What was published before a command comes before its reply.
                             self.forward(None, &mut buffer).await?;

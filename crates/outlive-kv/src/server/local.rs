@@ -190,12 +190,11 @@ fn hello(shared: &Shared, peer: &mut Peer, mut args: Args<'_>) -> Result<Answer,
     ))
 }
 
-/// The parameters of `CONFIG GET` that common clients ask for. `maxmemory` is added separately.
+/// The parameters of `CONFIG GET` that common clients ask for. The sizes are added separately.
 const CONFIGURATION: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("databases", "16"),
     ("maxmemory-policy", "noeviction"),
-    ("proto-max-bulk-len", "1048576"),
     ("save", ""),
     ("timeout", "0"),
 ];
@@ -210,10 +209,11 @@ fn config(shared: &Shared, _: &mut Peer, args: Args<'_>) -> Result<Answer, Comma
                     .any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
             };
             let max_memory = shared.member.metrics().max_state_bytes.to_string();
-            let known = CONFIGURATION
-                .iter()
-                .copied()
-                .chain([("maxmemory", &max_memory[..])]);
+            let max_request = shared.member.max_request_bytes().to_string();
+            let known = CONFIGURATION.iter().copied().chain([
+                ("maxmemory", &max_memory[..]),
+                ("proto-max-bulk-len", &max_request[..]),
+            ]);
             let known = known.filter(|(name, _)| asked(name));
             now(Reply::bulks(known.flat_map(|(name, value)| [name, value])))
         }

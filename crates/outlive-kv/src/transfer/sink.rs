@@ -11,24 +11,34 @@ use crate::client::words;
 
 /// Strings and collections are written in requests of about this size.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
-/// A pair's longest request, less room for the database's number and the options of a command.
-const PAIR_REQUEST_BYTES: usize = (1 << 20) - 128;
+/// Room in a pair's request for the database's number and the options of a command.
+const OVERHEAD_BYTES: usize = 128;
 
 /// What the two servers allow to be copied.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) into_pair: bool,
+    /// Most bytes of a command's words.
+    command_bytes: usize,
     /// Whether both count the entries that were added to a stream and read by a group.
     pub(super) has_stream_counters: bool,
 }
 
 impl Limits {
-    pub(super) fn between(source: &Link, target: &Link) -> Self {
-        let major = |link: &Link| link.info("redis_version").split('.').next()?.parse::<u32>().ok();
-        Self {
-            into_pair: target.is_pair(),
-            has_stream_counters: major(source).min(major(target)) >= Some(7),
+    pub(super) fn between(source: &Link, target: &mut Link) -> Result<Self> {
+        let mut command_bytes = usize::MAX;
+        if target.is_pair() {
+            // The limit depends on the pair's release and on its journal.
+            let (_, bytes): (String, usize) =
+                target.ask(cmd("CONFIG").arg(&["GET", "proto-max-bulk-len"]))?;
+            command_bytes = bytes.saturating_sub(OVERHEAD_BYTES);
         }
+        let major = |link: &Link| link.info("redis_version").split('.').next()?.parse::<u32>().ok();
+        Ok(Self {
+            into_pair: target.is_pair(),
+            command_bytes,
+            has_stream_counters: major(source).min(major(target)) >= Some(7),
+        })
     }
 }
 
@@ -61,7 +71,7 @@ impl<'a> Sink<'a> {
                 return Ok(());
             }
             self.count(key, item_words);
-            if bytes > head_bytes && bytes + item_bytes > PIECE_BYTES {
+            if bytes > head_bytes && bytes + item_bytes > PIECE_BYTES.min(self.limits.command_bytes) {
                 self.write(&request)?;
                 (request, bytes) = (head.clone(), head_bytes);
             }
@@ -112,9 +122,10 @@ impl<'a> Sink<'a> {
     }
 
     fn admits(&self, key: &mut Key, bytes: usize) -> bool {
-        if self.limits.into_pair && bytes > PAIR_REQUEST_BYTES {
+        let most = self.limits.command_bytes;
+        if bytes > most {
             key.obstacle = Some(format!(
-                "its name and one item take {bytes} bytes, and a pair's requests must stay below 1 MiB"
+                "its name and one item take {bytes} bytes, and this pair takes at most {most}"
             ));
         }
         key.obstacle.is_none()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use outlive::RegionSpec;
-use outlive_kv::request::Framer;
+use outlive_kv::request::{Framer, MAX_REQUEST_BYTES};
 use outlive_kv::transfer::{ClientTls, Endpoint, Transfer, TransferError};
 use outlive_kv::{Password, Tls};
 use redis::{Connection, Value, cmd};
@@ -189,6 +189,21 @@ fn what_cannot_be_copied_is_named_and_left_out_whole() {
         );
     }
     assert_eq!(number(run(&mut member.connect(), "DBSIZE")), 1);
+}
+
+#[test]
+fn long_items_are_copied_as_far_as_the_journal_allows() {
+    let Some(redis) = Redis::start() else { return };
+    let fill = "for i = 2, 3 do redis.call('RPUSH', i, string.rep('x', i * 1e6)) end";
+    script(&mut client(redis.address()), fill);
+    let lab = Lab::start();
+    let member = lab.member_with(|options| options.pair.long_request_bytes = MAX_REQUEST_BYTES);
+    let found = copy(redis.address(), member.address);
+    assert!(
+        matches!(&found[..], [line] if line.contains("3: its name and one item")),
+        "{found:?}"
+    );
+    assert_eq!(number(run(&mut member.connect(), "LLEN 2")), 1);
 }
 
 #[test]

@@ -32,6 +32,8 @@ mod rollback;
 mod room;
 mod work;
 
+pub(crate) use room::longest_request;
+
 /// First and longest wait before a retry; the wait doubles in between. The first is short because
 /// the service is down meanwhile. The longest is bounded so that a returning unit is found within a
 /// second.
@@ -73,6 +75,8 @@ impl From<&PairConfig> for Limits {
 /// One member of a pair, without any I/O.
 pub struct Node<S> {
     limits: Limits,
+    /// See [`PairConfig::long_request_bytes`].
+    long_request_bytes: usize,
     replica: Replica<S>,
     pair_clock: PairClock,
     /// The last read found nothing new. So the next set that it reads was journalled just now.
@@ -151,6 +155,7 @@ impl<S: Service> Node<S> {
             waiting: VecDeque::new(),
             actions: BTreeMap::new(),
             room: Room::default(),
+            long_request_bytes: 0,
             saves_for_entry: false,
             saving: Saving::Idle,
             frozen: None,

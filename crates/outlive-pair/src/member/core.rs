@@ -114,7 +114,9 @@ impl<S: Service> Core<S> {
         reporter: Reporter,
     ) -> std::io::Result<Self> {
         Ok(Self {
-            node: Node::new(service, Limits::from(&config)).accepting(config.accept_replay),
+            node: Node::new(service, Limits::from(&config))
+                .accepting(config.accept_replay)
+                .with_long_requests(config.long_request_bytes),
             growth: Grower::new(&session, &config, &shared),
             backup_max_snapshot: 0,
             shared,

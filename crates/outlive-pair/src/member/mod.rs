@@ -30,9 +30,9 @@ use outlive::membership::Membership;
 use outlive::{Content, Declaration, RegionId, Session};
 use thiserror::Error;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::machine::Ask;
+use crate::machine::{Ask, longest_request};
 use crate::{CallError, ConfigError, MemberMetrics, PairConfig, Request, Role, RoleView, Service, SessionId};
 
 use self::belonging::Memory;
@@ -55,7 +55,10 @@ pub struct Member {
 struct Inner {
     shared: Arc<Shared>,
     calls: mpsc::Sender<Queued>,
+    batch_bytes: usize,
     max_request_bytes: usize,
+    /// The queue's one place for a request above `batch_bytes`. More would multiply its memory.
+    long_place: Arc<Semaphore>,
 }
 
 impl Member {
@@ -126,7 +129,8 @@ impl Member {
         if !service.replays_alike() {
             exit::register(&shared).map_err(StartError::Thread)?;
         }
-        let max_request_bytes = config.flow.batch_bytes;
+        let batch_bytes = config.flow.batch_bytes;
+        let max_request_bytes = batch_bytes.max(config.long_request_bytes);
         let core = Core::new(
             Arc::clone(&shared),
             session,
@@ -147,7 +151,9 @@ impl Member {
             inner: Arc::new(Inner {
                 shared,
                 calls,
+                batch_bytes,
                 max_request_bytes,
+                long_place: Arc::new(Semaphore::new(1)),
             }),
         })
     }
@@ -180,6 +186,16 @@ impl Member {
             });
         }
         self.ask(Ask::Request(request)).await
+    }
+
+    /// Size limit of a request in bytes. It reflects the size of the journal once this member has
+    /// served a call.
+    #[doc(hidden)]
+    pub fn max_request_bytes(&self) -> usize {
+        match self.metrics().journal_capacity_bytes {
+            0 => self.inner.max_request_bytes,
+            capacity => self.inner.max_request_bytes.min(longest_request(capacity)),
+        }
     }
 
     /// Opens a client session. Its numbered requests are carried out at most once. If this fails
@@ -340,7 +356,18 @@ impl Member {
             return Err(error);
         }
         let (reply, answer) = oneshot::channel();
-        let queued = self.inner.calls.send(Queued { ask, reply }).await;
+        let long_place = match &ask {
+            Ask::Request(request) if request.body.len() > self.inner.batch_bytes => {
+                Arc::clone(&self.inner.long_place).acquire_owned().await.ok()
+            }
+            _ => None,
+        };
+        let call = Queued {
+            ask,
+            reply,
+            _long_place: long_place,
+        };
+        let queued = self.inner.calls.send(call).await;
         queued.map_err(|_| self.not_serving(&self.role()))?;
         let shared = Arc::clone(&self.inner.shared);
         Ok(async move {

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive::membership::Membership;
 use outlive::{HeldState, RegionId};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use crate::machine::{Ask, Event};
 use crate::output::{Answer, CallId};
@@ -18,6 +18,8 @@ use super::set_aside::SetAside;
 pub(super) struct Queued {
     pub(super) ask: Ask,
     pub(super) reply: Reply,
+    /// Held by a long request while it is queued.
+    pub(super) _long_place: Option<OwnedSemaphorePermit>,
 }
 
 /// Channel for the answer.

@@ -76,7 +76,7 @@ impl Room {
 
     /// Size limit of an entry that replaces a request, in bytes.
     pub(super) fn longest_entry(&self) -> usize {
-        usize::try_from(self.journal.capacity / SET_SHARE).unwrap_or(usize::MAX)
+        set_share(self.journal.capacity)
     }
 
     /// Size limit of a set in bytes, if the configuration allows `batch_bytes` of requests in one.
@@ -106,4 +106,13 @@ impl Room {
         let part = if in_doubt { SOONER } else { 1.0 };
         share >= snapshot_at * part
     }
+}
+
+/// A request of so many bytes still fits into a set, in a journal of `capacity` bytes.
+pub(crate) fn longest_request(capacity: u64) -> usize {
+    set_share(capacity).saturating_sub(batch::set_bound_bytes(0))
+}
+
+fn set_share(capacity: u64) -> usize {
+    usize::try_from(capacity / SET_SHARE).unwrap_or(usize::MAX)
 }

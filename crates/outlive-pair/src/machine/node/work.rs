@@ -36,6 +36,12 @@ pub(super) enum Saving {
 }
 
 impl<S: Service> Node<S> {
+    /// See [`PairConfig::long_request_bytes`](crate::PairConfig::long_request_bytes).
+    pub(crate) fn with_long_requests(mut self, bytes: usize) -> Self {
+        self.long_request_bytes = bytes;
+        self
+    }
+
     pub(super) fn calls(&mut self, now: Clock, calls: Vec<Call>, journal: Journal) -> Vec<Effect> {
         if self.role != Role::Primary {
             return vec![self.refuse(calls)];
@@ -62,6 +68,7 @@ impl<S: Service> Node<S> {
                 continue;
             }
             let Some(spare_bytes) = self.room.spare_bytes(bytes, Purpose::Any) else {
+                self.saves_for_entry |= self.exceeds_batch(bytes) && self.may_save(now);
                 effects.extend(self.save(now));
                 if self.saving != Saving::UnderWay {
                     effects.extend(self.work_when_full(now));
@@ -165,20 +172,29 @@ impl<S: Service> Node<S> {
     /// How many of the waiting calls go into the next set, and their size in bytes. 0 calls: the
     /// first one is too large.
     fn next_batch(&self) -> (usize, usize) {
-        let limit = self.longest_set();
         let mut bytes = batch::set_bound_bytes(0);
         for (i, call) in self.waiting.iter().take(self.limits.batch_requests).enumerate() {
             let with = bytes.saturating_add(serve::bound_bytes(call));
-            if with > batch::set_bound_bytes(limit) {
-                return if i == 0 { (0, with) } else { (i, bytes) };
+            if self.exceeds_batch(with) {
+                return match i {
+                    0 if with <= batch::set_bound_bytes(self.longest_set()) => (1, with),
+                    0 => (0, with),
+                    _ => (i, bytes),
+                };
             }
             bytes = with;
         }
         (self.waiting.len().min(self.limits.batch_requests), bytes)
     }
 
+    /// Whether a set of `bytes` is too long to hold several requests.
+    fn exceeds_batch(&self, bytes: usize) -> bool {
+        bytes > batch::set_bound_bytes(self.room.longest_set(self.limits.batch_bytes))
+    }
+
     fn longest_set(&self) -> usize {
-        self.room.longest_set(self.limits.batch_bytes)
+        self.room
+            .longest_set(self.limits.batch_bytes.max(self.long_request_bytes))
     }
 
     fn refuse_longest(&mut self, bytes: usize) -> Effect {
@@ -458,6 +474,10 @@ impl<S: Service> Node<S> {
         let (take, mut bytes) = self.next_batch();
         if std::mem::take(&mut self.saves_for_entry) {
             bytes += self.room.longest_entry();
+        } else if take > 0 && self.exceeds_batch(bytes) {
+            // Sets that followed this snapshot may hold the room for a long request. The next
+            // snapshot frees it.
+            return self.work(now);
         }
         if !self.waiting.is_empty() && take > 0 && !self.room.takes(bytes, Purpose::Any) {
             // The snapshot freed too little space. Another one right now would free none either.

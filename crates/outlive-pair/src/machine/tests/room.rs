@@ -288,3 +288,42 @@ fn the_room_that_a_set_may_skip_at_the_rings_end_counts_until_the_region_tells()
         "the other one waits for room"
     );
 }
+
+/// Additions of these lengths in bytes.
+fn additions(lengths: &[usize], journal: Journal) -> Event {
+    let body = |bytes: &usize| "add ".to_owned() + &"0".repeat(bytes - 4);
+    let bodies: Vec<_> = lengths.iter().map(body).collect();
+    let calls = calls(&bodies.iter().map(String::as_str).collect::<Vec<_>>());
+    Event::Calls { calls, journal }
+}
+
+#[test]
+fn a_long_request_has_its_own_set_and_the_other_sets_stay_short() {
+    let mut node = primary().with_long_requests(50_000);
+    let longest = crate::machine::longest_request(EMPTY.capacity);
+    let lengths = [400, 400, 400, longest, 5, 5, 12_500];
+    let effects = node.handle(at(1), additions(&lengths, EMPTY));
+    assert_eq!(batches(&effects), [2, 1, 1, 2]);
+    assert!(matches!(refusals(&effects)[..], [CallError::TooLarge { .. }]));
+}
+
+#[test]
+fn a_long_request_is_refused_only_if_its_own_snapshot_makes_no_room() {
+    let busy = Journal {
+        used: 70_000,
+        ..EMPTY
+    };
+    for (journal, served, refused) in [(EMPTY, 1, 0), (busy, 0, 1)] {
+        let mut node = primary().with_long_requests(50_000);
+        let effects = node.handle(at(1), additions(&[5], busy));
+        assert!(matches!(effects.last(), Some(Effect::Save { .. })));
+        assert!(node.handle(at(2), additions(&[12_000], busy)).is_empty());
+        let effects = node.handle(at(3), Event::Saved { journal: busy });
+        assert!(matches!(&effects[..], [Effect::Save { .. }]), "{effects:?}");
+        let effects = node.handle(at(4), Event::Saved { journal });
+        assert_eq!(
+            (batches(&effects).len(), refusals(&effects).len()),
+            (served, refused)
+        );
+    }
+}

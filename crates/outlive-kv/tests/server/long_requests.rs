@@ -1,0 +1,61 @@
+//! Requests that are longer than a batch, which `outlive kv` admits.
+
+use outlive::RegionSpec;
+use outlive_kv::request::MAX_REQUEST_BYTES;
+use outlive_pair::Role;
+use redis::{Commands, cmd};
+
+use crate::support::{Lab, Member};
+use crate::wire::Wire;
+
+/// Its journal takes requests of nearly 4 MiB.
+fn member(lab: &Lab) -> Member {
+    lab.member_with(|options| {
+        options.pair.region = Some(RegionSpec::checkpoint(64 << 20));
+        options.pair.long_request_bytes = MAX_REQUEST_BYTES;
+    })
+}
+
+#[test]
+fn they_reach_waiting_clients_subscribers_and_the_backup() {
+    let lab = Lab::start();
+    let (mut first, second) = (member(&lab), member(&lab));
+    let (mut worker, mut subscriber) = (Wire::blocked(&first, "BLPOP jobs 0"), Wire::to(&first));
+    subscriber.ask("SUBSCRIBE result");
+    let (mut redis, job, result) = (first.connect(), "j".repeat(2000), "r".repeat(2_000_000));
+    assert_eq!(redis.rpush("jobs", vec![&job; 1000]), Ok(1000));
+    worker.gets(&[&format!("*2 jobs {job}")]);
+    let mut transaction = redis::pipe();
+    transaction
+        .atomic()
+        .set("result", &result)
+        .publish("result", &result);
+    transaction.exec(&mut redis).expect("fits");
+    assert!(subscriber.receive() == Some(format!("*3 message result {result}")));
+
+    first.kill();
+    second.wait_for(Role::Primary);
+    let mut redis = second.connect();
+    assert_eq!(redis.llen("jobs"), Ok(999));
+    assert!(redis.get("result") == Ok(result));
+}
+
+#[test]
+fn clients_fill_the_journal_twice_with_the_longest_that_the_member_names() {
+    let lab = Lab::start();
+    let member = member(&lab);
+    let mut redis = member.connect();
+    let refused = redis.set::<_, _, ()>("k", vec![0_u8; 4 << 20]);
+    assert_eq!(refused.expect_err("over an eighth").code(), Some("TOOLARGE"));
+    let limit = cmd("CONFIG").arg(("GET", "proto-max-bulk-len")).query(&mut redis);
+    let (_, limit_bytes): (String, usize) = limit.expect("a limit");
+    let mut longest = cmd("SET");
+    longest.arg("k").arg(vec![0_u8; limit_bytes - 32]);
+    assert_eq!(longest.get_packed_command().len(), limit_bytes);
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            let (mut redis, longest) = (member.connect(), &longest);
+            scope.spawn(move || (0..4).for_each(|_| longest.exec(&mut redis).expect("fits")));
+        }
+    });
+}
