@@ -205,13 +205,8 @@ impl Command {
 
     /// Finds a command, ignoring case.
     pub(crate) fn find(name: &[u8]) -> Option<&'static Self> {
-        /// FNV-1a without the bit that tells the case. The table is fixed, so it needs no key.
-        fn hash(name: &[u8]) -> u64 {
-            let mix = |hash: u64, byte: &u8| (hash ^ u64::from(byte | 0x20)).wrapping_mul(0x100_0000_01b3);
-            name.iter().fold(0xcbf2_9ce4_8422_2325, mix)
-        }
         static TABLE: LazyLock<HashTable<&'static Command>> = LazyLock::new(|| {
-            let hash_of = |command: &&Command| hash(command.name.as_bytes());
+            let hash_of = |command: &&Command| name_hash(command.name.as_bytes());
             let mut table = HashTable::new();
             for command in Command::all() {
                 table.insert_unique(hash_of(&command), command, hash_of);
@@ -219,7 +214,7 @@ impl Command {
             table
         });
         TABLE
-            .find(hash(name), |command| is_word(name, command.name))
+            .find(name_hash(name), |command| is_word(name, command.name))
             .copied()
     }
 
@@ -287,6 +282,12 @@ impl Command {
         check_arity(command.name, command.arity, words.len())?;
         Ok(command)
     }
+}
+
+/// FNV-1a without the bit that tells the case. The names are fixed, so it needs no key.
+pub(crate) fn name_hash(name: &[u8]) -> u64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(byte | 0x20)).wrapping_mul(0x100_0000_01b3);
+    name.iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
 /// Checks a number of words, including the command's name, against an arity.

@@ -1,6 +1,7 @@
 //! The databases, and the plain commands on them. Every member carries these out alike.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use outlive_pair::Weight;
 
@@ -9,6 +10,7 @@ use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::number::count;
 use crate::reply::Reply;
+use crate::stats::Stats;
 use crate::store::{Entry, Store};
 use crate::transaction::{Transaction, stamp};
 use crate::watches::{Name, Watches};
@@ -18,6 +20,7 @@ pub(crate) struct Databases {
     pub stores: [Store; DATABASES],
     /// It is told of each change, but is no part of the state.
     pub watches: Watches,
+    pub stats: Arc<Stats>,
 }
 
 impl Databases {
@@ -31,14 +34,26 @@ impl Databases {
         let watched = self.watched_by(&call);
         let outcome = self.change(call);
         self.report_changes(&watched);
+        self.update_stats();
         outcome
     }
 
+    /// Publishes the stores' memory and expired keys. A backup could not be asked for them.
+    pub(crate) fn update_stats(&mut self) {
+        self.stats
+            .expired_keys
+            .add(self.stores.iter_mut().map(Store::take_expired).sum());
+        self.stats
+            .set_used(self.stores.iter().map(Store::heap_bytes).sum());
+    }
+
     fn change(&mut self, call: Call<'_>) -> Outcome {
-        let args = call.args();
+        let (name, args) = (call.command.name, call.args());
         match call.command.handler {
-            Handler::Write(write) | Handler::Shrink(write) => write(&mut self.stores[call.database], args),
-            Handler::ShrinkAll(write) => write(&mut self.stores, args),
+            Handler::Write(write) | Handler::Shrink(write) => self
+                .stats
+                .run(name, 1, || write(&mut self.stores[call.database], args)),
+            Handler::ShrinkAll(write) => self.stats.run(name, 1, || write(&mut self.stores, args)),
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
             }
@@ -48,11 +63,13 @@ impl Databases {
 
     /// Answers a call that [weighs](Self::weigh) nothing.
     pub(crate) fn read(&self, call: Call<'_>, now_ms: u64) -> Outcome {
-        let args = call.args();
+        let (name, args) = (call.command.name, call.args());
         let view = self.stores[call.database].view_at(now_ms).seeded(call.seed);
         match call.command.handler {
-            Handler::Read(read) => read(view, args),
-            Handler::Shrink(_) | Handler::ShrinkAll(_) => Self::on_empty(call, view.now_ms()),
+            Handler::Read(read) => self
+                .stats
+                .run(name, 1, || read(view.counted_in(&self.stats), args)),
+            Handler::Shrink(_) | Handler::ShrinkAll(_) => self.on_empty(call, view.now_ms()),
             Handler::Write(_) | Handler::Step(_) | Handler::Replied => Err(CommandError::NotACommand),
             Handler::Guarded if !self.passes_watch(&call, now_ms) => Ok(Reply::NilArray),
             Handler::Transaction | Handler::Guarded => Ok(each(self.calls_of(&call, now_ms)?, |call| {
@@ -69,14 +86,15 @@ impl Databases {
     }
 
     /// The reply to a write that finds nothing, which is that of an empty store.
-    pub(crate) fn on_empty(call: Call<'_>, now_ms: u64) -> Outcome {
-        match call.command.handler {
-            Handler::ShrinkAll(write) => write(&mut <[Store; DATABASES]>::default(), call.args()),
-            Handler::Write(write) | Handler::Shrink(write) => {
-                write(&mut Store::empty_at(now_ms), call.args())
-            }
-            _ => Err(CommandError::NotACommand),
-        }
+    pub(crate) fn on_empty(&self, call: Call<'_>, now_ms: u64) -> Outcome {
+        self.stats
+            .run(call.command.name, 1, || match call.command.handler {
+                Handler::ShrinkAll(write) => write(&mut <[Store; DATABASES]>::default(), call.args()),
+                Handler::Write(write) | Handler::Shrink(write) => {
+                    write(&mut Store::empty_at(now_ms), call.args())
+                }
+                _ => Err(CommandError::NotACommand),
+            })
     }
 
     /// Ends the watch of a guarded transaction. Returns whether its keys are unchanged.

@@ -116,6 +116,7 @@ mod series;
 mod server;
 mod service;
 mod snapshot;
+mod stats;
 mod step;
 mod store;
 mod stream;

@@ -7,6 +7,7 @@ use crate::commands::{Args, Call, Outcome};
 use crate::error::CommandError;
 use crate::reply::{ITEM_BYTES, Reply, write_bulk};
 use crate::request::first_words;
+use crate::stats::Stats;
 use crate::store::View;
 use crate::value::{Kind, Text};
 
@@ -27,12 +28,18 @@ pub(crate) fn encode(database: usize, first: &[u8], further: &[u8]) -> Vec<u8> {
 /// Consecutive `GET`s are answered together from the `view` of their database.
 pub(crate) fn replies<'a>(
     request: &[u8],
+    stats: &'a Stats,
     view: impl FnOnce(usize) -> Option<View<'a>>,
     read: impl Fn(Call<'_>) -> Outcome,
 ) -> Option<Vec<u8>> {
     let (database, mut rest) = request.strip_prefix(&[MARK])?.split_first()?;
     let database = usize::from(*database);
-    let view = view(database)?;
+    let view = view(database)?.counted_in(stats);
+    let get = |keys: Args<'_>, replies: &mut Vec<u8>| {
+        if !keys.is_empty() {
+            stats.run("get", keys.len(), || write_values(view, keys, replies));
+        }
+    };
     let (mut words, mut replies) = (Vec::new(), Vec::new());
     let mut keys = Vec::with_capacity(MAX_READS as usize);
     loop {
@@ -40,13 +47,13 @@ pub(crate) fn replies<'a>(
         if let Some(key) = key_of_get(&words) {
             keys.push(key);
         } else {
-            write_values(view, &keys, &mut replies);
+            get(&keys, &mut replies);
             keys.clear();
             let outcome = Call::resolve_in(database, &words).and_then(&read);
             outcome.unwrap_or_else(Reply::from).write(&mut replies);
         }
         if rest.is_empty() {
-            write_values(view, &keys, &mut replies);
+            get(&keys, &mut replies);
             return Some(replies);
         }
     }

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{ClientAccess, Session};
 use outlive_pair::{Member, PairConfig, Role, RoleView, StartError};
@@ -28,6 +28,7 @@ mod events;
 mod failure;
 mod info;
 mod local;
+mod metered;
 mod moves;
 mod multi;
 mod numbered;
@@ -45,6 +46,7 @@ mod subscribe;
 mod subscriptions;
 mod tls;
 mod transaction;
+mod usage;
 
 use clients::Clients;
 use door::Door;
@@ -230,6 +232,7 @@ impl Server {
         let max_request_bytes = options.pair.flow.batch_bytes.max(options.pair.long_request_bytes);
         let kv = Kv::default();
         let (watches, local) = (kv.watches(), kv.local().clone());
+        let stats = kv.stats();
         let member = Member::start_among(Handle::current(), session, options.pair, kv)?;
         let shared = Arc::new(Shared {
             member,
@@ -247,6 +250,9 @@ impl Server {
             others,
             max_request_bytes,
             further_reads: 0.into(),
+            stats,
+            started: Instant::now(),
+            port: address.port(),
         });
         let (stopping, stopped) = watch::channel(false);
         let mut accepting = JoinSet::new();
@@ -372,6 +378,7 @@ async fn accept(
                 });
             }
             Err(_) => {
+                shared.stats.rejected_connections.add(1);
                 // One write into an empty socket buffer does not block. A failure is ignored.
                 let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
             }

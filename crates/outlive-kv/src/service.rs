@@ -1,6 +1,8 @@
 //! The store as a service of a process pair. The pair journals a plain command as the client sent
 //! it, and the effects of a [`Step`] in place of its request.
 
+use std::sync::Arc;
+
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 use crate::commands::{Call, Handler, journal_version};
@@ -11,6 +13,7 @@ use crate::reply::Reply;
 use crate::request::{encode, words};
 use crate::series;
 use crate::snapshot::{self, Snapshot};
+use crate::stats::Stats;
 use crate::step::{Local, Step};
 use crate::transaction::Transaction;
 use crate::watches::Watches;
@@ -37,6 +40,10 @@ impl Kv {
     /// What the service shares with the connections.
     pub(crate) fn local(&self) -> &Local {
         &self.local
+    }
+
+    pub(crate) fn stats(&self) -> Arc<Stats> {
+        self.databases.stats.clone()
     }
 
     /// Carries out a journal entry.
@@ -138,6 +145,7 @@ impl Service for Kv {
             .stores
             .iter_mut()
             .for_each(|store| store.tidy(at.unix_ms));
+        self.databases.update_stats();
     }
 
     /// As [`lead`](Self::lead) for a store without a pair: nothing waits for a commit, and a script
@@ -152,7 +160,8 @@ impl Service for Kv {
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
         let view = |database: usize| Some(self.databases.stores.get(database)?.view_at(at.unix_ms));
-        if let Some(replies) = series::replies(request, view, |call| self.databases.read(call, at.unix_ms)) {
+        let read = |call: Call<'_>| self.databases.read(call, at.unix_ms);
+        if let Some(replies) = series::replies(request, &self.databases.stats, view, read) {
             return replies;
         }
         let reply = words(request).and_then(|words| self.databases.read(Call::resolve(&words)?, at.unix_ms));
@@ -173,6 +182,7 @@ impl Service for Kv {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.databases.stores = snapshot::read(snapshot)?;
+        self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())
     }

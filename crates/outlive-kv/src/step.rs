@@ -187,7 +187,11 @@ impl<'a> Step<'a> {
             return Err(error.clone());
         }
         match call.command.handler {
-            Handler::Step(run) => run(self, call),
+            Handler::Step(run) => self
+                .databases
+                .stats
+                .clone()
+                .run(call.command.name, 1, || run(self, call)),
             Handler::Read(_) | Handler::Watch | Handler::Replied => self.databases.read(call, self.now_ms()),
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => self.write(call),
             Handler::Transaction | Handler::Guarded => {
@@ -216,7 +220,7 @@ impl<'a> Step<'a> {
             _ => self.databases.finds_nothing(&call),
         };
         if finds_nothing {
-            return Databases::on_empty(call, self.now_ms());
+            return self.databases.on_empty(call, self.now_ms());
         }
         // Job queues delete several keys for each job, of which usually one exists.
         let held: Vec<&[u8]>;

@@ -33,7 +33,7 @@ pub(crate) struct Store {
     keys: Keys,
     now_ms: u64,
     /// Expired keys that were removed since [`Store::take_expired`]. Not part of the state.
-    expired: u64,
+    expired: usize,
 }
 
 impl PartialEq for Store {
@@ -107,7 +107,7 @@ impl Store {
     }
 
     /// Number of expired keys that were removed since the last call.
-    pub(crate) fn take_expired(&mut self) -> u64 {
+    pub(crate) fn take_expired(&mut self) -> usize {
         std::mem::take(&mut self.expired)
     }
 
@@ -159,7 +159,7 @@ impl Store {
         };
         *self.keys.value_mut(place) = entry.value;
         let old_ms = self.keys.set_deadline(place, entry.deadline_ms);
-        self.expired += u64::from(old_ms.is_some_and(|old_ms| old_ms <= self.now_ms));
+        self.expired += usize::from(old_ms.is_some_and(|old_ms| old_ms <= self.now_ms));
     }
 
     /// Removes a key. Returns its entry, unless it had expired.

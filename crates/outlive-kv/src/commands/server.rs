@@ -1,20 +1,23 @@
 //! Commands that name no key.
 
-use super::{Args, Command, Handler, NO_KEYS, Outcome, is_word, read, shrink};
+use super::{Args, Command, Handler, NO_KEYS, Outcome, check_arity, is_word, read, shrink};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
-use crate::store::Store;
+use crate::store::{Store, View};
 
 pub(super) const COMMANDS: &[Command] = &[
     read("dbsize", 1, NO_KEYS, |view, _| Ok(Reply::count(view.len()))),
     // The data for `INFO keyspace`. The connection answers the other sections of `INFO` itself.
     read("outlive.keyspace", 1, NO_KEYS, |view, _| {
+        let (expiring, mean_ttl_ms) = view.expiring();
         Ok(Reply::Array(vec![
             Reply::count(view.len()),
-            Reply::count(view.expiring().0),
+            Reply::count(expiring),
+            Reply::Int(mean_ttl_ms),
         ]))
     }),
+    read("memory", -2, (2, 2, 1), memory),
     Command::new("flushall", -1, NO_KEYS, Handler::ShrinkAll(flush)),
     shrink("flushdb", -1, NO_KEYS, |store, args| {
         flush(std::slice::from_mut(store), args)
@@ -56,6 +59,25 @@ fn swapdb(stores: &mut [Store], args: Args<'_>) -> Outcome {
         _ => return Err(CommandError::DatabaseIndex),
     }
     Ok(Reply::OK)
+}
+
+/// `MEMORY USAGE key [SAMPLES number]`. The size is known without samples.
+fn memory(view: View<'_>, args: Args<'_>) -> Outcome {
+    if !is_word(args[0], "USAGE") {
+        let subcommand = String::from_utf8_lossy(args[0]).into_owned();
+        return Err(CommandError::UnknownSubcommand {
+            command: "MEMORY",
+            subcommand,
+        });
+    }
+    check_arity("memory|usage", -3, args.len() + 1)?;
+    for option in args[2..].chunks(2) {
+        match option {
+            [word, number] if is_word(word, "SAMPLES") && integer(number)? >= 0 => {}
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    Ok(view.usage(args[1]).map_or(Reply::Nil, Reply::count))
 }
 
 /// `ASYNC` and `SYNC` are accepted but have no effect.

@@ -81,10 +81,6 @@ impl<T, M: Measure<T>> Runs<T, M> {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.runs.iter().flat_map(|run| run.items.iter())
     }
@@ -213,73 +209,8 @@ impl<T: Clone> Runs<T> {
         Arc::make_mut(&mut self.runs.get_mut(place.run)?.items).get_mut(place.at)
     }
 
-    pub(crate) fn push_front(&mut self, item: T) {
-        self.insert(Position { run: 0, at: 0 }, item);
-    }
-
     pub(crate) fn push_back(&mut self, item: T) {
         self.insert(self.end(), item);
-    }
-
-    pub(crate) fn pop_front(&mut self) -> Option<T> {
-        self.remove(Position { run: 0, at: 0 })
-    }
-
-    pub(crate) fn pop_back(&mut self) -> Option<T> {
-        let run = self.runs.len().checked_sub(1)?;
-        let at = self.runs[run].len - 1;
-        self.remove(Position { run, at })
-    }
-
-    /// Keeps only the items with these indices.
-    pub(crate) fn keep(&mut self, range: Range<usize>) {
-        let mut begin = 0;
-        for run in &mut self.runs {
-            let end = begin + run.len;
-            let (from, to) = (range.start.clamp(begin, end), range.end.clamp(begin, end));
-            if from >= to {
-                *run = Run::new::<Single>(Vec::new());
-            } else if (from, to) != (begin, end) {
-                run.change::<Single, _>(|items| {
-                    items.truncate(to - begin);
-                    items.drain(..from - begin);
-                });
-            }
-            begin = end;
-        }
-        self.runs.retain(|run| run.len > 0);
-        self.len = self.runs.iter().map(|run| run.len).sum();
-        self.recount();
-    }
-
-    /// Removes the items for which `goes` returns true. It is called in order, or from the last
-    /// item on if `backwards` is set. A run that loses no item is not copied.
-    pub(crate) fn remove_each(&mut self, backwards: bool, mut goes: impl FnMut(&T) -> bool) {
-        let count = self.runs.len();
-        for number in 0..count {
-            let run = &mut self.runs[if backwards { count - 1 - number } else { number }];
-            let mut going: Vec<usize> = Vec::new();
-            for number in 0..run.len {
-                let at = if backwards { run.len - 1 - number } else { number };
-                if goes(&run.items[at]) {
-                    going.push(at);
-                }
-            }
-            if going.is_empty() {
-                continue;
-            }
-            going.sort_unstable();
-            run.change::<Single, _>(|items| {
-                let mut at = 0;
-                items.retain(|_| {
-                    at += 1;
-                    going.binary_search(&(at - 1)).is_err()
-                });
-            });
-        }
-        self.runs.retain(|run| run.len > 0);
-        self.len = self.runs.iter().map(|run| run.len).sum();
-        self.recount();
     }
 }
 
@@ -396,7 +327,7 @@ mod tests {
         #[test]
         fn it_does_what_a_vector_does_and_its_clones_stay(
             begin in 0_usize..6000,
-            steps in proptest::collection::vec((0_u8..9, any::<prop::sample::Index>()), 1..600),
+            steps in proptest::collection::vec((0_u8..7, any::<prop::sample::Index>()), 1..600),
         ) {
             let mut vector: Vec<usize> = (0..begin).collect();
             let mut runs = Runs::default();
@@ -408,29 +339,20 @@ mod tests {
                 prop_assert_eq!((runs.index(place), runs.get(place)), (at, vector.get(at)));
                 match what {
                     0 => {
-                        runs.push_front(step);
+                        runs.insert(runs.place(0), step);
                         vector.insert(0, step);
                     }
                     1 => {
                         runs.push_back(step);
                         vector.push(step);
                     }
-                    2 => prop_assert_eq!(runs.pop_back(), vector.pop()),
-                    3 => prop_assert_eq!(runs.pop_front(), (!vector.is_empty()).then(|| vector.remove(0))),
+                    2 => prop_assert_eq!(runs.remove(runs.place(vector.len().saturating_sub(1))), vector.pop()),
+                    3 => prop_assert_eq!(runs.remove(runs.place(0)), (!vector.is_empty()).then(|| vector.remove(0))),
                     4 | 5 => {
                         runs.insert(place, step);
                         vector.insert(at, step);
                     }
-                    6 => prop_assert_eq!(runs.remove(place), (at < vector.len()).then(|| vector.remove(at))),
-                    7 if step % 50 == 0 => {
-                        runs.keep(at / 2..at);
-                        vector = vector[at / 2..at].to_vec();
-                    }
-                    8 if step % 50 == 0 => {
-                        runs.remove_each(step % 100 == 0, |item| item % 5 == at % 5);
-                        vector.retain(|item| item % 5 != at % 5);
-                    }
-                    _ => {}
+                    _ => prop_assert_eq!(runs.remove(place), (at < vector.len()).then(|| vector.remove(at))),
                 }
                 prop_assert_eq!(runs.len(), vector.len());
             }

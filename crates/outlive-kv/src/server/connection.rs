@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::answer::Answer;
+use super::metered::meter;
 use super::peer::{Face, Peer};
 use super::replies::{self, Doubt, Owed, Unanswered};
 use super::resp3::Shape;
@@ -75,7 +76,7 @@ pub(super) async fn run(
         _ = stopped.wait_for(|stopped| *stopped) => return,
     };
     let (input, output) = match opened {
-        Ok(opened) => opened,
+        Ok(opened) => meter(opened, &shared.stats),
         Err(error) => return tracing::debug!(client = %address, %error, "no handshake"),
     };
     let (owe, owed) = mpsc::channel(MAX_PIPELINE);
@@ -323,6 +324,11 @@ impl Reader {
             && call.words.len() == words.len()
             && let Some(blocking) = Blocking::parse(&call)?
         {
+            // The service counts the plain command that serves the client, which for a stream has
+            // the same name.
+            if matches!(command.handler, Handler::Step(_)) {
+                self.shared.stats.add_calls(command.name, 1, Duration::ZERO);
+            }
             return Ok(Answer::Block(blocking));
         }
         if command.is_plain_read()

@@ -10,7 +10,7 @@ use super::Shared;
 use super::answer::Answer;
 use super::peer::{Face, Peer};
 use super::role::{is_primary, primary_address};
-use super::sentinel;
+use super::{sentinel, usage};
 use crate::commands::{Args, DATABASES, address};
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -26,7 +26,10 @@ const SECTIONS: &[&str] = &[
     "server",
     "clients",
     "memory",
+    "persistence",
+    "stats",
     "replication",
+    "commandstats",
     "outlive",
     "keyspace",
 ];
@@ -44,28 +47,31 @@ pub(super) fn info(_: &Shared, _: &mut Peer, args: Args<'_>) -> Result<Answer, C
     ))
 }
 
-/// The reply to `INFO` with these sections, or with all if none is named.
+/// The reply to `INFO` with these sections, or with the default ones if none is named.
 pub(super) async fn reply(shared: &Shared, face: Face, sections: &[String]) -> Reply {
-    let all = sections.is_empty()
-        || sections
-            .iter()
-            .any(|name| ["all", "default", "everything"].contains(&&name[..]));
+    let has = |name: &str| sections.iter().any(|asked| asked == name);
+    let is_asked = |name: &str| {
+        let by_default = name != "commandstats" && (sections.is_empty() || has("default"));
+        by_default || has(name) || has("all") || has("everything")
+    };
     let mut text = String::new();
     let known = match face {
         Face::Member => SECTIONS,
         Face::Sentinel => SENTINEL_SECTIONS,
     };
-    for section in known
-        .iter()
-        .filter(|name| all || sections.iter().any(|asked| asked == *name))
-    {
+    for section in known.iter().filter(|name| is_asked(name)) {
         if !text.is_empty() {
             text += "\r\n";
         }
         let (first, rest) = section.split_at(1);
         text += &format!("# {}{rest}\r\n", first.to_ascii_uppercase());
+        let prefix = if *section == "commandstats" {
+            "cmdstat_"
+        } else {
+            ""
+        };
         for (name, value) in fields(shared, face, section).await {
-            let _ = write!(text, "{name}:{value}\r\n");
+            let _ = write!(text, "{prefix}{name}:{value}\r\n");
         }
     }
     Reply::bulk(text)
@@ -131,6 +137,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         Face::Member => "standalone",
         Face::Sentinel => "sentinel",
     };
+    let uptime_s = shared.started.elapsed().as_secs();
     match section {
         "server" => vec![
             ("redis_version", REDIS_VERSION.into()),
@@ -138,9 +145,20 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
             ("outlive_version", env!("CARGO_PKG_VERSION").into()),
             ("process_id", std::process::id().to_string()),
             ("run_id", sentinel::id(&shared.advertise)),
+            ("tcp_port", shared.port.to_string()),
+            ("uptime_in_seconds", uptime_s.to_string()),
+            ("uptime_in_days", (uptime_s / 86_400).to_string()),
         ],
-        "clients" => vec![("connected_clients", shared.clients.len().to_string())],
-        "memory" => memory(shared),
+        "clients" => vec![
+            ("connected_clients", shared.clients.len().to_string()),
+            ("blocked_clients", shared.local.waiters.len().to_string()),
+            ("maxclients", shared.max_clients.to_string()),
+        ],
+        "memory" => usage::memory(shared),
+        // No member answers `LOADING`. One that is not ready reports that it is not primary.
+        "persistence" => vec![("loading", "0".into())],
+        "stats" => usage::counters(shared),
+        "commandstats" => usage::commands(&shared.stats),
         "replication" => replication(&shared.role()),
         "outlive" => own(shared),
         "sentinel" => watched_pair(shared).await,
@@ -173,16 +191,6 @@ async fn watched_pair(shared: &Shared) -> Vec<(&'static str, String)> {
             "master0",
             format!("name={pair},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}"),
         ),
-    ]
-}
-
-/// Memory in Redis's terms: the size of the state, as far as it is known, and its limit.
-fn memory(shared: &Shared) -> Vec<(&'static str, String)> {
-    let metrics = shared.member.metrics();
-    vec![
-        ("used_memory", metrics.state_bytes.to_string()),
-        ("maxmemory", metrics.max_state_bytes.to_string()),
-        ("maxmemory_policy", "noeviction".into()),
     ]
 }
 
@@ -219,9 +227,13 @@ async fn keyspace(shared: &Shared) -> Vec<(&'static str, String)> {
     for (name, reply) in replies {
         if let Ok(reply) = reply.await
             && let Ok(Some((OwnedFrame::Array(counts), _))) = decode(&reply)
-            && let [OwnedFrame::Integer(keys @ 1..), OwnedFrame::Integer(expires)] = counts[..]
+            && let [
+                OwnedFrame::Integer(keys @ 1..),
+                OwnedFrame::Integer(expires),
+                OwnedFrame::Integer(ttl_ms),
+            ] = counts[..]
         {
-            lines.push((name, format!("keys={keys},expires={expires},avg_ttl=0")));
+            lines.push((name, format!("keys={keys},expires={expires},avg_ttl={ttl_ms}")));
         }
     }
     lines

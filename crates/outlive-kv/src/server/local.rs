@@ -85,7 +85,9 @@ impl LocalCommand {
             peer.transaction.refuse();
             return Err(error);
         }
-        (self.handler)(shared, peer, &words[1..])
+        shared
+            .stats
+            .run(self.name, 1, || (self.handler)(shared, peer, &words[1..]))
     }
 }
 
@@ -223,7 +225,10 @@ fn config(shared: &Shared, _: &mut Peer, args: Args<'_>) -> Result<Answer, Comma
                 String::from_utf8_lossy(rest[0]).into_owned(),
             ))
         }
-        [word] if word.eq_ignore_ascii_case(b"RESETSTAT") => now(Reply::OK),
+        [word] if word.eq_ignore_ascii_case(b"RESETSTAT") => {
+            shared.stats.reset();
+            now(Reply::OK)
+        }
         [word, ..] => {
             let subcommand = String::from_utf8_lossy(word).into_owned();
             Err(CommandError::UnknownSubcommand {

@@ -1,6 +1,8 @@
 //! The state that all connections of a server share.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Instant;
 
 use outlive_pair::{Member, RoleView};
 
@@ -12,6 +14,7 @@ use super::pulse::Pulse;
 use super::role::without_itself;
 use super::tls::Tls;
 use crate::channels::Channels;
+use crate::stats::Stats;
 use crate::step::Local;
 use crate::watches::Watches;
 
@@ -36,6 +39,10 @@ pub(super) struct Shared {
     pub(super) max_request_bytes: usize,
     /// Reads that the pair has not counted, because a series is one request to it.
     pub(super) further_reads: AtomicU64,
+    pub(super) stats: Arc<Stats>,
+    pub(super) started: Instant,
+    /// The port for data commands.
+    pub(super) port: u16,
 }
 
 impl Shared {

@@ -82,8 +82,12 @@ impl Keys {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        let indices = self.index.allocation_size() + self.deadlines.heap_bytes();
-        indices + self.names.heap_bytes() + self.entries.heap_bytes() + self.value_bytes + self.lent_bytes()
+        self.table_bytes() + self.names.heap_bytes() + self.value_bytes + self.lent_bytes()
+    }
+
+    /// The part of [`heap_bytes`](Self::heap_bytes) that an existing key takes without its value.
+    pub(super) fn share_of(&self, key: &[u8]) -> usize {
+        self.table_bytes() / self.len() + Names::share_of(key)
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
@@ -211,6 +215,10 @@ impl Keys {
 
     fn is_at(&self, place: usize, key: &[u8]) -> bool {
         self.names.get(place).is_some_and(|there| *there == *key)
+    }
+
+    fn table_bytes(&self) -> usize {
+        self.index.allocation_size() + self.deadlines.heap_bytes() + self.entries.heap_bytes()
     }
 
     fn lent_bytes(&self) -> usize {

@@ -1,6 +1,6 @@
 //! The bytes of the keys, by their places.
 
-use crate::cow::{Blob, Item, Pack, Pages};
+use crate::cow::{Blob, Item, Pack, Pages, shared};
 
 /// Keys in a pack. An allocation costs about 48 bytes, which is as much as the rest of a counter.
 /// With more keys, a lookup would read more cache lines.
@@ -27,6 +27,10 @@ impl Names {
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.packs.heap_bytes() + self.pack_bytes
+    }
+
+    pub(super) fn share_of(key: &[u8]) -> usize {
+        (size_of::<Pack>() + shared(GROUP * (1 + key.len()))) / GROUP
     }
 
     /// Replaces the key at a place, or adds one behind the last.

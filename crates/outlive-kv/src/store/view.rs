@@ -6,6 +6,7 @@ use super::{Entry, Store};
 use crate::cow::Item;
 use crate::error::CommandError;
 use crate::random::Random;
+use crate::stats::Stats;
 use crate::value::Kind;
 
 /// The state as seen at one time.
@@ -15,6 +16,7 @@ pub(crate) struct View<'a> {
     now_ms: u64,
     /// Determines all random choices, so that every member makes the same ones.
     seed: u64,
+    stats: Option<&'a Stats>,
 }
 
 impl<'a> View<'a> {
@@ -23,6 +25,7 @@ impl<'a> View<'a> {
             store,
             now_ms,
             seed: now_ms,
+            stats: None,
         }
     }
 
@@ -39,6 +42,14 @@ impl<'a> View<'a> {
         }
     }
 
+    /// The same view, whose lookups count as hits and misses.
+    pub(crate) fn counted_in(self, stats: &'a Stats) -> Self {
+        Self {
+            stats: Some(stats),
+            ..self
+        }
+    }
+
     /// The seed for random choices.
     pub(crate) fn seed(self) -> u64 {
         self.seed
@@ -46,18 +57,23 @@ impl<'a> View<'a> {
 
     /// The key's entry, if it exists and has not expired.
     pub(crate) fn entry(self, key: &[u8]) -> Option<&'a Entry> {
-        self.store
-            .keys
-            .get(key)
-            .filter(|entry| !entry.is_expired(self.now_ms))
+        let found = self.live(self.store.keys.get(key));
+        self.count(&[found]);
+        found
     }
 
     /// The [`entry`](Self::entry) of each key, found faster than one by one.
     pub(crate) fn entries(self, keys: &[&[u8]]) -> Vec<Option<&'a Entry>> {
         let found = self.store.keys.get_each(keys);
+        let found: Vec<_> = found.map(|entry| self.live(entry)).collect();
+        self.count(&found);
         found
-            .map(|entry| entry.filter(|entry| !entry.is_expired(self.now_ms)))
-            .collect()
+    }
+
+    /// The memory of a key and its value, with its share of the keyspace's tables.
+    pub(crate) fn usage(self, key: &[u8]) -> Option<usize> {
+        let keys = &self.store.keys;
+        Some(self.live(keys.get(key))?.value.heap_bytes() + keys.share_of(key))
     }
 
     /// The key's value, if it exists.
@@ -122,6 +138,18 @@ impl<'a> View<'a> {
             .filter_map(|place| keys.get_index(place));
         let mut found = found.filter(|(_, entry)| !entry.is_expired(self.now_ms));
         found.next().map(|(key, _)| key)
+    }
+
+    fn live(self, entry: Option<&Entry>) -> Option<&Entry> {
+        entry.filter(|entry| !entry.is_expired(self.now_ms))
+    }
+
+    fn count(self, found: &[Option<&Entry>]) {
+        if let Some(stats) = self.stats {
+            let hits = found.iter().flatten().count();
+            stats.hits.add(hits);
+            stats.misses.add(found.len() - hits);
+        }
     }
 }
 

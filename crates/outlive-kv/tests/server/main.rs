@@ -7,6 +7,7 @@ mod clients;
 mod effects;
 mod following;
 mod full;
+mod info;
 mod long_requests;
 mod members;
 mod password;

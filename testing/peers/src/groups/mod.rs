@@ -12,6 +12,7 @@ mod bullmq;
 mod failover;
 mod files;
 mod heap;
+mod memory;
 mod patroni;
 mod pgbench;
 mod redis;
@@ -50,6 +51,8 @@ pub(crate) enum Group {
     State,
     /// How long a request waits while a snapshot of a large state is saved: against Redis
     Waits,
+    /// The resident memory of small values in `outlive kv`: against Redis
+    Memory,
     /// Durable commits of a heap against LMDB; needs the package liblmdb-dev
     Heap,
 }
@@ -58,7 +61,7 @@ impl Group {
     /// The programs of other systems that this group needs.
     pub(crate) fn programs(self) -> Vec<Wanted> {
         let of = match self {
-            Self::Redis | Self::Bullmq | Self::Waits => [redis_server::PROGRAMS, &[]],
+            Self::Redis | Self::Bullmq | Self::Waits | Self::Memory => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
@@ -87,6 +90,7 @@ impl Group {
             Self::Heap => heap::measure(stage),
             Self::Run => run::measure(stage),
             Self::State => state::measure(stage),
+            Self::Memory => memory::measure(stage),
             Self::Waits => waits::measure(stage),
         }
     }

@@ -1,0 +1,86 @@
+//! The sections of `INFO` about memory and work.
+
+use super::Shared;
+use crate::channels::Kind;
+use crate::stats::{Calls, Stats};
+
+pub(super) fn memory(shared: &Shared) -> Vec<(&'static str, String)> {
+    let (stats, scripts) = (&shared.stats, &shared.local.scripts);
+    let sizes = [
+        ("used_memory", "used_memory_human", Some(stats.used_bytes.get())),
+        ("used_memory_rss", "used_memory_rss_human", resident_bytes()),
+        (
+            "used_memory_lua",
+            "used_memory_lua_human",
+            Some(scripts.heap_bytes() as u64),
+        ),
+        (
+            "used_memory_peak",
+            "used_memory_peak_human",
+            Some(stats.peak_bytes.get()),
+        ),
+        (
+            "maxmemory",
+            "maxmemory_human",
+            Some(shared.member.metrics().max_state_bytes),
+        ),
+    ];
+    let known = sizes
+        .into_iter()
+        .filter_map(|(exact, rounded, bytes)| Some([(exact, bytes?.to_string()), (rounded, human(bytes?))]));
+    known
+        .flatten()
+        .chain([
+            ("maxmemory_policy", "noeviction".into()),
+            ("number_of_cached_scripts", scripts.count().to_string()),
+        ])
+        .collect()
+}
+
+pub(super) fn counters(shared: &Shared) -> Vec<(&'static str, String)> {
+    let (stats, channels) = (&shared.stats, &shared.local.channels);
+    let commands = stats.commands().iter().map(|calls| calls.count as u64).sum();
+    let counters = [
+        ("total_connections_received", stats.connections.get()),
+        ("total_commands_processed", commands),
+        ("total_net_input_bytes", stats.input_bytes.get()),
+        ("total_net_output_bytes", stats.output_bytes.get()),
+        ("rejected_connections", stats.rejected_connections.get()),
+        ("expired_keys", stats.expired_keys.get()),
+        ("evicted_keys", 0),
+        ("keyspace_hits", stats.hits.get()),
+        ("keyspace_misses", stats.misses.get()),
+        ("pubsub_channels", channels.count(Kind::Channel) as u64),
+        ("pubsub_patterns", channels.count(Kind::Pattern) as u64),
+    ];
+    counters.map(|(name, count)| (name, count.to_string())).into()
+}
+
+/// A field for each command, named without `cmdstat_`.
+pub(super) fn commands(stats: &Stats) -> Vec<(&'static str, String)> {
+    let field = |Calls { name, count, time }| {
+        let (usec, mean) = (time.as_micros(), time.as_secs_f64() * 1e6 / count as f64);
+        (name, format!("calls={count},usec={usec},usec_per_call={mean:.2}"))
+    };
+    stats.commands().into_iter().map(field).collect()
+}
+
+/// Without shared memory, because a member maps the region of a unit on the same host. `None` on a
+/// system without `/proc`.
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? << 10)
+}
+
+/// As Redis rounds a size: `1.50M`.
+fn human(bytes: u64) -> String {
+    match bytes.checked_ilog(1024).unwrap_or(0) as usize {
+        power @ 1..=5 => format!(
+            "{:.2}{}",
+            bytes as f64 / (1_u64 << (10 * power)) as f64,
+            &"BKMGTP"[power..=power]
+        ),
+        _ => format!("{bytes}B"),
+    }
+}

@@ -1,0 +1,107 @@
+//! What a member has counted since it started, for `INFO`. It is no part of the state, and no
+//! command's result depends on it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use hashbrown::HashTable;
+
+use crate::commands::name_hash;
+
+#[derive(Debug, Default)]
+pub(crate) struct Stats {
+    pub hits: Counter,
+    pub misses: Counter,
+    pub expired_keys: Counter,
+    pub connections: Counter,
+    pub rejected_connections: Counter,
+    pub input_bytes: Counter,
+    pub output_bytes: Counter,
+    pub used_bytes: Counter,
+    pub peak_bytes: Counter,
+    commands: Mutex<HashTable<Calls>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+/// The calls of one command.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Calls {
+    pub name: &'static str,
+    pub count: usize,
+    pub time: Duration,
+}
+
+impl Stats {
+    /// Runs so many calls of a command, and counts them.
+    pub(crate) fn run<T>(&self, name: &'static str, count: usize, run: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        let outcome = run();
+        self.add_calls(name, count, began.elapsed());
+        outcome
+    }
+
+    pub(crate) fn add_calls(&self, name: &'static str, count: usize, time: Duration) {
+        let mut commands = self.lock();
+        let hash = |name: &str| name_hash(name.as_bytes());
+        let entry = commands.entry(hash(name), |calls| calls.name == name, |calls| hash(calls.name));
+        let calls = entry
+            .or_insert(Calls {
+                name,
+                ..Calls::default()
+            })
+            .into_mut();
+        calls.count += count;
+        calls.time += time;
+    }
+
+    /// The commands that were called, by name, without those that only connections send.
+    pub(crate) fn commands(&self) -> Vec<Calls> {
+        let mut commands: Vec<Calls> = self.lock().iter().copied().collect();
+        commands.retain(|calls| !calls.name.starts_with("outlive."));
+        commands.sort_unstable_by_key(|calls| calls.name);
+        commands
+    }
+
+    /// Only the service calls this, so the peak needs no atomic update.
+    pub(crate) fn set_used(&self, bytes: usize) {
+        self.peak_bytes.set(self.peak_bytes.get().max(bytes as u64));
+        self.used_bytes.set(bytes as u64);
+    }
+
+    /// `CONFIG RESETSTAT`.
+    pub(crate) fn reset(&self) {
+        self.lock().clear();
+        let keys = [&self.hits, &self.misses, &self.expired_keys];
+        let network = [
+            &self.connections,
+            &self.rejected_connections,
+            &self.input_bytes,
+            &self.output_bytes,
+        ];
+        keys.into_iter().chain(network).for_each(|counter| counter.set(0));
+    }
+
+    /// Ignores lock poisoning: any numbers are valid.
+    fn lock(&self) -> MutexGuard<'_, HashTable<Calls>> {
+        self.commands.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Counter {
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add(&self, count: usize) {
+        if count > 0 {
+            self.0.fetch_add(count as u64, Ordering::Relaxed);
+        }
+    }
+
+    fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+}
