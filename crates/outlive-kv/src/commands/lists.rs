@@ -1,7 +1,7 @@
 //! Lists.
 
 use super::{Args, Command, ONE_KEY, Outcome, is_word, read, shrink, write};
-use crate::cow::{Blob, Item, Strings};
+use crate::cow::{Blob, Strings};
 use crate::error::CommandError;
 use crate::number::{count, index_range, integer};
 use crate::reply::Reply;
@@ -151,16 +151,21 @@ fn lrem(store: &mut Store, args: Args<'_>) -> Outcome {
         .ok()
         .filter(|most| *most > 0);
     let most = most.unwrap_or(usize::MAX);
-    let goes = |(element, index): (Item<'_>, usize)| (*element == *args[2]).then_some(index);
+    let goes = |(is_equal, index): (bool, usize)| is_equal.then_some(index);
     let mut going: Vec<usize> = match number {
         ..0 => list
-            .iter()
+            .matches(args[2])
             .rev()
             .zip((0..list.len()).rev())
             .filter_map(goes)
             .take(most)
             .collect(),
-        0.. => list.iter().zip(0..).filter_map(goes).take(most).collect(),
+        0.. => list
+            .matches(args[2])
+            .zip(0..)
+            .filter_map(goes)
+            .take(most)
+            .collect(),
     };
     going.sort_unstable();
     for adjacent in going.chunk_by(|one, next| one + 1 == *next).rev() {
@@ -190,7 +195,7 @@ fn linsert(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(List(list)) = store.change(args[0])? else {
         return Ok(Reply::Int(0));
     };
-    let Some(pivot) = list.iter().position(|element| *element == *args[2]) else {
+    let Some(pivot) = list.matches(args[2]).position(|is_equal| is_equal) else {
         return Ok(Reply::Int(-1));
     };
     list.insert(pivot + usize::from(after), args[3]);
@@ -233,13 +238,13 @@ fn lpos(view: View<'_>, args: Args<'_>) -> Outcome {
     }
     let empty = List::default();
     let List(list) = view.read(args[0])?.unwrap_or(&empty);
-    let mut elements = list.iter();
+    let mut elements = list.matches(args[1]);
     let places = (0..list.len().min(compared)).filter_map(|step| {
-        let (element, place) = match rank > 0 {
+        let (is_equal, place) = match rank > 0 {
             true => (elements.next()?, step),
             false => (elements.next_back()?, list.len() - 1 - step),
         };
-        (*element == *args[1]).then(|| Reply::count(place))
+        is_equal.then(|| Reply::count(place))
     });
     let mut places = places.skip(usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX));
     Ok(match most {

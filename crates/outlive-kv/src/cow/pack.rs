@@ -61,10 +61,15 @@ impl Pack {
 
     /// The position of a string among every `step`th one.
     pub(super) fn position(&self, string: &[u8], step: usize) -> Option<usize> {
+        self.matches(string, step).position(|is_equal| is_equal)
+    }
+
+    /// For every `step`th string, whether it equals this one.
+    pub(super) fn matches<'a>(&'a self, string: &'a [u8], step: usize) -> impl Iterator<Item = bool> {
         let wanted = Cell::of(string);
         self.cells()
             .step_by(step)
-            .position(|cell| Cell::read(cell) == wanted)
+            .map(move |cell| Cell::read(cell) == wanted)
     }
 
     /// A pack in which `strings` replace those with these indices.

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::runs::Measure;
-use super::{Blob, Item, Pack, Runs, shared};
+use super::{Blob, Item, Pack, Position, Runs, shared};
 
 /// Most strings in a pack. Reaching one steps over those before it.
 const PACK_LEN: usize = 128;
@@ -79,9 +79,21 @@ impl Strings {
         packs.next()?.get(at)
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Item<'_>> {
-        // A pack can be read only forwards.
-        self.packs(0).0.flat_map(|pack| pack.iter().collect::<Vec<_>>())
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Item<'_>> {
+        self.range(0..self.len())
+    }
+
+    /// For each string, whether it equals this one.
+    pub(crate) fn matches<'a>(&'a self, string: &'a [u8]) -> impl DoubleEndedIterator<Item = bool> {
+        self.packs(0).0.flat_map(move |pack| {
+            // A pack can be read only forwards.
+            let (mut found, mut len) = ([false; PACK_LEN], 0_usize);
+            for is_equal in pack.matches(string, 1) {
+                found[len] = is_equal;
+                len += 1;
+            }
+            found.into_iter().take(len)
+        })
     }
 
     /// The strings with these indices.
@@ -196,7 +208,7 @@ impl Long {
         self.packs.insert(self.packs.seek(index).0, (pack, len));
     }
 
-    fn replace(&mut self, place: super::Position, pack: Pack, len: usize) {
+    fn replace(&mut self, place: Position, pack: Pack, len: usize) {
         self.pack_bytes += pack.heap_bytes();
         self.pack_bytes -= self.packs.replace(place, (pack, len)).0.heap_bytes();
     }
@@ -250,7 +262,9 @@ mod tests {
                 }
                 prop_assert_eq!(strings.len(), vector.len());
             }
-            prop_assert!(strings.iter().rev().eq(vector.iter().rev().map(Blob::item)));
+            prop_assert!(strings.iter().eq(vector.iter().map(Blob::item)));
+            let wanted = string(2);
+            prop_assert!(strings.matches(&wanted).rev().eq(vector.iter().rev().map(|one| *one == wanted)));
             prop_assert!(frozen.iter().eq(before.iter().map(Blob::item)));
             prop_assert!(strings == of(&vector));
             prop_assert_eq!(strings == frozen, vector == before);
