@@ -1,4 +1,4 @@
-//! One Lua state, in which all scripts run one after the other. `sandbox.lua` decides what they see.
+//! One Lua state, in which all scripts run in turn. `sandbox.lua` decides what they see.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
