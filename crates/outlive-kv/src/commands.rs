@@ -86,7 +86,7 @@ pub(crate) struct Command {
     pub keys: (i8, i8, i8),
     /// Finds further keys, whose positions depend on the arguments.
     pub movable_keys: Option<FindKeys>,
-    /// Clients poll with this command, so it is journalled only if it has an effect.
+    /// Clients poll with this command, so a step records it only if it has an effect.
     pub idle_reply: Option<IdleReply>,
     is_internal: bool,
     /// Whether the reply depends on chance. The connection then draws a seed for it.

@@ -214,7 +214,7 @@ pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<
         let size = reply.size();
         // What a command has removed from the store is nowhere else.
         let removes = || matches!(handler, Handler::Shrink(_)) || call.command.is_blocking();
-        if size > room && (!removes() || streams::delivers(&call)) {
+        if size > room && (!removes() || streams::consumes(&call)) {
             room = 0;
             return Err(CommandError::ReplyTooLarge);
         }

@@ -24,6 +24,8 @@ use crate::watches::Name;
 /// With less room in the journal of a full pair, a step begins no writes: it would probably have to
 /// be undone.
 const LEAST_ROOM_BYTES: usize = 4 << 10;
+/// The same for a stream's consumers. They free no entries, so they must leave room for trimming.
+const CONSUMERS_ROOM_BYTES: usize = 32 << 10;
 
 const FULL: CommandError = CommandError::text(
     "OOM the pair is full: delete something, or let the region grow: `outlive status` says why it does not",
@@ -44,7 +46,7 @@ impl Local {
             Handler::Step(_) => true,
             Handler::Read(_) | Handler::Watch | Handler::Replied => false,
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => {
-                call.command.idle_reply.is_some() || !self.awaited_among(call).is_empty()
+                streams::consumes(call) || !self.awaited_among(call).is_empty()
             }
             Handler::Transaction | Handler::Guarded => Transaction::parse(call)
                 .is_ok_and(|whole| whole.calls.iter().any(|call| self.needs_step(call))),
@@ -209,8 +211,12 @@ impl<'a> Step<'a> {
         }
         let moves = matches!(call.command.name, "lmove" | "rpoplpush" | "smove");
         let adds = matches!(call.command.handler, Handler::Write(_)) && !moves && !streams::frees(&call);
+        let least_bytes = match streams::consumes(&call) {
+            true => CONSUMERS_ROOM_BYTES,
+            false => LEAST_ROOM_BYTES,
+        };
         // As in Redis, a script that has begun to write may finish.
-        if self.turn.is_full && !self.has_written && (adds || self.turn.room_bytes < LEAST_ROOM_BYTES) {
+        if self.turn.is_full && !self.has_written && (adds || self.turn.room_bytes < least_bytes) {
             return Err(FULL);
         }
         self.has_written = true;

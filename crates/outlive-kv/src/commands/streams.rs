@@ -55,9 +55,9 @@ pub(crate) fn frees(call: &Call<'_>) -> bool {
             .any(|name| is_word(call.words[1], name))
 }
 
-/// Whether the call is a write that returns entries. Unlike a pop, it leaves them in the store.
-pub(crate) fn delivers(call: &Call<'_>) -> bool {
-    matches!(call.command.name, "xreadgroup" | "xclaim" | "xautoclaim")
+/// Whether the call is a consumer's write. Unlike a pop, it leaves the entries in the store.
+pub(crate) fn consumes(call: &Call<'_>) -> bool {
+    matches!(call.command.name, "xreadgroup" | "xack" | "xclaim" | "xautoclaim")
 }
 
 /// Names in lower case, each with its arity and its line in the reply to `HELP`.

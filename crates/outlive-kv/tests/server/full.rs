@@ -108,6 +108,16 @@ fn consumers_empty_the_stream_of_a_full_store() {
         "XCLAIM s g d 0 0-1",
         "XAUTOCLAIM s g d 0 0 COUNT 3",
         "XACK s g 0-1",
+    ] {
+        assert_ne!(ask(&mut redis, line).expect(line), Value::Int(0), "{line}");
+    }
+    // Consumers that never trim use up the journal, but not the room for trimming.
+    for ids in [1000, 1] {
+        let acknowledge = format!("XACK s g{}", " 0-1".repeat(ids));
+        let refused = (0..10_000).find_map(|_| ask(&mut redis, &acknowledge).err());
+        assert_eq!(refused.expect("the journal ends").code(), Some("OOM"));
+    }
+    for line in [
         "XGROUP DELCONSUMER s g c",
         "XGROUP DESTROY s old",
         "XDEL s 0-1",
