@@ -10,6 +10,8 @@ TOOLS = HERE.parents[1] / "target/queues"
 
 # For each job queue, the number of connections that fetch with a plain BRPOP.
 QUEUES = {"sidekiq": 3, "celery": 1, "rq": 0, "bullmq": 0}
+# The most jobs that each worker has fetched and not yet run.
+MAX_HELD = {"sidekiq": 3, "celery": 9, "rq": 1, "bullmq": 3}
 GRANTS = ["redis-py", "redlock", "django-redis", "limits"]
 # The libraries whose clients record `used`.
 WITH_FEATURES = ["sidekiq", "celery", "bullmq", "redis-py", "redlock"]

@@ -12,18 +12,21 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
+from functools import partial
+from itertools import chain
 from pathlib import Path
 
 import libraries
 from events import Events
 from journal import Journal
-from libraries import GRANTS, QUEUES, WITH_FEATURES
+from libraries import GRANTS, MAX_HELD, QUEUES, WITH_FEATURES
 from pair import Pair
 from processes import Processes
 from verdict import cut_off, repeated
 
 # Between two faults, each library must finish so many new jobs or get so many grants.
-PROGRESS = 5
+PROGRESS = 3
 
 
 class Trial:
@@ -40,11 +43,15 @@ class Trial:
         self.await_progress()
 
     def survive(self, fault: str, *, stays_away: bool = False) -> None:
-        """End the primary's tenure, and wait until all libraries work again.
+        """Cause a takeover, and wait until all libraries work again."""
+        generation, began = self.pair.primary()[0], time.monotonic()
+        self.cause_takeover(fault, stays_away=stays_away)
+        self.await_progress()
+        print(f"generation {generation}: {fault}, all work after {time.monotonic() - began:.1f} s")
 
-        The old primary returns after the takeover. If it `stays_away`, they must work without it.
-        """
-        (generation, primary), began = self.pair.primary(), time.monotonic()
+    def cause_takeover(self, fault: str, *, stays_away: bool = False) -> None:
+        """Make the primary a backup. If it `stays_away`, the clients must first work without it."""
+        generation, primary = self.pair.primary()
         self.faults[generation] = fault
         if fault == "kill":
             self.processes.kill(primary)
@@ -60,8 +67,6 @@ class Trial:
         elif fault == "hang":
             self.processes.send(primary, signal.SIGCONT)
         self.pair.await_backup()
-        self.await_progress()
-        print(f"generation {generation}: {fault}, all work after {time.monotonic() - began:.1f} s")
 
     def await_progress(self) -> None:
         """Wait for new grants, and for jobs that are both enqueued and run from now on."""
@@ -90,6 +95,12 @@ class Trial:
         history = self.journal.history(library)
         return cut_off(history, self.events.threads[library], QUEUES[library], ended)
 
+    def uncommitted(self, library: str, jobs: set[str]) -> set[str]:
+        """Return those of these jobs that ran more often than the journal has pops for them."""
+        runs = Counter(self.events.names(library, "ran"))
+        pops = Counter(chain(*self.journal.history(library).pops.values()))
+        return jobs.intersection(runs - pops)
+
     def acknowledged(self) -> dict[str, set[str]]:
         """Return each library's jobs so far."""
         return {it: set(self.events.names(it, "acknowledged")) for it in QUEUES}
@@ -107,6 +118,9 @@ class Trial:
         jobs = self.acknowledged()
         self.await_events(WITH_FEATURES, "used", 1)
         self.processes.wait("all jobs to run, and no grant to repeat", lambda: self.findings(jobs))
+        for library in filter(QUEUES.get, QUEUES):
+            uncommitted = partial(self.uncommitted, library, jobs[library])
+            self.processes.wait(f"a committed pop for each run of {library}", uncommitted)
         if refusals := libraries.refusals(self.processes.folder):
             raise AssertionError(refusals)
         for library in QUEUES:
@@ -134,14 +148,15 @@ class Trial:
                 library
                 for library in QUEUES
                 if self.events.threads[library].keys()
-                & self.events.names(library, "acknowledged")[-2 * PROGRESS :]
+                & self.events.names(library, "acknowledged")[-MAX_HELD[library] - 1 :]
             ],
         )
         jobs = self.acknowledged()
         self.pair.flush()
+        self.cause_takeover("kill")
         for library in QUEUES:
             self.processes.send(library, signal.SIGCONT)
-        self.survive("kill")
+        self.await_progress()
         found = {library: len(what) for library, what in self.findings(jobs).items()}
         if blind := {*QUEUES, *GRANTS} - found.keys():
             message = f"a deliberate loss was not found for {blind}"

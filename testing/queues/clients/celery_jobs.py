@@ -6,6 +6,8 @@ from celery import Celery
 from recording import produce, record, repeat
 from stores import client
 
+MAX_BACKLOG = 20
+
 app = Celery(config_source="celeryconfig")
 
 
@@ -32,6 +34,6 @@ if __name__ == "__main__":
     threading.Thread(target=repeat, args=[await_result]).start()
     produce(
         "celery",
-        lambda: client.llen("celery"),
+        lambda: client.llen("celery") < MAX_BACKLOG,
         lambda job: work.apply_async([job], ignore_result=True),
     )

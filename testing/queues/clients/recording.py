@@ -7,7 +7,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 PAUSE_SECONDS = 0.1
-MAX_BACKLOG = 20
 
 
 def record(*words: object) -> None:
@@ -26,11 +25,11 @@ def repeat(step: Callable[[int], None]) -> None:
         time.sleep(PAUSE_SECONDS)
 
 
-def produce(library: str, backlog: Callable[[], int], enqueue: Callable[[str], object]) -> None:
+def produce(library: str, has_room: Callable[[], bool], enqueue: Callable[[str], object]) -> None:
     """Enqueue jobs for ever, while the workers keep up."""
 
     def step(number: int) -> None:
-        if backlog() < MAX_BACKLOG:
+        if has_room():
             enqueue(f"job-{number}")
             record(library, "acknowledged", f"job-{number}")
 
