@@ -51,6 +51,7 @@ class Journal:
         """Follow the output of `outlive watch --json --payload`."""
         self._tail = Tail(path)
         self._histories: dict[str, History] = defaultdict(History)
+        self._sequence = 0
         self.snapshots = 0
 
     def history(self, library: str) -> History:
@@ -63,6 +64,10 @@ class Journal:
             if entry["kind"] == "snapshot":
                 self.snapshots += 1
                 continue
+            # A snapshot is completed late, and the updates after it are then printed again.
+            if entry["sequence"] <= self._sequence:
+                continue
+            self._sequence = entry["sequence"]
             payload = bytes.fromhex(entry["hex"]) if "hex" in entry else entry["text"].encode()
             for command, key, values in COMMAND.findall(payload):
                 job = found[0].decode() if (found := JOB.search(values)) else ""
