@@ -108,6 +108,7 @@ mod glob;
 mod items;
 mod limits;
 mod number;
+mod presence;
 mod random;
 mod reply;
 pub mod request;

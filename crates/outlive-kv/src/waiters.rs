@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::commands::blocking::{Blocking, Family, Plain};
 use crate::commands::{DATABASES, Outcome};
 use crate::error::CommandError;
+use crate::presence::Presence;
 use crate::reply::Reply;
 use crate::step::Step;
 use crate::store::View;
@@ -44,6 +45,7 @@ type Queue = BTreeMap<(Family, u64), u64>;
 
 #[derive(Debug)]
 struct Waiter {
+    presence: Presence,
     database: usize,
     command: Box<Blocking>,
     /// Its place in the queues. `None` until its first attempt has found nothing.
@@ -63,11 +65,13 @@ impl Waiters {
     pub(crate) fn open(
         &self,
         client: u64,
+        presence: Presence,
         database: usize,
         command: Box<Blocking>,
     ) -> (Wait, oneshot::Receiver<Reply>) {
         let (reply, receiver) = oneshot::channel();
         let waiter = Waiter {
+            presence,
             database,
             command,
             turn: None,
@@ -95,9 +99,9 @@ impl Waiters {
         let waiter = waiters.get_mut(&client)?;
         let database = waiter.database;
         if let Some(plain) = waiter.command.attempt(step.view(database)).transpose() {
-            waiters.remove(&client);
+            let waiter = waiters.remove(&client)?;
             drop(table);
-            return Some(plain.and_then(|plain| plain.run(step, database)));
+            return waiter.take(step, plain);
         }
         *last_turn += 1;
         waiter.turn = Some(*last_turn);
@@ -117,7 +121,9 @@ impl Waiters {
                 while let Some((waiter, plain)) =
                     self.take_next(step.view(name.database), &name, family, &mut turn)
                 {
-                    let outcome = plain.and_then(|plain| plain.run(step, name.database));
+                    let Some(outcome) = waiter.take(step, plain) else {
+                        continue;
+                    };
                     let reply = outcome.unwrap_or_else(Reply::from);
                     // If the connection breaks meanwhile, this reply is lost like any other.
                     step.after_commit(move || drop(waiter.reply.send(reply)));
@@ -215,6 +221,13 @@ impl Waiters {
     /// Ignores lock poisoning: the store is read only while the table is consistent.
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Waiter {
+    /// Carries out what serves the client, unless it has gone.
+    fn take(&self, step: &mut Step<'_>, plain: Result<Plain, CommandError>) -> Option<Outcome> {
+        (!self.presence.has_gone()).then(|| plain?.run(step, self.database))
     }
 }
 

@@ -134,8 +134,8 @@ impl Clients {
         text
     }
 
-    /// Disconnects the clients that pass all filters, and returns their ids. The `caller` has to end
-    /// its own connection, after its reply.
+    /// Disconnects the clients that pass all filters, and returns their ids. The `caller` has to
+    /// end its own connection, after its reply.
     pub(super) fn kill(&self, filters: &[Filter<'_>], caller: u64, waiters: &Waiters) -> Vec<u64> {
         let mut killed = Vec::new();
         self.lock().retain(|&id, client| {

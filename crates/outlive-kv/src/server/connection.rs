@@ -34,6 +34,7 @@ use crate::channels::Mail;
 use crate::commands::blocking::Blocking;
 use crate::commands::{Call, Handler, unknown};
 use crate::error::CommandError;
+use crate::presence::Presence;
 use crate::reply::Reply;
 use crate::request::{Framer, encode, words};
 use crate::series::MAX_READS;
@@ -69,9 +70,11 @@ pub(super) async fn run(
     let _ = stream.set_nodelay(true);
     let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
     let local_address = stream.local_addr().unwrap_or(address);
+    let (input, output) = stream.into_split();
+    let presence = Presence::new(input);
     let opened = tokio::select! {
         biased;
-        opened = tls::open(stream, shared.tls.as_ref()) => opened,
+        opened = tls::open(presence.clone(), output, shared.tls.as_ref()) => opened,
         // A silent client must not delay a planned stop.
         _ = stopped.wait_for(|stopped| *stopped) => return,
     };
@@ -92,10 +95,11 @@ pub(super) async fn run(
         stopped: stopped.clone(),
         dismissals: shared.moves.dismissals(),
         is_leaving: false,
+        presence,
         shared: shared.clone(),
     };
-    // The reader's end closes the queue of replies. The writer sends the remaining ones, then closes
-    // the connection.
+    // The reader's end closes the queue of replies. The writer sends the remaining ones, then
+    // closes the connection.
     let reading = tokio::spawn(async move { reader.run().await });
     let tasks = [reading.abort_handle(), writing.abort_handle()];
     let served = async {
@@ -123,6 +127,7 @@ struct Reader {
     /// A permit for each read of a series, which takes only one place in `owe`.
     in_series: Arc<Semaphore>,
     peer: Peer,
+    presence: Presence,
     shared: Arc<Shared>,
     stopped: watch::Receiver<bool>,
     dismissals: watch::Receiver<()>,
@@ -319,7 +324,7 @@ impl Reader {
             return Err(unknown(words[0], &words[1..]));
         }
         self.peer.command = Some(command.name);
-        // The pair refuses a longer request, and honours a prefix such as `outlive.in`.
+        // A request that is too long, or has a prefix such as `outlive.in`, does not wait.
         if request.len() <= self.shared.max_request_bytes
             && call.words.len() == words.len()
             && let Some(blocking) = Blocking::parse(&call)?

@@ -13,11 +13,13 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio_rustls::TlsAcceptor;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::time::ASN1Time;
+
+use crate::presence::Presence;
 
 /// Time for a client's handshake. Without a limit, silent clients would take up all places.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -122,11 +124,15 @@ pub(super) type Input = Box<dyn AsyncRead + Send + Unpin>;
 pub(super) type Output = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// Both directions of a client's connection, after the handshake if there is one.
-pub(super) async fn open(stream: TcpStream, tls: Option<&Tls>) -> io::Result<(Input, Output)> {
+pub(super) async fn open(
+    input: Presence,
+    output: OwnedWriteHalf,
+    tls: Option<&Tls>,
+) -> io::Result<(Input, Output)> {
     let Some(Tls { acceptor, .. }) = tls else {
-        let (input, output) = stream.into_split();
         return Ok((Box::new(input), Box::new(output)));
     };
+    let stream = tokio::io::join(input, output);
     let stream = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await??;
     let (input, output) = tokio::io::split(stream);
     Ok((Box::new(input), Box::new(output)))

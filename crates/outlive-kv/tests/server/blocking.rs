@@ -134,6 +134,13 @@ fn a_client_that_has_gone_takes_nothing() {
     let member = lab.member();
     let mut other = Wire::to(&member);
     other.ask("RPUSH kept job");
+    // The push may be carried out before the connection has read to its end.
+    for pipelined in (0..100).map(|round| round % 2 * 100) {
+        let mut waiter = Wire::blocked(&member, "BLPOP q 0");
+        waiter.send(&"LPOP kept;".repeat(pipelined));
+        waiter.hang_up();
+        assert_eq!(other.ask("RPUSH q job;LPOP q"), "job");
+    }
     for pipelined in [0, 100_000] {
         Wire::blocked(&member, "BLPOP q 0").send(&"LPOP kept;".repeat(pipelined));
     }

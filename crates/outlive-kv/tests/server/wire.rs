@@ -1,7 +1,7 @@
 //! A client that sends and receives separately, as waiting clients and subscribers do.
 
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use crate::redis_server::Connection;
 use crate::support::{Member, eventually};
@@ -26,6 +26,11 @@ impl Wire {
         let lines = commands.replace(';', "\r\n") + "\r\n";
         // If the server has closed the connection, the next read shows it.
         let _ = self.socket.write_all(lines.as_bytes());
+    }
+
+    /// Ends the connection now, even if a child that another test has just forked shares it.
+    pub(crate) fn hang_up(self) {
+        self.socket.shutdown(Shutdown::Both).expect("it was connected");
     }
 
     /// The next reply on one line, without the lengths of strings. `None` at the connection's end.

@@ -24,7 +24,7 @@ impl Reader {
         let (client, timeout) = (self.peer.id, command.timeout);
         let waiters = self.shared.local.waiters.clone();
         self.peer.show();
-        let (_wait, mut served) = waiters.open(client, self.peer.database, command);
+        let (_wait, mut served) = waiters.open(client, self.presence.clone(), self.peer.database, command);
         let request = Request::plain(encode(&[WAIT, &client.to_string()]));
         let attempt = match self.send(request, 1, Doubt::Disconnect, ()).await {
             Owed::Later(_, attempt) => attempt,
