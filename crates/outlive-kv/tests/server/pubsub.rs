@@ -129,3 +129,21 @@ fn a_former_primary_keeps_only_the_subscribers_of_events() {
         assert_eq!(client.ask("PING"), "*2 pong ");
     }
 }
+
+#[test]
+fn a_script_publishes_and_wakes_a_waiter_unless_it_is_stopped() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let [mut subscriber, mut caller] = [&member; 2].map(Wire::to);
+    subscriber.ask("SUBSCRIBE news");
+    let mut waiter = Wire::blocked(&member, "BLPOP q 0");
+    let mut eval = |item: &str, result: &str| {
+        let writes = format!("redis.call('publish', 'news', '{item}') redis.call('rpush', 'q', '{item}')");
+        caller.ask(&format!("EVAL \"{writes} return {result}\" 0"))
+    };
+    let stopped = eval("never", "string.rep('x', 2^30)");
+    assert!(stopped.contains("changed nothing"), "{stopped}");
+    assert_eq!(eval("job", "redis.call('llen', 'q')"), ":1");
+    subscriber.gets(&["*3 message news job"]);
+    waiter.gets(&["*2 q job"]);
+}
