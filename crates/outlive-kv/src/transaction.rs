@@ -34,7 +34,7 @@ use ring::digest::{Context, SHA256};
 use crate::commands::{Args, Call, Handler, address};
 use crate::error::CommandError;
 use crate::number::count;
-use crate::reply::write_bulk;
+use crate::reply::{ITEM_BYTES, write_bulk};
 use crate::store::Entry;
 
 /// Bytes of a stamp. Two different values never have the same stamp in practice.
@@ -93,6 +93,8 @@ impl Effects {
         let address = address(call.database, call.seed);
         let length = (address.len() + call.words.len()).to_string();
         let mut effect = Self::default();
+        let bytes = call.words.iter().map(|word| word.len() + ITEM_BYTES);
+        effect.bytes.reserve(Self::HEAD_BYTES + bytes.sum::<usize>());
         effect.push(length.as_bytes());
         address.iter().for_each(|word| effect.push(word));
         call.words.iter().for_each(|word| effect.push(word));

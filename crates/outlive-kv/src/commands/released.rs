@@ -3,7 +3,9 @@
 
 use std::sync::LazyLock;
 
-use super::{Args, Call, Handler};
+use hashbrown::HashTable;
+
+use super::{Args, Call, Handler, is_word, name_hash};
 use crate::transaction::Transaction;
 
 /// The commands that every release journals, reads only in numbered requests. Sorted.
@@ -46,12 +48,18 @@ pub(crate) fn journal_version(words: Args<'_>) -> u8 {
 }
 
 fn version_of(name: &[u8]) -> u8 {
-    static NAMES: LazyLock<[Vec<&str>; 2]> =
-        LazyLock::new(|| [VERSION_1, VERSION_2].map(|names| names.split(' ').collect()));
-    let lower = || name.iter().map(u8::to_ascii_lowercase);
-    let has_it = |names: &[&str]| names.binary_search_by(|known| known.bytes().cmp(lower())).is_ok();
-    let found = (1..).zip(&*NAMES).find(|(_, names)| has_it(names));
-    found.map_or(NEWEST, |(version, _)| version)
+    static TABLE: LazyLock<HashTable<(&str, u8)>> = LazyLock::new(|| {
+        let hash_of = |known: &(&str, u8)| name_hash(known.0.as_bytes());
+        let mut table = HashTable::new();
+        for (version, names) in [(1, VERSION_1), (2, VERSION_2)] {
+            for known in names.split(' ').map(|name| (name, version)) {
+                table.insert_unique(hash_of(&known), known, hash_of);
+            }
+        }
+        table
+    });
+    let found = TABLE.find(name_hash(name), |known| is_word(name, known.0));
+    found.map_or(NEWEST, |known| known.1)
 }
 
 #[cfg(test)]
