@@ -9,6 +9,10 @@ from stores import client
 MAX_BACKLOG = 20
 
 app = Celery(config_source="celeryconfig")
+# The test cannot wait an hour for an interrupted task.
+app.conf.broker_transport_options.update(
+    visibility_timeout=20, unacked_restore_throttle=1, unacked_mutex_expire=20
+)
 
 
 @app.task(name="work")  # type: ignore[untyped-decorator]

@@ -8,9 +8,7 @@ broker_transport_options = {
     **result_backend_transport_options,
     **TIMEOUTS,
     "health_check_interval": 5,
-    "visibility_timeout": 20,  # It must exceed your longest task and your longest countdown.
-    "unacked_restore_throttle": 1,
-    "unacked_mutex_expire": 20,
+    "visibility_timeout": 3600,  # It must exceed your longest task and your longest countdown.
 }
 broker_connection_max_retries = None
 broker_channel_error_retry = True
