@@ -6,7 +6,6 @@
 //! instead, if it was given one. A *report* thread reports to the manager. Callers wait in a
 //! bounded queue in front of the core.
 
-mod batching;
 mod belonging;
 mod core;
 mod effects;

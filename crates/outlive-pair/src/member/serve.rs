@@ -17,7 +17,6 @@ use tokio::time::{Sleep, sleep_until, timeout};
 use crate::machine::{Ask, Effect, Event};
 use crate::{Role, Service};
 
-use super::batching::Batching;
 use super::core::{Core, Due, Link};
 use super::shared::{Input, Queued};
 use super::turns::Turns;
@@ -59,12 +58,11 @@ impl<S: Service> Core<S> {
     /// Accepts calls and releases answers until other work is due.
     ///
     /// Between two polls for completions the thread's other tasks run, which receive calls and send
-    /// replies. So calls that arrive at about the same time [share a set](Batching).
+    /// replies. So all calls that arrive at about the same time go into one set.
     async fn serve(&mut self, is_among_clients: bool) -> Due {
         // One timer for all waits, because setting it again costs a system call.
         let mut alarm = pin!(sleep_until(self.deadline().into()));
         let mut checks_left = CHECKS_BEFORE_REST;
-        let mut batching = Batching::default();
         let turns = Turns::of_this_runtime();
         loop {
             if let Ok(input) = self.inputs.try_recv() {
@@ -78,7 +76,7 @@ impl<S: Service> Core<S> {
                 alarm.as_mut().reset(self.deadline().into());
                 checks_left = checks_left.saturating_sub(1);
             }
-            if let Some(due) = self.take_waiting(&mut batching) {
+            if let Some(due) = self.take_waiting() {
                 return due;
             }
             let in_flight = self.in_flight();
@@ -108,14 +106,13 @@ impl<S: Service> Core<S> {
     }
 
     /// Carries out the waiting calls, as far as that does not block.
-    fn take_waiting(&mut self, batching: &mut Batching) -> Option<Due> {
+    fn take_waiting(&mut self) -> Option<Due> {
         if !self.takes_calls() {
             return None;
         }
         let flow = self.config.flow;
         let mut bytes: usize = self.gathered.iter().map(Queued::bytes).sum();
-        let most_calls = batching.most_calls(flow, self.in_flight());
-        while self.gathered.len() < most_calls
+        while self.gathered.len() < flow.batch_requests
             && bytes < flow.batch_bytes
             && let Ok(call) = self.calls.try_recv()
         {
@@ -125,10 +122,8 @@ impl<S: Service> Core<S> {
         if self.gathered.is_empty() {
             return None;
         }
-        let (calls, began) = (self.gathered.len(), Instant::now());
         let event = self.enter_gathered();
         let mut effects = VecDeque::from(self.node.handle(self.clock(), event));
-        batching.note(calls, began.elapsed());
         let mut events = VecDeque::new();
         while let Some(effect) = effects.pop_front_if(|effect| is_quick(effect)) {
             events.extend(self.perform(effect));
