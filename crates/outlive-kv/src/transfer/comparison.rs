@@ -21,6 +21,7 @@ const BESIDES_KEYS: [(&str, &[&str]); 2] = [
 
 /// Something that is not the same on both sides.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Finding {
     /// Whether it cannot be copied. Otherwise a new copy would make it equal.
     pub is_unsupported: bool,
@@ -31,6 +32,7 @@ pub struct Finding {
 
 /// The result of a comparison.
 #[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Summary {
     /// The keys in the target.
     pub keys: u64,
