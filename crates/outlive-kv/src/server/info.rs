@@ -216,7 +216,7 @@ async fn keyspace(shared: &Shared) -> Vec<(&'static str, String)> {
     let mut replies = Vec::new();
     for (database, name) in DATABASE_NAMES.into_iter().enumerate() {
         let mut words = address(database, None);
-        words.push("outlive.keyspace".into());
+        words.push("outlive.counts".into());
         let request = Request::plain(request::encode(&words));
         match shared.member.send(request).await {
             Ok(reply) => replies.push((name, reply)),
