@@ -94,8 +94,8 @@ impl Service for Kv {
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
         let words = words(request).unwrap_or_default();
         let call = match Call::resolve(&words) {
-            Ok(call) => call,
-            refused => return Some(Led::new(self.apply_entry(refused, turn.at), Journalled::Request)),
+            Ok(call) if can_change(&call) => call,
+            _ => return Some(Led::new(self.query(request, turn.at), Journalled::Read)),
         };
         let is_step = self.local.needs_step(&call);
         if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
@@ -151,6 +151,9 @@ impl Service for Kv {
     /// As [`lead`](Self::lead) for a store without a pair: nothing waits for a commit, and a script
     /// that exceeds a bound keeps its writes.
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
+        if self.is_read_only(request) {
+            return self.apply_entry(Call::resolve(&words(request).unwrap_or_default()), at);
+        }
         let led = self
             .lead(request, Turn::new(at))
             .expect("this turn does not let it wait");

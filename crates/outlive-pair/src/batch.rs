@@ -89,7 +89,7 @@ pub fn began_anew(set: &[u8]) -> Option<u64> {
 }
 
 /// One journalled request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry<'a> {
     /// A request without a session.
     Plain(#[serde(borrow)] Body<'a>),
@@ -121,10 +121,10 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The same entry with other bytes for the service.
-    pub(crate) fn with_body(mut self, other: &'a [u8]) -> Self {
+    /// The same entry with other bytes for the service, if there are any.
+    pub(crate) fn with_body(mut self, other: Option<&'a [u8]>) -> Self {
         if let Self::Plain(body) | Self::Numbered { body, .. } = &mut self {
-            body.0 = other;
+            body.0 = other.unwrap_or(body.0);
         }
         self
     }

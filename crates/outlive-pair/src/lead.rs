@@ -4,6 +4,9 @@ use std::fmt;
 
 use crate::Moment;
 
+/// The highest format level on which a request can depend.
+pub(crate) const NEWEST_LEVEL: u32 = 2;
+
 /// Work that waits for a commit.
 pub(crate) type Action = Box<dyn FnOnce() + Send>;
 
@@ -22,10 +25,12 @@ pub struct Turn {
     pub room_bytes: usize,
     /// A snapshot would make more room, and the request may wait for it.
     pub may_wait: bool,
+    /// The site's [format level](outlive::Session::format_level), as this member has last heard it.
+    pub format_level: u32,
 }
 
 impl Turn {
-    /// The turn of a request without a number, with unlimited room.
+    /// The turn of a request without a number, with unlimited room and the newest formats.
     pub fn new(at: Moment) -> Self {
         Self {
             at,
@@ -33,6 +38,7 @@ impl Turn {
             is_full: false,
             room_bytes: usize::MAX,
             may_wait: false,
+            format_level: NEWEST_LEVEL,
         }
     }
 }
@@ -48,6 +54,9 @@ pub enum Journalled {
     Instead(Vec<u8>),
     /// None, because the state is unchanged. The number of a numbered request stays free.
     Nothing,
+    /// The request is [read-only](crate::Service::is_read_only), and has got the reply of
+    /// [`query`](crate::Service::query). It is journalled only if it has a number.
+    Read,
 }
 
 /// The result of a request that the primary has carried out.
@@ -57,6 +66,9 @@ pub struct Led {
     pub reply: Vec<u8>,
     /// What backups apply.
     pub journalled: Journalled,
+    /// The entry's [version](crate::Service::journal_version). Without it, the service is asked.
+    #[doc(hidden)]
+    pub journal_version: Option<u8>,
     /// The state has changes that the journal entry lacks. The primary undoes them by loading its
     /// state from the region again. All clients wait meanwhile.
     pub rolls_back: bool,
@@ -67,10 +79,12 @@ pub struct Led {
 
 impl Led {
     /// A result that needs no rollback, and no work after the commit.
+    #[inline]
     pub fn new(reply: Vec<u8>, journalled: Journalled) -> Self {
         Self {
             reply,
             journalled,
+            journal_version: None,
             rolls_back: false,
             after_commit: Vec::new(),
         }

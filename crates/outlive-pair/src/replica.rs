@@ -163,61 +163,55 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Carries out a client's request, as primary. `None`: it waits for room in the journal.
-    pub(crate) fn lead(&mut self, entry: &Entry<'_>, turn: Turn) -> Result<Option<Led>, CallError> {
-        let (session, number, body) = match *entry {
-            Entry::Plain(body) => return guard(|| self.lead_body(body.0, turn)).map_err(failed)?,
+    /// Carries out a client's request, as primary. `None`: it waits for room in the journal. A read
+    /// is returned as [`Journalled::Request`] if it has a number, and else as `Nothing`.
+    pub(crate) fn lead(&mut self, entry: &Entry<'_>, mut turn: Turn) -> Result<Option<Led>, CallError> {
+        match *entry {
+            Entry::Plain(_) => {}
             Entry::Open(session) => {
                 self.replies.open(session);
                 return Ok(Some(Led::new(vec![], Journalled::Request)));
             }
-            Entry::Numbered {
-                session,
-                number,
-                body,
-            } => (session, number, body.0),
-        };
-        match self.replies.look(session, number) {
-            Look::Next => {}
-            Look::Remembered(reply) => return Ok(Some(Led::new(reply.to_vec(), Journalled::Nothing))),
-            Look::Forgotten => return Err(CallError::ReplyForgotten { number }),
-            Look::OutOfOrder { expected } => return Err(CallError::OutOfOrder { number, expected }),
-            Look::Unknown => return Err(CallError::UnknownSession { session }),
+            Entry::Numbered { session, number, .. } => match self.replies.look(session, number) {
+                Look::Next => turn.is_numbered = true,
+                Look::Remembered(reply) => return Ok(Some(Led::new(reply.to_vec(), Journalled::Nothing))),
+                Look::Forgotten => return Err(CallError::ReplyForgotten { number }),
+                Look::OutOfOrder { expected } => return Err(CallError::OutOfOrder { number, expected }),
+                Look::Unknown => return Err(CallError::UnknownSession { session }),
+            },
         }
-        let turn = Turn {
-            is_numbered: true,
-            ..turn
-        };
-        let led = guard(|| self.lead_body(body, turn)).map_err(failed)??;
-        if let Some(led) = led.as_ref().filter(|led| led.journalled != Journalled::Nothing) {
-            self.replies.remember(session, &led.reply);
+        let led = guard(|| self.lead_body(entry.body(), turn)).unwrap_or_else(|why| Err(failed(why)));
+        match (&led, entry) {
+            // If `is_read_only` panics, the request has not begun.
+            (Err(_), _) => self.is_spoilt |= guard(|| self.service.is_read_only(entry.body())) == Ok(false),
+            (Ok(Some(led)), Entry::Numbered { session, .. }) if led.journalled != Journalled::Nothing => {
+                self.replies.remember(*session, &led.reply);
+            }
+            _ => {}
         }
-        Ok(led)
+        led
     }
 
     fn lead_body(&mut self, body: &[u8], turn: Turn) -> Result<Option<Led>, CallError> {
-        if self.service.is_read_only(body) {
-            // A numbered request is journalled even if it is read-only, because its number counts.
-            let journalled = if turn.is_numbered {
-                Journalled::Request
-            } else {
-                Journalled::Nothing
+        let Some(mut led) = self.service.lead(body, turn) else {
+            return match turn.may_wait {
+                true => Ok(None),
+                false => Err(failed("it waits although its turn forbids that".into())),
             };
-            return Ok(Some(Led::new(self.service.query(body, turn.at), journalled)));
-        }
-        self.is_spoilt = true;
-        let led = self.service.lead(body, turn);
-        match led.as_ref().map(|led| (&led.journalled, &led.reply)) {
-            None if !turn.may_wait => return Err(failed("it waits although its turn forbids that".into())),
-            Some((Journalled::Instead(other), _)) if other.len() > turn.room_bytes => {
+        };
+        match &led.journalled {
+            Journalled::Instead(other) if other.len() > turn.room_bytes => {
                 let (bytes, limit_bytes) = (other.len(), turn.room_bytes);
                 return Err(CallError::TooLarge { bytes, limit_bytes });
             }
-            None | Some((Journalled::Nothing, _)) => {}
-            Some((_, reply)) => self.replay.add(self.service.compared(reply)),
+            Journalled::Request | Journalled::Instead(_) => {
+                self.replay.add(self.service.compared(&led.reply))
+            }
+            Journalled::Read if turn.is_numbered => led.journalled = Journalled::Request,
+            Journalled::Read | Journalled::Nothing => led.journalled = Journalled::Nothing,
         }
-        self.is_spoilt = led.as_ref().is_some_and(|led| led.rolls_back);
-        Ok(led)
+        self.is_spoilt |= led.rolls_back;
+        Ok(Some(led))
     }
 
     /// See [`Service::step_down`].
@@ -451,7 +445,7 @@ impl<S: Service> Replica<S> {
     /// Such a request must not take effect later, but it still uses up its number.
     fn as_known_to<'a>(&self, version: u8, entry: Entry<'a>) -> Entry<'a> {
         match entry {
-            Entry::Numbered { .. } if self.journal_version(&entry) > version => entry.with_body(&[]),
+            Entry::Numbered { .. } if self.journal_version(&entry) > version => entry.with_body(Some(&[])),
             entry => entry,
         }
     }

@@ -28,16 +28,19 @@ pub trait Service: Send + 'static {
     /// goes back, not even after a takeover by a host whose clock is behind.
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8>;
 
-    /// Carries out a request that is not read-only, as primary, and says what backups apply for it.
+    /// Carries out any request as primary, also a read-only one, and says what backups apply for it.
     /// It need not be deterministic if it journals its effects in place of the request. It can also
     /// leave work for the time after the commit, such as a message to another client.
     ///
     /// Where [`Turn::may_wait`] allows it, it may change nothing and return `None`. It is then
     /// called again when the journal has more room, and later requests wait behind it.
     ///
-    /// The default calls [`apply`](Self::apply), and journals the request.
+    /// The default calls [`query`](Self::query), or [`apply`](Self::apply) and journals the request.
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
-        Some(Led::new(self.apply(request, turn.at), Journalled::Request))
+        Some(match self.is_read_only(request) {
+            true => Led::new(self.query(request, turn.at), Journalled::Read),
+            false => Led::new(self.apply(request, turn.at), Journalled::Request),
+        })
     }
 
     /// This member has stopped being primary. The service drops what it kept for its clients.

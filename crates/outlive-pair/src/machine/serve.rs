@@ -57,9 +57,10 @@ pub(super) fn admission<S: Service>(replica: &Replica<S>, call: &Call) -> Admiss
 
 /// Answers reads from the current state, at the last journalled time.
 pub(super) fn read<S: Service>(replica: &Replica<S>, calls: &[Call]) -> Effect {
+    let read = |asked: Entry<'_>| replica.read(&asked.with_body(replica.resolve(&asked)?.as_deref()));
     let answer = |call: &Call| Answer {
         call: call.id,
-        result: resolved(replica, call, &OnceCell::new()).and_then(|entry| replica.read(&entry)),
+        result: read(entry(&call.ask)),
         journalled: false,
     };
     Effect::Confirm {
@@ -82,39 +83,46 @@ pub(super) fn serve<S: Service>(
     if journal {
         replica.advance(unix_ms);
     }
-    let replacements = vec![[OnceCell::new(), OnceCell::new()]; calls.len()];
-    let (mut served, mut entries, mut grown_bytes) = (Served::default(), Vec::new(), 0);
+    let replacements = vec![OnceCell::new(); calls.len()];
+    let (mut served, mut grown_bytes, mut version) = (Served::default(), 0, 1);
+    let mut entries = Vec::with_capacity(if journal { calls.len() } else { 0 });
     let mut answers = Vec::with_capacity(calls.len());
-    for (call, [resolution, instead]) in calls.iter().zip(&replacements) {
-        let own_bytes = entry(&call.ask).body().len();
+    for (call, place) in calls.iter().zip(&replacements) {
+        let asked = entry(&call.ask);
+        let own_bytes = asked.body().len();
         let room_bytes = budget
             .entry_bytes
-            .min(own_bytes + budget.spare_bytes - grown_bytes);
+            .min(own_bytes + budget.spare_bytes.saturating_sub(grown_bytes));
         let turn = Turn {
             is_full: budget.is_full,
             room_bytes,
             may_wait: budget.can_make_room && room_bytes < budget.entry_bytes,
             ..Turn::new(replica.moment())
         };
-        let led =
-            resolved(replica, call, resolution).and_then(|entry| Ok((replica.lead(&entry, turn)?, entry)));
+        let (led, resolved) = match replica.resolve(&asked) {
+            Ok(other) => (replica.lead(&asked.with_body(other.as_deref()), turn), other),
+            Err(error) => (Err(error), None),
+        };
         let earlier_entries = entries.len();
         let result = match led {
-            Ok((Some(led), entry)) => {
-                match led.journalled {
-                    Journalled::Request => entries.push(entry),
-                    Journalled::Instead(body) => {
-                        grown_bytes += body.len().saturating_sub(own_bytes);
-                        entries.push(entry.with_body(instead.get_or_init(|| body)));
-                    }
-                    Journalled::Nothing => {}
+            Ok(Some(led)) => {
+                if !matches!(led.journalled, Journalled::Nothing) {
+                    let other = match led.journalled {
+                        Journalled::Instead(body) => Some(body),
+                        _ => resolved,
+                    };
+                    let entry = asked.with_body(other.map(|body| &place.get_or_init(|| body)[..]));
+                    grown_bytes += entry.body().len().saturating_sub(own_bytes);
+                    let needed = led.journal_version;
+                    version = version.max(needed.unwrap_or_else(|| replica.journal_version(&entry)));
+                    entries.push(entry);
                 }
                 if !led.after_commit.is_empty() {
                     served.actions.push((call.id, led.after_commit));
                 }
                 Ok(led.reply)
             }
-            Ok((None, _)) => {
+            Ok(None) => {
                 served.lacks_room = true;
                 break;
             }
@@ -140,19 +148,19 @@ pub(super) fn serve<S: Service>(
         entries.is_empty() && (!journal || needs_no_time && calls.iter().zip(&answers).any(had_no_effect));
     served.effects = match needs_no_set {
         true => vec![Effect::Confirm { answers }],
-        false => append(replica, entries, answers),
+        false => append(replica, version, entries, answers),
     };
     served
 }
 
 fn append<S: Service>(
     replica: &mut Replica<S>,
+    version: u8,
     entries: Vec<Entry<'_>>,
     answers: Vec<Answer>,
 ) -> Vec<Effect> {
-    let version = entries.iter().map(|entry| replica.journal_version(entry)).max();
     let at_ms = replica.at_ms();
-    let set = batch::encode_as(version.unwrap_or(1), &Record::Requests { at_ms, entries });
+    let set = batch::encode_as(version, &Record::Requests { at_ms, entries });
     match replica.end_batch() {
         None => vec![Effect::Append { set, answers }],
         Some(digest) => vec![
@@ -172,20 +180,7 @@ pub(super) fn refuse(calls: impl IntoIterator<Item = Call>, error: &CallError) -
     Effect::Answer(calls.into_iter().map(answer).collect())
 }
 
-/// The entry to carry out now for `call`. If the service replaces the request, `place` holds the
-/// new one.
-fn resolved<'a, S: Service>(
-    replica: &Replica<S>,
-    call: &'a Call,
-    place: &'a OnceCell<Vec<u8>>,
-) -> Result<Entry<'a>, CallError> {
-    let entry = entry(&call.ask);
-    Ok(match replica.resolve(&entry)? {
-        Some(body) => Entry::Plain(Body(place.get_or_init(|| body))),
-        None => entry,
-    })
-}
-
+#[inline]
 fn entry(ask: &Ask) -> Entry<'_> {
     match ask {
         Ask::Request(request) => match request.session {

@@ -107,6 +107,9 @@ impl Service for Tally {
 
     /// In runs with effects, some additions take all their room, and some trims are undone.
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        if self.is_read_only(request) {
+            return Some(Led::new(self.query(request, turn.at), Journalled::Read));
+        }
         let Some(acted) = self.acted.clone() else {
             return Some(Led::new(self.apply(request, turn.at), Journalled::Request));
         };
