@@ -31,12 +31,13 @@ mod sets;
 mod sort;
 pub(crate) mod streams;
 mod strings;
+pub(crate) mod subcommand;
 mod zalgebra;
 mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
-pub(crate) use released::journal_version;
+pub(crate) use released::{NEWEST, journal_version};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
@@ -73,6 +74,24 @@ pub(crate) enum Handler {
     Watch,
 }
 
+/// What steps, transactions and a full pair must know of a command, beyond its [`Handler`].
+#[derive(Clone, Copy)]
+pub(crate) enum Manner {
+    Usual,
+    /// It moves an item from its first key to its second, so it adds next to nothing.
+    Moves,
+    /// It deletes each key that it names.
+    Deletes,
+    /// It is a write of a stream's consumer. Unlike a pop, it leaves the entries in the store.
+    Consumes,
+    /// It is a pop that may wait.
+    Blocks,
+    /// It is a write, but these subcommands only remove data.
+    FreesBy(&'static [&'static str]),
+    /// It is a step that neither writes nor sends anything.
+    Inspects,
+}
+
 /// A command and its properties.
 #[derive(Clone, Copy)]
 pub(crate) struct Command {
@@ -88,9 +107,13 @@ pub(crate) struct Command {
     pub movable_keys: Option<FindKeys>,
     /// Clients poll with this command, so a step records it only if it has an effect.
     pub idle_reply: Option<IdleReply>,
+    pub manner: Manner,
+    /// The first version of the journal whose readers know it: see [`released`].
+    version: u8,
+    pub is_for_scripts: bool,
     is_internal: bool,
     /// Whether the reply depends on chance. The connection then draws a seed for it.
-    pub is_random: bool,
+    is_random: bool,
     /// The function that executes it.
     pub handler: Handler,
 }
@@ -100,6 +123,27 @@ pub(crate) const NO_KEYS: (i8, i8, i8) = (0, 0, 0);
 pub(crate) const ONE_KEY: (i8, i8, i8) = (1, 1, 1);
 pub(crate) const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 const EVERY_SECOND: (i8, i8, i8) = (1, -1, 2);
+
+const FAMILIES: &[&[Command]] = &[
+    keys::COMMANDS,
+    strings::COMMANDS,
+    bits::COMMANDS,
+    lists::COMMANDS,
+    blocking::COMMANDS,
+    pubsub::COMMANDS,
+    hashes::COMMANDS,
+    sets::COMMANDS,
+    zsets::COMMANDS,
+    zalgebra::COMMANDS,
+    mpop::COMMANDS,
+    sampling::COMMANDS,
+    sort::COMMANDS,
+    bitfield::COMMANDS,
+    streams::COMMANDS,
+    server::COMMANDS,
+    crate::script::COMMANDS,
+    TRANSACTIONS,
+];
 
 /// The forms of a transaction, and the command that begins to watch its keys.
 const TRANSACTIONS: &[Command] = &[
@@ -153,6 +197,9 @@ impl Command {
             keys,
             movable_keys: None,
             idle_reply: None,
+            manner: Manner::Usual,
+            version: NEWEST,
+            is_for_scripts: true,
             is_internal: false,
             is_random: false,
             handler,
@@ -176,6 +223,18 @@ impl Command {
     pub(crate) const fn keys_by(self, find: FindKeys) -> Self {
         Self {
             movable_keys: Some(find),
+            ..self
+        }
+    }
+
+    const fn that(self, manner: Manner) -> Self {
+        Self { manner, ..self }
+    }
+
+    /// Redis 7.0 refuses it in scripts.
+    pub(crate) const fn not_for_scripts(self) -> Self {
+        Self {
+            is_for_scripts: false,
             ..self
         }
     }
@@ -220,28 +279,14 @@ impl Command {
 
     /// Every data command.
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
-        [
-            keys::COMMANDS,
-            strings::COMMANDS,
-            bits::COMMANDS,
-            lists::COMMANDS,
-            blocking::COMMANDS,
-            pubsub::COMMANDS,
-            hashes::COMMANDS,
-            sets::COMMANDS,
-            zsets::COMMANDS,
-            zalgebra::COMMANDS,
-            mpop::COMMANDS,
-            sampling::COMMANDS,
-            sort::COMMANDS,
-            bitfield::COMMANDS,
-            streams::COMMANDS,
-            server::COMMANDS,
-            crate::script::COMMANDS,
-            TRANSACTIONS,
-        ]
-        .into_iter()
-        .flatten()
+        static ALL: LazyLock<Vec<Command>> = LazyLock::new(|| {
+            let mut all = FAMILIES.concat();
+            for command in &mut all {
+                command.version = released::version_of(command.name);
+            }
+            all
+        });
+        ALL.iter()
     }
 
     /// A seed for the command, if its reply depends on chance.
@@ -256,9 +301,9 @@ impl Command {
         matches!(self.handler, Handler::Read(_)) && !self.is_random
     }
 
-    /// Whether it is a pop that may wait. Redis names those after the plain ones, with a `B`.
-    pub(crate) fn is_blocking(&self) -> bool {
-        matches!(self.handler, Handler::Step(_)) && self.name.starts_with('b')
+    /// Whether a read-only script may call it.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self.handler, Handler::Read(_)) || matches!(self.manner, Manner::Inspects)
     }
 
     /// Whether a transaction may contain it.
@@ -295,11 +340,15 @@ pub(crate) fn name_hash(name: &[u8]) -> u64 {
 /// # Errors
 /// [`CommandError::Arity`].
 pub(crate) fn check_arity(name: &str, arity: i8, words: usize) -> Result<(), CommandError> {
-    let limit = usize::from(arity.unsigned_abs());
-    if (arity >= 0 && words != limit) || words < limit {
+    if !fits_arity(arity, words) {
         return Err(CommandError::Arity(name.to_owned()));
     }
     Ok(())
+}
+
+fn fits_arity(arity: i8, words: usize) -> bool {
+    let limit = usize::from(arity.unsigned_abs());
+    words == limit || arity < 0 && words > limit
 }
 
 /// Redis's error for an unknown command. Name and arguments are cut at 128 bytes.

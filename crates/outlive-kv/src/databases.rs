@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outlive_pair::Weight;
 
-use crate::commands::{Call, DATABASES, Handler, Outcome, streams};
+use crate::commands::{Call, DATABASES, Handler, Manner, Outcome};
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::number::count;
@@ -34,7 +34,6 @@ impl Databases {
         let watched = self.watched_by(&call);
         let outcome = self.change(call);
         self.report_changes(&watched);
-        self.update_stats();
         outcome
     }
 
@@ -116,10 +115,11 @@ impl Databases {
         Ok(is_current.then_some(transaction.calls))
     }
 
-    /// Whether the call only removes data, and none of that exists.
+    /// Whether the call only removes or moves data, and none of that exists.
     pub(crate) fn finds_nothing(&self, call: &Call<'_>) -> bool {
         let store = &self.stores[call.database];
         match call.command.handler {
+            _ if matches!(call.command.manner, Manner::Moves) => !store.holds(call.words[1]),
             Handler::Shrink(_) if call.keys().next().is_some() => !call.keys().any(|key| store.holds(key)),
             Handler::Shrink(_) => store.is_empty(),
             Handler::ShrinkAll(_) => self.stores.iter().all(Store::is_empty),
@@ -130,7 +130,7 @@ impl Databases {
     pub(crate) fn weigh(&self, call: Call<'_>) -> Weight {
         match call.command.handler {
             Handler::Read(_) | Handler::Watch => Weight::Nothing,
-            Handler::Write(_) if streams::frees(&call) => Weight::Frees,
+            Handler::Write(_) if !call.adds() => Weight::Frees,
             Handler::Write(_) | Handler::Replied => Weight::Adds,
             Handler::Transaction | Handler::Guarded => self.weigh_transaction(&call),
             _ if self.finds_nothing(&call) => Weight::Nothing,
@@ -213,8 +213,12 @@ pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<
         let reply = carry_out(call)?;
         let size = reply.size();
         // What a command has removed from the store is nowhere else.
-        let removes = || matches!(handler, Handler::Shrink(_)) || call.command.is_blocking();
-        if size > room && (!removes() || streams::consumes(&call)) {
+        let removes = match call.command.manner {
+            Manner::Blocks => true,
+            Manner::Consumes => false,
+            _ => matches!(handler, Handler::Shrink(_)),
+        };
+        if size > room && !removes {
             room = 0;
             return Err(CommandError::ReplyTooLarge);
         }

@@ -40,11 +40,11 @@ use calls::Caller;
 use shebang::Access;
 
 pub(crate) const COMMANDS: &[Command] = &[
-    step("eval", -3, NO_KEYS, eval),
-    step("eval_ro", -3, NO_KEYS, eval),
-    step("evalsha", -3, NO_KEYS, eval),
-    step("evalsha_ro", -3, NO_KEYS, eval),
-    step("script", -2, NO_KEYS, script),
+    step("eval", -3, NO_KEYS, eval).not_for_scripts(),
+    step("eval_ro", -3, NO_KEYS, eval).not_for_scripts(),
+    step("evalsha", -3, NO_KEYS, eval).not_for_scripts(),
+    step("evalsha_ro", -3, NO_KEYS, eval).not_for_scripts(),
+    step("script", -2, NO_KEYS, script).not_for_scripts(),
 ];
 
 const NO_SCRIPT: CommandError = CommandError::text("NOSCRIPT No matching script. Please use EVAL.");

@@ -56,6 +56,7 @@ impl Kv {
                 _ => reply.to_vec(),
             })
         });
+        self.databases.update_stats();
         reply.unwrap_or_else(|error| Reply::from(error).to_vec())
     }
 }
@@ -80,7 +81,9 @@ impl Service for Kv {
     }
 
     fn journal_version(&self, request: &[u8]) -> u8 {
-        words(request).map_or(1, |words| journal_version(&words))
+        words(request).map_or(1, |words| {
+            journal_version(&words, Call::resolve(&words).ok().as_ref())
+        })
     }
 
     /// A request that cannot change the state is read-only. This includes a series of reads, and

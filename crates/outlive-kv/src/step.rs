@@ -10,14 +10,14 @@ use std::collections::{HashSet, VecDeque};
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
-use crate::commands::{Call, Command, Handler, Outcome, streams, unknown};
+use crate::commands::{Call, Handler, Manner, Outcome};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::reply::Reply;
 use crate::script::Scripts;
 use crate::store::View;
-use crate::transaction::{Effects, Transaction};
+use crate::transaction::{Effects, End, Transaction};
 use crate::waiters::Waiters;
 use crate::watches::Name;
 
@@ -46,7 +46,7 @@ impl Local {
             Handler::Step(_) => true,
             Handler::Read(_) | Handler::Watch | Handler::Replied => false,
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => {
-                streams::consumes(call) || !self.awaited_among(call).is_empty()
+                matches!(call.command.manner, Manner::Consumes) || !self.awaited_among(call).is_empty()
             }
             Handler::Transaction | Handler::Guarded => Transaction::parse(call)
                 .is_ok_and(|whole| whole.calls.iter().any(|call| self.needs_step(call))),
@@ -120,6 +120,7 @@ impl<'a> Step<'a> {
         if is_numbered && !has_changed {
             self.databases.advance(self.now_ms());
         }
+        self.databases.update_stats();
         let rolls_back = has_changed && self.is_aborted();
         if let Phase::Aborted(error) = self.phase {
             reply = Reply::from(error).to_vec();
@@ -129,22 +130,6 @@ impl<'a> Step<'a> {
         let mut led = Led::new(reply, entry.map_or(Journalled::Nothing, Journalled::Instead));
         (led.rolls_back, led.after_commit) = (rolls_back, self.after_commit);
         led
-    }
-
-    /// Carries out a command that a client could send, as a part of this step.
-    pub(crate) fn call(&mut self, database: usize, words: &[&[u8]]) -> Outcome {
-        let command = Command::resolve(words)?;
-        if !command.is_ordinary() {
-            return Err(unknown(words[0], &words[1..]));
-        }
-        let seed = command.seed();
-        self.run(Call {
-            command,
-            words,
-            database,
-            seed,
-            resp3: false,
-        })
     }
 
     /// The time of the whole step, in Unix milliseconds.
@@ -184,7 +169,8 @@ impl<'a> Step<'a> {
         self.ready.1.take(&self.ready.0.pop_front()?)
     }
 
-    fn run(&mut self, call: Call<'_>) -> Outcome {
+    /// Carries out a command as a part of this step.
+    pub(crate) fn run(&mut self, call: Call<'_>) -> Outcome {
         if let Phase::Aborted(error) = &self.phase {
             return Err(error.clone());
         }
@@ -209,40 +195,37 @@ impl<'a> Step<'a> {
         {
             return Ok(reply);
         }
-        let moves = matches!(call.command.name, "lmove" | "rpoplpush" | "smove");
-        let adds = matches!(call.command.handler, Handler::Write(_)) && !moves && !streams::frees(&call);
-        let least_bytes = match streams::consumes(&call) {
-            true => CONSUMERS_ROOM_BYTES,
-            false => LEAST_ROOM_BYTES,
+        let manner = call.command.manner;
+        let (adds, least_bytes) = match manner {
+            Manner::Moves => (false, LEAST_ROOM_BYTES),
+            Manner::Consumes => (false, CONSUMERS_ROOM_BYTES),
+            _ => (call.adds(), LEAST_ROOM_BYTES),
         };
         // As in Redis, a script that has begun to write may finish.
         if self.turn.is_full && !self.has_written && (adds || self.turn.room_bytes < least_bytes) {
             return Err(FULL);
         }
         self.has_written = true;
-        let store = &self.databases.stores[call.database];
-        let finds_nothing = match call.command.name {
-            "lmove" | "rpoplpush" => !store.holds(call.words[1]),
-            _ => self.databases.finds_nothing(&call),
-        };
-        if finds_nothing {
+        if self.databases.finds_nothing(&call) {
             return self.databases.on_empty(call, self.now_ms());
         }
         // Job queues delete several keys for each job, of which usually one exists.
         let held: Vec<&[u8]>;
-        let call = if matches!(call.command.name, "del" | "unlink") {
+        let call = if matches!(manner, Manner::Deletes) {
+            let store = &self.databases.stores[call.database];
             let keys = call.keys().filter(|key| store.holds(key));
             held = std::iter::once(call.words[0]).chain(keys).collect();
             Call { words: &held, ..call }
         } else {
             call
         };
-        let effect = Effects::of(&call);
-        self.check_room(effect.len())?;
-        if self.effects.is_empty() {
+        let before = self.effects.end();
+        self.effects.push(&call);
+        self.check_room(0)
+            .inspect_err(|_| self.effects.truncate(before))?;
+        if before == End::default() {
             self.databases.advance(self.now_ms());
         }
-        self.effects.append(&effect);
         for name in self.local.awaited_among(&call) {
             if self.ready.1.insert(name.clone()) {
                 self.ready.0.push_back(name);

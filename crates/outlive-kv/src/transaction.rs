@@ -34,7 +34,7 @@ use ring::digest::{Context, SHA256};
 use crate::commands::{Args, Call, Handler, address};
 use crate::error::CommandError;
 use crate::number::count;
-use crate::reply::{ITEM_BYTES, write_bulk};
+use crate::reply::write_bulk;
 use crate::store::Entry;
 
 /// Bytes of a stamp. Two different values never have the same stamp in practice.
@@ -85,25 +85,41 @@ pub(crate) struct Effects {
     words: usize,
 }
 
+/// Where [`Effects`] ended at some time.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) struct End {
+    bytes: usize,
+    words: usize,
+}
+
 impl Effects {
     /// Upper bound on the bytes of an entry beside its commands and its reply.
     pub(crate) const HEAD_BYTES: usize = 64;
 
-    pub(crate) fn of(call: &Call<'_>) -> Self {
+    /// Initial capacity, enough for the effects of most scripts.
+    const USUAL_BYTES: usize = 1000;
+
+    pub(crate) fn push(&mut self, call: &Call<'_>) {
+        if self.is_empty() {
+            self.bytes.reserve(Self::USUAL_BYTES);
+        }
         let address = address(call.database, call.seed);
-        let length = (address.len() + call.words.len()).to_string();
-        let mut effect = Self::default();
-        let bytes = call.words.iter().map(|word| word.len() + ITEM_BYTES);
-        effect.bytes.reserve(Self::HEAD_BYTES + bytes.sum::<usize>());
-        effect.push(length.as_bytes());
-        address.iter().for_each(|word| effect.push(word));
-        call.words.iter().for_each(|word| effect.push(word));
-        effect
+        self.push_word((address.len() + call.words.len()).to_string().as_bytes());
+        address.iter().for_each(|word| self.push_word(word));
+        call.words.iter().for_each(|word| self.push_word(word));
     }
 
-    pub(crate) fn append(&mut self, later: &Self) {
-        self.bytes.extend_from_slice(&later.bytes);
-        self.words += later.words;
+    pub(crate) fn end(&self) -> End {
+        End {
+            bytes: self.len(),
+            words: self.words,
+        }
+    }
+
+    /// Takes back the commands after `end`.
+    pub(crate) fn truncate(&mut self, end: End) {
+        self.bytes.truncate(end.bytes);
+        self.words = end.words;
     }
 
     /// Size in bytes.
@@ -122,7 +138,8 @@ impl Effects {
             None if self.is_empty() => return None,
             None => [b"outlive.exec", b"0"],
         };
-        let mut entry = format!("*{}\r\n", head.len() + self.words).into_bytes();
+        let mut entry = Vec::with_capacity(Self::HEAD_BYTES + head[1].len() + self.len());
+        write!(entry, "*{}\r\n", head.len() + self.words).expect("a vector takes any bytes");
         for word in head {
             write_bulk(&mut entry, word.len(), [word]);
         }
@@ -130,7 +147,7 @@ impl Effects {
         Some(entry)
     }
 
-    fn push(&mut self, word: &[u8]) {
+    fn push_word(&mut self, word: &[u8]) {
         write_bulk(&mut self.bytes, word.len(), [word]);
         self.words += 1;
     }

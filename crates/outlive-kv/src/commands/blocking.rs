@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::streams::Read;
-use super::{Args, Call, Command, Handler, NO_KEYS, Outcome, step};
+use super::{Args, Call, Command, Handler, Manner, NO_KEYS, Outcome, step};
 use crate::error::CommandError;
 use crate::number::{count, float};
 use crate::reply::Reply;
@@ -22,20 +22,24 @@ pub(crate) const WAIT: &str = "outlive.wait";
 pub(crate) const NOT_READY: Reply = Reply::Status("NOTREADY");
 
 pub(super) const COMMANDS: &[Command] = &[
-    step("blpop", -3, (1, -2, 1), at_once),
-    step("brpop", -3, (1, -2, 1), at_once),
-    step("blmove", 6, (1, 2, 1), at_once),
-    step("brpoplpush", 4, (1, 2, 1), at_once),
-    step("blmpop", -5, NO_KEYS, at_once),
-    step("bzpopmin", -3, (1, -2, 1), at_once),
-    step("bzpopmax", -3, (1, -2, 1), at_once),
-    step("bzmpop", -5, NO_KEYS, at_once),
+    pop("blpop", -3, (1, -2, 1)).not_for_scripts(),
+    pop("brpop", -3, (1, -2, 1)).not_for_scripts(),
+    pop("blmove", 6, (1, 2, 1)).not_for_scripts(),
+    pop("brpoplpush", 4, (1, 2, 1)).not_for_scripts(),
+    pop("blmpop", -5, NO_KEYS),
+    pop("bzpopmin", -3, (1, -2, 1)).not_for_scripts(),
+    pop("bzpopmax", -3, (1, -2, 1)).not_for_scripts(),
+    pop("bzmpop", -5, NO_KEYS),
     step(WAIT, 2, NO_KEYS, |step, call| {
         let (local, client) = (step.local, count(call.args()[0])? as u64);
         local.waiters.attempt(step, client).unwrap_or(Ok(NOT_READY))
     })
     .internal(),
 ];
+
+const fn pop(name: &'static str, arity: i8, keys: (i8, i8, i8)) -> Command {
+    step(name, arity, keys, at_once).that(Manner::Blocks)
+}
 
 /// A command that may wait.
 #[derive(Debug)]
@@ -179,7 +183,7 @@ impl Plain {
     /// Carries the command out, and returns the reply of the blocking one.
     pub(crate) fn run(self, step: &mut Step<'_>, database: usize) -> Outcome {
         let words: Vec<&[u8]> = self.words.iter().map(Vec::as_slice).collect();
-        let mut items = match step.call(database, &words)? {
+        let mut items = match step.run(Call::resolve_in(database, &words)?)? {
             reply if !self.adds_key => return Ok(reply),
             Reply::Array(member_and_score) => member_and_score,
             element => vec![element],

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{Args, Command, Handler};
+use super::{Args, Command, Handler, Manner, is_word};
 use crate::error::CommandError;
 use crate::number::count;
 
@@ -33,6 +33,17 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// A call that a step makes. The number of its words must be checked.
+    pub(crate) fn new(command: &'static Command, database: usize, words: Args<'a>) -> Self {
+        Self {
+            command,
+            words,
+            database,
+            seed: command.seed(),
+            resp3: false,
+        }
+    }
+
     /// Finds the command and checks its number of arguments.
     ///
     /// # Errors
@@ -78,6 +89,14 @@ impl<'a> Call<'a> {
 
     pub(crate) fn args(&self) -> Args<'a> {
         &self.words[1..]
+    }
+
+    /// Whether it is a plain command that may make the state larger.
+    pub(crate) fn adds(&self) -> bool {
+        match self.command.manner {
+            Manner::FreesBy(names) => !names.iter().any(|name| is_word(self.words[1], name)),
+            _ => matches!(self.command.handler, Handler::Write(_)),
+        }
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> {

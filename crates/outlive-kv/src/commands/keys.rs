@@ -1,6 +1,6 @@
 //! Commands for keys of any type.
 
-use super::{ALL_KEYS, Args, Command, NO_KEYS, ONE_KEY, Outcome, is_word, read, scan, shrink, write};
+use super::{ALL_KEYS, Args, Command, Manner, NO_KEYS, ONE_KEY, Outcome, is_word, read, scan, shrink, write};
 use crate::deadline::Timeout;
 use crate::error::CommandError;
 use crate::glob;
@@ -8,8 +8,8 @@ use crate::reply::Reply;
 use crate::store::{Store, View};
 
 pub(super) const COMMANDS: &[Command] = &[
-    shrink("del", -2, ALL_KEYS, del),
-    shrink("unlink", -2, ALL_KEYS, del),
+    shrink("del", -2, ALL_KEYS, del).that(Manner::Deletes),
+    shrink("unlink", -2, ALL_KEYS, del).that(Manner::Deletes),
     shrink("expire", -3, ONE_KEY, |store, args| {
         expire(store, args, Timeout::Seconds, "expire")
     }),

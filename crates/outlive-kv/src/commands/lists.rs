@@ -1,6 +1,6 @@
 //! Lists.
 
-use super::{Args, Command, ONE_KEY, Outcome, is_word, read, shrink, write};
+use super::{Args, Command, Manner, ONE_KEY, Outcome, is_word, read, shrink, write};
 use crate::cow::{Blob, Strings};
 use crate::error::CommandError;
 use crate::number::{count, index_range, integer};
@@ -30,10 +30,12 @@ pub(super) const COMMANDS: &[Command] = &[
     write("lmove", 5, (1, 2, 1), |store, args| {
         let (from, to) = (End::parse(args[2])?, End::parse(args[3])?);
         move_one(store, args, from, to)
-    }),
+    })
+    .that(Manner::Moves),
     write("rpoplpush", 3, (1, 2, 1), |store, args| {
         move_one(store, args, End::Right, End::Left)
-    }),
+    })
+    .that(Manner::Moves),
     read("llen", 2, ONE_KEY, |view, args| {
         Ok(Reply::count(
             view.read::<List>(args[0])?.map_or(0, |list| list.0.len()),

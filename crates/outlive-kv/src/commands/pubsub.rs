@@ -2,15 +2,22 @@
 
 use bytes::Bytes;
 
-use super::{Call, Command, NO_KEYS, Outcome, step};
+use super::subcommand::{self, Subcommands};
+use super::{Call, Command, Manner, NO_KEYS, Outcome, step};
 use crate::channels::{Kind, Message};
-use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::step::Step;
 
 pub(super) const COMMANDS: &[Command] = &[
     step("publish", 3, NO_KEYS, publish),
-    step("pubsub", -2, NO_KEYS, pubsub),
+    step("pubsub", -2, NO_KEYS, pubsub).that(Manner::Inspects),
+];
+
+const SUBCOMMANDS: Subcommands = &[
+    ("channels", -2, "CHANNELS [pattern]"),
+    ("numsub", -2, "NUMSUB [channel ...]"),
+    ("numpat", 2, "NUMPAT"),
+    ("help", 2, "HELP"),
 ];
 
 fn publish(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
@@ -27,22 +34,18 @@ fn publish(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
 
 fn pubsub(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let channels = &step.local.channels;
-    let subcommand = String::from_utf8_lossy(call.args()[0]).into_owned();
-    match (&subcommand.to_ascii_lowercase()[..], &call.args()[1..]) {
+    match (
+        subcommand::find("PUBSUB", SUBCOMMANDS, call.args())?,
+        &call.args()[1..],
+    ) {
         ("channels", []) => Ok(Reply::bulks(channels.matching(b"*"))),
         ("channels", [pattern]) => Ok(Reply::bulks(channels.matching(pattern))),
-        ("channels", _) => Err(CommandError::formatted(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try PUBSUB HELP."
-        ))),
+        ("channels", _) => Err(subcommand::syntax("PUBSUB", call.args())),
         ("numsub", names) => {
             let counted = |name: &&[u8]| [Reply::bulk(name), Reply::count(channels.subscribers(name))];
             Ok(Reply::Array(names.iter().flat_map(counted).collect()))
         }
         ("numpat", []) => Ok(Reply::count(channels.count(Kind::Pattern))),
-        ("numpat", _) => Err(CommandError::Arity("pubsub|numpat".into())),
-        _ => Err(CommandError::UnknownSubcommand {
-            command: "PUBSUB",
-            subcommand,
-        }),
+        _ => Ok(subcommand::help(SUBCOMMANDS)),
     }
 }

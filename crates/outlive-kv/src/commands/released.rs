@@ -1,11 +1,7 @@
 //! Which releases know which commands. A member must refuse a set of the journal that has a command
 //! which it would skip, so each set has the version of its newest command.
 
-use std::sync::LazyLock;
-
-use hashbrown::HashTable;
-
-use super::{Args, Call, Handler, is_word, name_hash};
+use super::{Args, Call, Command, Handler};
 use crate::transaction::Transaction;
 
 /// The commands that every release journals, reads only in numbered requests. Sorted.
@@ -26,60 +22,46 @@ const VERSION_2: &str = "\
     zremrangebyrank zremrangebyscore zrevrangebylex zscan";
 
 /// The version of all other commands.
-const NEWEST: u8 = 3;
+pub(crate) const NEWEST: u8 = 3;
 
-/// The lowest version of the journal whose readers all treat this request as this release does.
-pub(crate) fn journal_version(words: Args<'_>) -> u8 {
-    if words.first().is_none_or(|name| version_of(name) == 1) {
-        return 1;
-    }
-    // Readers of version 2 also refuse what this release refuses.
-    let newest = Call::resolve(words).and_then(|call| {
-        let calls = match call.command.handler {
-            Handler::Transaction => Transaction::parse(&call)?.calls,
-            _ => return Ok(version_of(call.words[0])),
-        };
-        Ok(calls
-            .iter()
-            .map(|call| version_of(call.words[0]))
-            .fold(0, u8::max))
-    });
-    newest.unwrap_or(0).max(2)
+pub(super) fn version_of(name: &str) -> u8 {
+    let has_it = |(_, names): &(u8, &str)| names.split(' ').any(|known| known == name);
+    let first = [(1, VERSION_1), (2, VERSION_2)].into_iter().find(has_it);
+    first.map_or(NEWEST, |(version, _)| version)
 }
 
-fn version_of(name: &[u8]) -> u8 {
-    static TABLE: LazyLock<HashTable<(&str, u8)>> = LazyLock::new(|| {
-        let hash_of = |known: &(&str, u8)| name_hash(known.0.as_bytes());
-        let mut table = HashTable::new();
-        for (version, names) in [(1, VERSION_1), (2, VERSION_2)] {
-            for known in names.split(' ').map(|name| (name, version)) {
-                table.insert_unique(hash_of(&known), known, hash_of);
-            }
+/// The lowest version of the journal whose readers all treat this request as this release does.
+/// `call` is what its `words` resolve to, unless they are refused.
+pub(crate) fn journal_version(words: Args<'_>, call: Option<&Call<'_>>) -> u8 {
+    // Readers of version 2 also refuse what this release refuses.
+    let Some(call) = call else {
+        let version = |name: &&[u8]| Command::find(name).map_or(2, |command| command.version.min(2));
+        return words.first().map_or(1, version);
+    };
+    match call.command.handler {
+        // The primary journals a guarded transaction as a plain one.
+        Handler::Transaction | Handler::Guarded => {
+            let calls = Transaction::parse(call).map_or(vec![], |transaction| transaction.calls);
+            calls.iter().map(|call| call.command.version).fold(2, u8::max)
         }
-        table
-    });
-    let found = TABLE.find(name_hash(name), |known| is_word(name, known.0));
-    found.map_or(NEWEST, |known| known.1)
+        _ if call.words.len() < words.len() => call.command.version.max(2),
+        _ => call.command.version,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::Command;
 
     #[test]
     fn the_released_commands_are_sorted_and_found() {
         for (version, names) in [(1, VERSION_1), (2, VERSION_2)] {
             assert!(names.split(' ').is_sorted());
             for name in names.split(' ') {
-                assert_eq!(
-                    version_of(name.to_ascii_uppercase().as_bytes()),
-                    version,
-                    "{name}"
-                );
-                assert!(Command::find(name.as_bytes()).is_some(), "{name}");
+                let command = Command::find(name.to_ascii_uppercase().as_bytes());
+                assert_eq!(command.map(|it| it.version), Some(version), "{name}");
             }
         }
-        assert_eq!(version_of(b""), NEWEST);
+        assert_eq!(version_of(""), NEWEST);
     }
 }

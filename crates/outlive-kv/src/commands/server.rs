@@ -1,6 +1,6 @@
 //! Commands that name no key.
 
-use super::{Args, Command, Handler, NO_KEYS, Outcome, check_arity, is_word, read, shrink};
+use super::{Args, Command, Handler, NO_KEYS, Outcome, check_arity, is_word, read, shrink, subcommand};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Command] = &[
         let (seconds, ms) = (view.now_ms() / 1000, view.now_ms() % 1000);
         Ok(Reply::bulks([seconds.to_string(), (ms * 1000).to_string()]))
     }),
-    read("wait", 3, NO_KEYS, |_, args| wait(args)),
+    read("wait", 3, NO_KEYS, |_, args| wait(args)).not_for_scripts(),
     // The connection answers these itself, except inside of a transaction.
     read("ping", -1, NO_KEYS, |_, args| match args {
         [] => Ok(Reply::Status("PONG")),
@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[Command] = &[
         _ => Err(CommandError::Arity("ping".into())),
     }),
     read("echo", 2, NO_KEYS, |_, args| Ok(Reply::bulk(args[0]))),
-    read("unwatch", 1, NO_KEYS, |_, _| Ok(Reply::OK)),
+    read("unwatch", 1, NO_KEYS, |_, _| Ok(Reply::OK)).not_for_scripts(),
 ];
 
 /// Like every read, it is answered after the commit of the writes before it. The pair's region then
@@ -69,11 +69,7 @@ fn swapdb(stores: &mut [Store], args: Args<'_>) -> Outcome {
 /// `MEMORY USAGE key [SAMPLES number]`. The size is known without samples.
 fn memory(view: View<'_>, args: Args<'_>) -> Outcome {
     if !is_word(args[0], "USAGE") {
-        let subcommand = String::from_utf8_lossy(args[0]).into_owned();
-        return Err(CommandError::UnknownSubcommand {
-            command: "MEMORY",
-            subcommand,
-        });
+        return Err(subcommand::unknown("MEMORY", args[0]));
     }
     check_arity("memory|usage", -3, args.len() + 1)?;
     for option in args[2..].chunks(2) {

@@ -1,7 +1,8 @@
 //! Sets.
 
 use super::{
-    ALL_KEYS, Args, Command, NO_KEYS, ONE_KEY, Outcome, algebra, counted_keys, read, scan, shrink, write,
+    ALL_KEYS, Args, Command, Manner, NO_KEYS, ONE_KEY, Outcome, algebra, counted_keys, read, scan, shrink,
+    write,
 };
 use crate::cow::Table;
 use crate::error::CommandError;
@@ -26,7 +27,7 @@ pub(super) const COMMANDS: &[Command] = &[
     }),
     read("smismember", -3, ONE_KEY, smismember),
     read("sscan", -3, ONE_KEY, scan::sscan),
-    write("smove", 4, (1, 2, 1), smove),
+    write("smove", 4, (1, 2, 1), smove).that(Manner::Moves),
     read("sinter", -2, ALL_KEYS, algebra::sinter),
     read("sunion", -2, ALL_KEYS, algebra::sunion),
     read("sdiff", -2, ALL_KEYS, algebra::sdiff),

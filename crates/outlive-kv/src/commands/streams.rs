@@ -10,7 +10,7 @@ mod reads;
 
 pub(crate) use reads::Read;
 
-use super::{Args, Call, Command, NO_KEYS, ONE_KEY, check_arity, is_word, read, shrink, write};
+use super::{Args, Command, Manner, NO_KEYS, ONE_KEY, read, shrink, write};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
@@ -31,13 +31,16 @@ pub(super) const COMMANDS: &[Command] = &[
     }),
     read("xread", -4, NO_KEYS, reads::xread).keys_by(|args| reads::keys(args, false)),
     shrink("xreadgroup", -7, NO_KEYS, reads::xreadgroup)
+        .that(Manner::Consumes)
         .keys_by(|args| reads::keys(args, true))
         .polled(reads::idle_reply),
-    write("xgroup", -2, SUBCOMMAND_KEY, groups::xgroup),
-    shrink("xack", -4, ONE_KEY, groups::xack),
+    write("xgroup", -2, SUBCOMMAND_KEY, groups::xgroup).that(Manner::FreesBy(&["destroy", "delconsumer"])),
+    shrink("xack", -4, ONE_KEY, groups::xack).that(Manner::Consumes),
     read("xpending", -3, ONE_KEY, groups::xpending),
-    shrink("xclaim", -6, ONE_KEY, claims::xclaim),
-    shrink("xautoclaim", -6, ONE_KEY, claims::xautoclaim).polled(claims::idle_reply),
+    shrink("xclaim", -6, ONE_KEY, claims::xclaim).that(Manner::Consumes),
+    shrink("xautoclaim", -6, ONE_KEY, claims::xautoclaim)
+        .that(Manner::Consumes)
+        .polled(claims::idle_reply),
     read("xinfo", -2, SUBCOMMAND_KEY, info::xinfo),
 ];
 
@@ -46,47 +49,6 @@ const SUBCOMMAND_KEY: (i8, i8, i8) = (2, 2, 1);
 /// Most bytes that a command may ask for again by repeating a key or an id. Without this limit, a
 /// short request could make a reply far larger than the store.
 const MAX_REPEATED_BYTES: usize = 1 << 20;
-
-/// Whether the call removes a group or a consumer, which a full pair allows.
-pub(crate) fn frees(call: &Call<'_>) -> bool {
-    call.command.name == "xgroup"
-        && ["destroy", "delconsumer"]
-            .iter()
-            .any(|name| is_word(call.words[1], name))
-}
-
-/// Whether the call is a consumer's write. Unlike a pop, it leaves the entries in the store.
-pub(crate) fn consumes(call: &Call<'_>) -> bool {
-    matches!(call.command.name, "xreadgroup" | "xack" | "xclaim" | "xautoclaim")
-}
-
-/// Names in lower case, each with its arity and its line in the reply to `HELP`.
-type Subcommands = &'static [(&'static str, i8, &'static str)];
-
-/// Finds the subcommand's name, and checks its number of arguments.
-fn subcommand(command: &'static str, all: Subcommands, args: Args<'_>) -> Result<&'static str, CommandError> {
-    let Some((name, arity, _)) = all.iter().find(|(name, ..)| is_word(args[0], name)) else {
-        let subcommand = lossy(&args[0][..args[0].len().min(128)]);
-        return Err(CommandError::UnknownSubcommand { command, subcommand });
-    };
-    check_arity(
-        &format!("{command}|{name}").to_lowercase(),
-        *arity,
-        args.len() + 1,
-    )?;
-    Ok(name)
-}
-
-fn help(all: Subcommands) -> Reply {
-    array(all.iter().map(|(.., usage)| Reply::Status(usage)))
-}
-
-fn subcommand_syntax(command: &str, args: Args<'_>) -> CommandError {
-    let name = lossy(args[0]);
-    CommandError::formatted(format!(
-        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {command} HELP."
-    ))
-}
 
 /// The group that the first two arguments name, with its stream's log.
 fn read_group<'a>(view: View<'a>, args: Args<'_>) -> Result<(&'a Log, &'a Group), CommandError> {

@@ -7,7 +7,7 @@ use super::numbers::{general, number_of};
 use super::redis::Protocol;
 use super::replies::to_lua;
 use crate::commands::streams::Read;
-use crate::commands::{Args, Command, DATABASES, Handler, Outcome, check_arity, is_word};
+use crate::commands::{Args, Call, Command, DATABASES, Outcome, check_arity, is_word};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::{Reply, Shape};
@@ -22,18 +22,6 @@ const NO_WORDS: CommandError =
     CommandError::text("ERR Please specify at least one argument for this redis lib call");
 const NOT_A_WORD: CommandError =
     CommandError::text("ERR Lua redis lib command arguments must be strings or integers");
-
-/// The data commands that Redis 7.0 refuses in scripts, beside those for scripts.
-const REFUSED: [&str; 8] = [
-    "blpop",
-    "brpop",
-    "brpoplpush",
-    "blmove",
-    "bzpopmin",
-    "bzpopmax",
-    "unwatch",
-    "wait",
-];
 
 /// The request for which a script runs.
 pub(super) struct Caller<'a, 's> {
@@ -86,10 +74,10 @@ impl Caller<'_, '_> {
             _ => return Err(UNKNOWN),
         };
         check_arity(command.name, command.arity, words.len()).or(Err(ARITY))?;
-        if REFUSED.contains(&command.name) || super::COMMANDS.iter().any(|own| own.name == command.name) {
+        if !command.is_for_scripts {
             return Err(NOT_ALLOWED);
         }
-        if !self.may_write && !matches!(command.handler, Handler::Read(_)) && command.name != "pubsub" {
+        if !self.may_write && !command.only_reads() {
             return Err(READ_ONLY);
         }
         if matches!(command.name, "xread" | "xreadgroup") && Read::parse(words)?.block_ms().is_some() {
@@ -98,7 +86,7 @@ impl Caller<'_, '_> {
                 name.escape_ascii()
             )));
         }
-        self.step.call(self.database, words)
+        self.step.run(Call::new(command, self.database, words))
     }
 
     fn select(&mut self, args: Args<'_>) -> Outcome {

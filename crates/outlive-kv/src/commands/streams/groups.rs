@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{
-    Subcommands, array, change_group, help, ids, last_id, no_group, number, or_nil, read_group, require,
-    subcommand, subcommand_syntax, unsigned,
-};
+use super::{array, change_group, ids, last_id, no_group, number, or_nil, read_group, require, unsigned};
+use crate::commands::subcommand::{self, Subcommands};
 use crate::commands::{Args, Outcome, is_word};
 use crate::error::CommandError;
 use crate::number::integer;
@@ -23,9 +21,9 @@ const SUBCOMMANDS: Subcommands = &[
 ];
 
 pub(super) fn xgroup(store: &mut Store, args: Args<'_>) -> Outcome {
-    let (action, now_ms) = (subcommand("XGROUP", SUBCOMMANDS, args)?, store.now_ms());
+    let (action, now_ms) = (subcommand::find("XGROUP", SUBCOMMANDS, args)?, store.now_ms());
     let [_, key, name, ..] = *args else {
-        return Ok(help(SUBCOMMANDS));
+        return Ok(subcommand::help(SUBCOMMANDS));
     };
     let (mut makes_stream, mut entries_read) = (false, None);
     let mut options = args.iter().skip(4);
@@ -41,7 +39,7 @@ pub(super) fn xgroup(store: &mut Store, args: Args<'_>) -> Outcome {
             )?;
             entries_read = unsigned(value)?;
         } else {
-            return Err(subcommand_syntax("XGROUP", args));
+            return Err(subcommand::syntax("XGROUP", args));
         }
     }
     let stream = store.view().read::<Stream>(key)?;

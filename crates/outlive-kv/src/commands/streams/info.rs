@@ -1,6 +1,7 @@
 //! `XINFO`.
 
-use super::{Subcommands, array, help, no_group, number, or_all, subcommand, subcommand_syntax, unsigned};
+use super::{array, no_group, number, or_all, unsigned};
+use crate::commands::subcommand::{self, Subcommands};
 use crate::commands::{Args, Outcome, is_word};
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -20,9 +21,9 @@ const FULL_COUNT: usize = 10;
 type Field = (&'static str, Reply);
 
 pub(super) fn xinfo(view: View<'_>, args: Args<'_>) -> Outcome {
-    let topic = subcommand("XINFO", SUBCOMMANDS, args)?;
+    let topic = subcommand::find("XINFO", SUBCOMMANDS, args)?;
     let [_, key, rest @ ..] = args else {
-        return Ok(help(SUBCOMMANDS));
+        return Ok(subcommand::help(SUBCOMMANDS));
     };
     let stream = view.read::<Stream>(key)?.ok_or(CommandError::NoSuchKey)?;
     match (topic, rest) {
@@ -57,7 +58,7 @@ pub(super) fn xinfo(view: View<'_>, args: Args<'_>) -> Outcome {
         (_, [word, option, count]) if is_word(word, "full") && is_word(option, "count") => {
             Ok(full(stream, unsigned(count)?.map_or(FULL_COUNT, or_all)))
         }
-        _ => Err(subcommand_syntax("XINFO", args)),
+        _ => Err(subcommand::syntax("XINFO", args)),
     }
 }
 
