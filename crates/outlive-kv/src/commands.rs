@@ -37,7 +37,7 @@ mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
-pub(crate) use released::{NEWEST, journal_version};
+pub(crate) use released::{LEVEL_OF_NEWEST, NEWEST, journal_version};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];

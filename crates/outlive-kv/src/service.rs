@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
-use crate::commands::{Call, Handler, journal_version};
+use crate::commands::{Call, Handler, LEVEL_OF_NEWEST, NEWEST, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -17,6 +17,10 @@ use crate::stats::Stats;
 use crate::step::{Local, Step};
 use crate::transaction::Transaction;
 use crate::watches::Watches;
+
+const NOT_UPGRADED: CommandError = CommandError::text(
+    "ERR this command needs format level 2, and the site's upgrade is not finished: run `outlive upgrade finish`",
+);
 
 /// The key-value service.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +65,14 @@ impl Kv {
     }
 }
 
+/// A numbered request is journalled all the same, in a set that is older than itself. There it uses
+/// up its number, and backups get an empty request in its place.
+fn refuse_until_upgraded() -> Led {
+    let mut led = Led::new(Reply::from(NOT_UPGRADED).to_vec(), Journalled::Read);
+    led.journal_version = Some(NEWEST - 1);
+    led
+}
+
 fn can_change(call: &Call<'_>) -> bool {
     match call.command.handler {
         Handler::Read(_) | Handler::Watch => false,
@@ -96,10 +108,20 @@ impl Service for Kv {
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
         let words = words(request).unwrap_or_default();
-        let call = match Call::resolve(&words) {
-            Ok(call) if can_change(&call) => call,
-            _ => return Some(Led::new(self.query(request, turn.at), Journalled::Read)),
+        let Ok(call) = Call::resolve(&words) else {
+            return Some(Led::new(self.query(request, turn.at), Journalled::Read));
         };
+        let (version, changes) = (journal_version(&words, Some(&call)), can_change(&call));
+        if version == NEWEST && turn.format_level < LEVEL_OF_NEWEST && (changes || turn.is_numbered) {
+            return Some(refuse_until_upgraded());
+        }
+        if !changes {
+            let reply = self.databases.read(call, turn.at.unix_ms);
+            return Some(Led::new(
+                reply.unwrap_or_else(Reply::from).to_vec(),
+                Journalled::Read,
+            ));
+        }
         let is_step = self.local.needs_step(&call);
         if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
             return None;
@@ -115,7 +137,9 @@ impl Service for Kv {
             }
             _ => Journalled::Request,
         };
-        Some(Led::new(self.apply_entry(Ok(call), turn.at), journalled))
+        let mut led = Led::new(self.apply_entry(Ok(call), turn.at), journalled);
+        led.journal_version = Some(version);
+        Some(led)
     }
 
     fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
@@ -165,6 +189,9 @@ impl Service for Kv {
     }
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        if request.is_empty() {
+            return refuse_until_upgraded().reply;
+        }
         let view = |database: usize| Some(self.databases.stores.get(database)?.view_at(at.unix_ms));
         let read = |call: Call<'_>| self.databases.read(call, at.unix_ms);
         if let Some(replies) = series::replies(request, &self.databases.stats, view, read) {

@@ -10,7 +10,7 @@ use std::collections::{HashSet, VecDeque};
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
-use crate::commands::{Call, Handler, Manner, Outcome};
+use crate::commands::{Call, Handler, Manner, NEWEST, Outcome};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -129,6 +129,7 @@ impl<'a> Step<'a> {
         let entry = self.effects.into_entry(is_numbered.then_some(&reply[..]));
         let mut led = Led::new(reply, entry.map_or(Journalled::Nothing, Journalled::Instead));
         (led.rolls_back, led.after_commit) = (rolls_back, self.after_commit);
+        led.journal_version = Some(NEWEST);
         led
     }
 

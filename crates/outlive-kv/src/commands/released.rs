@@ -23,6 +23,8 @@ const VERSION_2: &str = "\
 
 /// The version of all other commands.
 pub(crate) const NEWEST: u8 = 3;
+/// The format level from which a site may journal that version.
+pub(crate) const LEVEL_OF_NEWEST: u32 = 2;
 
 pub(super) fn version_of(name: &str) -> u8 {
     let has_it = |(_, names): &(u8, &str)| names.split(' ').any(|known| known == name);
