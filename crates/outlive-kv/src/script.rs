@@ -30,6 +30,7 @@ mod pattern;
 mod redis;
 mod replies;
 mod shebang;
+mod states;
 mod strings;
 mod structs;
 #[cfg(test)]
@@ -38,6 +39,7 @@ mod tests;
 use cache::{Cache, Digest, Origin};
 use calls::Caller;
 use shebang::Access;
+use states::States;
 
 pub(crate) const COMMANDS: &[Command] = &[
     step("eval", -3, NO_KEYS, eval).not_for_scripts(),
@@ -49,7 +51,7 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 const NO_SCRIPT: CommandError = CommandError::text("NOSCRIPT No matching script. Please use EVAL.");
 
-/// The scripts that this member has received. The first one creates the interpreter.
+/// The scripts that this member has received.
 #[derive(Clone, Default)]
 pub(crate) struct Scripts(Arc<Shared>);
 
@@ -58,7 +60,7 @@ pub(crate) struct Scripts(Arc<Shared>);
 struct Shared {
     cache: Mutex<Cache>,
     count: AtomicUsize,
-    heap_bytes: AtomicUsize,
+    states: States,
 }
 
 impl Scripts {
@@ -66,17 +68,16 @@ impl Scripts {
         self.0.count.load(Ordering::Relaxed)
     }
 
-    /// The size of Lua's heap.
+    /// The size of Lua's heaps.
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.0.heap_bytes.load(Ordering::Relaxed)
+        self.0.states.bytes()
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Cache) -> T) -> T {
-        // A panic in a script drops the interpreter, and leaves the cache valid.
+    fn with<T>(&self, work: impl FnOnce(&mut Cache, &States) -> T) -> T {
+        // A panic in a script leaves the cache valid.
         let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = work(&mut cache);
+        let result = work(&mut cache, &self.0.states);
         self.0.count.store(cache.count(), Ordering::Relaxed);
-        self.0.heap_bytes.store(cache.heap_bytes(), Ordering::Relaxed);
         result
     }
 }
@@ -94,12 +95,13 @@ fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let (keys, arguments) = args[2..]
         .split_at_checked(keys)
         .ok_or(CommandError::TooManyKeys)?;
-    local.scripts.with(|cache| {
+    local.scripts.with(|cache, states| {
         let digest = match name.starts_with("evalsha") {
             true => Digest::parse(args[0]).ok_or(NO_SCRIPT)?,
-            false => cache.add(args[0], Origin::Eval)?,
+            false => cache.add(args[0], Origin::Eval, states)?,
         };
-        let may_write = match (cache.access(&digest).ok_or(NO_SCRIPT)?, name.ends_with("_ro")) {
+        let (bounds, script) = (cache.bounds, cache.touch(&digest).ok_or(NO_SCRIPT)?);
+        let may_write = match (script.access, name.ends_with("_ro")) {
             (Access::Writes, true) => {
                 return Err(CommandError::text(
                     "ERR Can not execute a script with write flag using *_ro command.",
@@ -115,8 +117,8 @@ fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
             keys,
             arguments,
         };
-        cache
-            .run(&digest, caller)
+        states
+            .with(|lua| lua.run(&digest, &script.code, caller, bounds))
             .inspect_err(|reason| step.abort(reason.clone()))
     })
 }
@@ -124,15 +126,12 @@ fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
 fn script(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let subcommand = String::from_utf8_lossy(call.words[1]);
     step.local.scripts.with(
-        |cache| match (&*subcommand.to_ascii_lowercase(), &call.words[2..]) {
-            ("load", [source]) => cache.add(source, Origin::Load).map(Reply::bulk),
+        |cache, states| match (&*subcommand.to_ascii_lowercase(), &call.words[2..]) {
+            ("load", [source]) => cache.add(source, Origin::Load, states).map(Reply::bulk),
             ("exists", digests @ [_, ..]) => {
-                let find = |text| cache.access(&Digest::parse(text)?);
+                let is_known = |text: &&[u8]| Digest::parse(text).is_some_and(|it| cache.contains(&it));
                 Ok(Reply::Array(
-                    digests
-                        .iter()
-                        .map(|text| Reply::flag(find(text).is_some()))
-                        .collect(),
+                    digests.iter().map(is_known).map(Reply::flag).collect(),
                 ))
             }
             ("flush", options) => flush(cache, options),
@@ -170,5 +169,6 @@ fn flush(cache: &mut Cache, options: Args<'_>) -> Outcome {
         }
     }
     *cache = Cache::default();
+    states::discard();
     Ok(Reply::OK)
 }

@@ -7,12 +7,8 @@ use super::native::{Native, define};
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let bit = lua.create_table()?;
     let unary = |name, with: fn(u32) -> u32| {
-        define(
-            lua,
-            &bit,
-            name,
-            move |call| Ok(with(bits(call, 1)?).cast_signed()),
-        )
+        let body = move |call: &Native<'_>| Ok(with(bits(call, 1)?).cast_signed());
+        define(lua, &bit, name, body)
     };
     unary("tobit", |bits| bits)?;
     unary("bnot", |bits| !bits)?;
@@ -41,18 +37,13 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     shift("rol", u32::rotate_left)?;
     shift("ror", u32::rotate_right)?;
     define(lua, &bit, "tohex", |call| {
-        let all = format!("{:08x}", bits(call, 1)?);
-        let digits = if call.args.len() < 2 {
-            8
-        } else {
-            bits(call, 2)?.cast_signed()
+        let number = bits(call, 1)?;
+        let digits = if call.args.len() < 2 { 8 } else { bits(call, 2)? }.cast_signed();
+        let mut all = match digits {
+            ..0 => format!("{number:08X}"),
+            0.. => format!("{number:08x}"),
         };
-        let shown = &all[8_usize.saturating_sub(digits.unsigned_abs() as usize)..];
-        Ok(if digits < 0 {
-            shown.to_uppercase()
-        } else {
-            shown.to_owned()
-        })
+        Ok(all.split_off(8_usize.saturating_sub(digits.unsigned_abs() as usize)))
     })?;
     Ok(bit)
 }

@@ -3,7 +3,7 @@
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
 
-use mlua::{AppDataRef, Error, Lua, Result};
+use mlua::{Error, Lua, Result};
 
 use crate::error::CommandError;
 
@@ -48,18 +48,14 @@ pub(super) struct Budget {
 
 impl Budget {
     /// Begins a run.
-    pub(super) fn begin(lua: &Lua, bounds: Bounds) {
-        lua.set_app_data(Self {
+    pub(super) fn begin(lua: &Lua, bounds: Bounds) -> Self {
+        Self {
             bounds,
             began: Instant::now(),
             heap_bytes: lua.used_memory() + bounds.memory_bytes,
             unchecked_work: Cell::new(0),
             stopped: OnceCell::new(),
-        });
-    }
-
-    pub(super) fn of(lua: &Lua) -> AppDataRef<'_, Self> {
-        lua.app_data_ref().expect("Lua runs only with a budget")
+        }
     }
 
     /// Fails if the script has been stopped, or its time is over.

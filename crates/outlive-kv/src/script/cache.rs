@@ -5,10 +5,8 @@ use std::collections::HashMap;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::budget::Bounds;
-use super::calls::Caller;
-use super::interpreter::Interpreter;
 use super::shebang::{self, Access};
-use crate::commands::Outcome;
+use super::states::States;
 use crate::error::CommandError;
 
 /// Most scripts, and most bytes of their code. An application that writes its arguments into the
@@ -48,10 +46,9 @@ pub(super) enum Origin {
     Load,
 }
 
-struct Script {
-    /// Kept for the next interpreter.
-    code: Box<[u8]>,
-    access: Access,
+pub(super) struct Script {
+    pub code: Box<[u8]>,
+    pub access: Access,
     origin: Origin,
     last_use: u64,
 }
@@ -62,21 +59,23 @@ pub(super) struct Cache {
     scripts: HashMap<Digest, Script>,
     code_bytes: usize,
     uses: u64,
-    interpreter: Option<Interpreter>,
 }
 
 impl Cache {
     /// Compiles a script and keeps it, unless it is known.
-    pub(super) fn add(&mut self, source: &[u8], origin: Origin) -> Result<Digest, CommandError> {
+    pub(super) fn add(
+        &mut self,
+        source: &[u8],
+        origin: Origin,
+        states: &States,
+    ) -> Result<Digest, CommandError> {
         let digest = Digest::of(source);
-        self.uses += 1;
-        if let Some(script) = self.scripts.get_mut(&digest) {
-            (script.origin, script.last_use) = (script.origin.max(origin), self.uses);
+        if let Some(script) = self.touch(&digest) {
+            script.origin = script.origin.max(origin);
             return Ok(digest);
         }
         let (access, code) = shebang::split(source)?;
-        let interpreter = self.interpreter.get_or_insert_with(Interpreter::new);
-        interpreter.compile(&digest, code)?;
+        states.with(|lua| lua.compile(&digest, code))?;
         self.code_bytes += code.len();
         while (self.scripts.len() >= MAX_SCRIPTS || self.code_bytes > MAX_CODE_BYTES)
             && let Some((&oldest, script)) =
@@ -84,7 +83,6 @@ impl Cache {
         {
             self.code_bytes -= script.code.len();
             self.scripts.remove(&oldest);
-            interpreter.forget(&oldest);
         }
         self.scripts.insert(
             digest,
@@ -98,32 +96,19 @@ impl Cache {
         Ok(digest)
     }
 
-    /// `None` if the script is unknown.
-    pub(super) fn access(&self, digest: &Digest) -> Option<Access> {
-        self.scripts.get(digest).map(|script| script.access)
+    /// Finds a script, and notes that it is in use.
+    pub(super) fn touch(&mut self, digest: &Digest) -> Option<&mut Script> {
+        self.uses += 1;
+        let script = self.scripts.get_mut(digest)?;
+        script.last_use = self.uses;
+        Some(script)
     }
 
-    /// Runs a known script. Its own errors are replies.
-    ///
-    /// # Errors
-    /// The reason for which it was stopped. The interpreter is then dropped: that frees the
-    /// script's memory, and whatever an interrupted call into `mlua` has left behind.
-    pub(super) fn run(&mut self, digest: &Digest, caller: Caller<'_, '_>) -> Outcome {
-        let script = self.scripts.get_mut(digest).ok_or(super::NO_SCRIPT)?;
-        self.uses += 1;
-        script.last_use = self.uses;
-        let mut interpreter = self.interpreter.take().unwrap_or_else(Interpreter::new);
-        interpreter.compile(digest, &script.code)?;
-        let reply = interpreter.run(digest, caller, self.bounds)?;
-        self.interpreter = Some(interpreter);
-        Ok(reply)
+    pub(super) fn contains(&self, digest: &Digest) -> bool {
+        self.scripts.contains_key(digest)
     }
 
     pub(super) fn count(&self) -> usize {
         self.scripts.len()
-    }
-
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.interpreter.as_ref().map_or(0, Interpreter::heap_bytes)
     }
 }

@@ -4,7 +4,6 @@ use mlua::{BorrowedBytes, Either, Error, Result, Value};
 
 use super::native::Native;
 use super::numbers::{general, number_of};
-use super::redis::Protocol;
 use super::replies::to_lua;
 use crate::commands::streams::Read;
 use crate::commands::{Args, Call, Command, DATABASES, Outcome, check_arity, is_word};
@@ -50,9 +49,11 @@ impl Caller<'_, '_> {
     }
 
     fn reply(&mut self, call: &Native<'_>) -> Result<Reply> {
-        let Some(texts) = call.args.iter().map(word).collect::<Option<Vec<_>>>() else {
+        let mut texts = Vec::with_capacity(call.args.len());
+        texts.extend(call.args.iter().map_while(word));
+        if texts.len() < call.args.len() {
             return Ok(NOT_A_WORD.into());
-        };
+        }
         let words: Vec<&[u8]> = texts.iter().map(AsRef::as_ref).collect();
         // One long string can be many arguments, and the command may copy each.
         call.budget
@@ -60,7 +61,7 @@ impl Caller<'_, '_> {
         match self.carry_out(&words) {
             Err(reason) if self.step.is_aborted() => Err(call.budget.stop(reason)),
             Err(error) => Ok(error.into()),
-            Ok(reply) if Protocol::of(call).resp3.get() => Ok(Shape::of(&words).typed(reply)),
+            Ok(reply) if call.choices.resp3.get() => Ok(Shape::of(&words).typed(reply)),
             Ok(reply) => Ok(reply),
         }
     }

@@ -1,4 +1,4 @@
-//! One Lua state, in which all scripts run in turn. `sandbox.lua` decides what they see.
+//! One Lua state, in which scripts run in turn. `sandbox.lua` decides what they see.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -11,9 +11,9 @@ use mlua::{
 };
 
 use super::budget::{Bounds, Budget};
-use super::cache::Digest;
+use super::cache::{Digest, MAX_SCRIPTS};
 use super::calls::Caller;
-use super::native::{Native, SOURCE, define, enter, script_line};
+use super::native::{Choices, Native, SOURCE, define, enter, running, script_line};
 use super::{bit, json, math, msgpack, redis, replies, strings, structs};
 use crate::commands::{Args, Outcome};
 use crate::error::CommandError;
@@ -32,6 +32,8 @@ pub(super) struct Interpreter {
     /// The function that `sandbox.lua` returns.
     runner: Function,
     lua: Lua,
+    /// A stopped script leaves its memory behind, and perhaps an interrupted call into `mlua`.
+    was_stopped: bool,
 }
 
 impl Interpreter {
@@ -60,13 +62,12 @@ impl Interpreter {
             .call(())?;
         lua.set_globals(visible)?;
         let often = HookTriggers::new().every_nth_instruction(CHECK_INSTRUCTIONS);
-        lua.set_global_hook(often, |lua, _| {
-            Budget::of(lua).check().map(|()| VmState::Continue)
-        })?;
+        lua.set_global_hook(often, |lua, _| running(lua).0.check().map(|()| VmState::Continue))?;
         Ok(Self {
             compiled: HashMap::new(),
             runner,
             lua,
+            was_stopped: false,
         })
     }
 
@@ -87,23 +88,32 @@ impl Interpreter {
         Ok(())
     }
 
-    pub(super) fn forget(&mut self, digest: &Digest) {
-        self.compiled.remove(digest);
-        self.lua.expire_registry_values();
+    /// A state also ends when it has compiled many scripts that the cache no longer has.
+    pub(super) fn is_reusable(&self) -> bool {
+        !self.was_stopped && self.compiled.len() < 2 * MAX_SCRIPTS
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.lua.used_memory()
     }
 
-    /// Runs a compiled script. See [`Cache::run`](super::cache::Cache::run).
-    pub(super) fn run(&self, digest: &Digest, caller: Caller<'_, '_>, bounds: Bounds) -> Outcome {
-        self.lua.set_app_data(json::Settings::default());
-        self.lua.set_app_data(math::Generator::default());
-        self.lua.set_app_data(redis::Protocol::default());
-        Budget::begin(&self.lua, bounds);
-        let budget = Budget::of(&self.lua);
-        self.try_run(digest, caller, &budget).map_err(|error| {
+    /// Runs a script. Its own errors are replies.
+    ///
+    /// # Errors
+    /// The reason for which it was stopped.
+    pub(super) fn run(
+        &mut self,
+        digest: &Digest,
+        code: &[u8],
+        caller: Caller<'_, '_>,
+        bounds: Bounds,
+    ) -> Outcome {
+        self.compile(digest, code)?;
+        self.lua
+            .set_app_data((Budget::begin(&self.lua, bounds), Choices::default()));
+        let (budget, _) = &*running(&self.lua);
+        self.try_run(digest, caller, budget).map_err(|error| {
+            self.was_stopped = true;
             let reason = budget.reason_for(&message(&error));
             tracing::warn!(script = %digest.as_ref().escape_ascii(), "a script was stopped: {reason}");
             reason

@@ -4,10 +4,10 @@
 //! numbers and escapes.
 
 use std::cell::Cell;
-use std::ops::RangeInclusive;
 
-use mlua::{AppDataRef, Lua, Result, Table, Value};
+use mlua::{Lua, MultiValue, Result, Table, Value};
 
+use self::Setting::*;
 use super::budget::MAX_DEPTH;
 use super::native::{Native, define};
 
@@ -19,115 +19,92 @@ const ESCAPED: &[u8] = b"\"\\/\x08\x0c\n\r\t";
 const ESCAPES: &[u8] = b"\"\\/bfnrt";
 /// The highest value of a numeric setting.
 const MAX: usize = i32::MAX as usize;
+/// The values of a switch, and their names.
+const OFF: usize = 0;
+const ON: usize = 1;
+const NULL: usize = 2;
+const SWITCH: [&str; 3] = ["off", "on", "null"];
 
-/// The settings of one run.
-pub(super) struct Settings {
-    encode_depth: Cell<usize>,
-    decode_depth: Cell<usize>,
-    digits: Cell<usize>,
-    encode_invalid: Cell<Switch>,
-    decode_invalid: Cell<Switch>,
-    sparse_as_object: Cell<Switch>,
-    sparse_ratio: Cell<usize>,
-    sparse_safe: Cell<usize>,
-}
+/// The functions that change and return settings, with the setting of each argument.
+const SETTERS: [(&str, &[Setting]); 7] = [
+    ("encode_max_depth", &[EncodeDepth]),
+    ("decode_max_depth", &[DecodeDepth]),
+    ("encode_number_precision", &[Digits]),
+    ("encode_invalid_numbers", &[EncodeInvalid]),
+    ("decode_invalid_numbers", &[DecodeInvalid]),
+    ("encode_sparse_array", &[SparseAsObject, SparseRatio, SparseSafe]),
+    ("encode_keep_buffer", &[KeepBuffer]),
+];
 
-#[derive(Clone, Copy, PartialEq)]
-enum Switch {
-    Off,
-    On,
-    Null,
-}
+/// The value of each [`Setting`] that the script has changed.
+pub(super) type Settings = [Cell<Option<usize>>; KeepBuffer as usize + 1];
 
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            encode_depth: MAX_DEPTH.into(),
-            decode_depth: MAX_DEPTH.into(),
-            digits: 14.into(),
-            encode_invalid: Switch::Off.into(),
-            decode_invalid: Switch::On.into(),
-            sparse_as_object: Switch::Off.into(),
-            sparse_ratio: 2.into(),
-            sparse_safe: 10.into(),
-        }
-    }
+#[derive(Clone, Copy)]
+enum Setting {
+    EncodeDepth,
+    DecodeDepth,
+    Digits,
+    EncodeInvalid,
+    DecodeInvalid,
+    SparseAsObject,
+    SparseRatio,
+    SparseSafe,
+    KeepBuffer,
 }
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let json = lua.create_table_from([("null", Value::NULL)])?;
-    let convert = |name, with: fn(&Native<'_>, &Settings) -> Result<Value>| {
+    let convert = |name, with: fn(&Native<'_>) -> Result<Value>| {
         define(lua, &json, name, move |call| match call.args.len() {
-            1 => with(call, &settings(call)),
+            1 => with(call),
             _ => call.bad(1, "expected 1 argument"),
         })
     };
     convert("encode", encode::encode)?;
     convert("decode", decode::decode)?;
-    let setting = |name, with: fn(&Native<'_>, &Settings) -> Result<Value>| {
-        define(lua, &json, name, move |call| with(call, &settings(call)))
-    };
-    setting("encode_max_depth", |call, all| {
-        number(call, 1, &all.encode_depth, 1..=MAX)
-    })?;
-    setting("decode_max_depth", |call, all| {
-        number(call, 1, &all.decode_depth, 1..=MAX)
-    })?;
-    setting("encode_number_precision", |call, all| {
-        number(call, 1, &all.digits, 1..=14)
-    })?;
-    setting("encode_invalid_numbers", |call, all| {
-        switch(call, &all.encode_invalid)
-    })?;
-    setting("decode_invalid_numbers", |call, all| {
-        switch(call, &all.decode_invalid)
-    })?;
-    setting("encode_keep_buffer", |call, _| switch(call, &Switch::On.into()))?;
-    define(lua, &json, "encode_sparse_array", |call| {
-        let all = settings(call);
-        let ratio = number(call, 2, &all.sparse_ratio, 0..=MAX)?;
-        let safe = number(call, 3, &all.sparse_safe, 0..=MAX)?;
-        Ok((switch(call, &all.sparse_as_object)?, ratio, safe))
-    })?;
+    for (name, settings) in SETTERS {
+        define(lua, &json, name, move |call| -> Result<MultiValue> {
+            (1..).zip(settings).map(|(at, it)| it.change(call, at)).collect()
+        })?;
+    }
     Ok(json)
 }
 
-fn settings<'a>(call: &Native<'a>) -> AppDataRef<'a, Settings> {
-    call.lua.app_data_ref().expect("each run begins with settings")
-}
-
-/// Changes a setting unless the argument is nil, and returns it.
-fn number(
-    call: &Native<'_>,
-    at: usize,
-    setting: &Cell<usize>,
-    range: RangeInclusive<usize>,
-) -> Result<Value> {
-    match usize::try_from(call.integer_or(at, setting.get() as i64)?) {
-        Ok(value) if range.contains(&value) => setting.set(value),
-        _ => {
-            return call.bad(
-                at,
-                format!("expected integer between {} and {}", range.start(), range.end()),
-            );
-        }
+impl Setting {
+    fn of(self, call: &Native<'_>) -> usize {
+        call.choices.json[self as usize].get().unwrap_or(match self {
+            EncodeDepth | DecodeDepth => MAX_DEPTH,
+            Digits => 14,
+            EncodeInvalid | SparseAsObject => OFF,
+            DecodeInvalid | KeepBuffer => ON,
+            SparseRatio => 2,
+            SparseSafe => 10,
+        })
     }
-    call.lua.pack(setting.get())
-}
 
-/// As [`number`], for a switch in the first argument.
-fn switch(call: &Native<'_>, setting: &Cell<Switch>) -> Result<Value> {
-    setting.set(match call.arg(1) {
-        Value::Nil => setting.get(),
-        Value::Boolean(false) => Switch::Off,
-        Value::Boolean(true) => Switch::On,
-        Value::String(word) if *word == "off" => Switch::Off,
-        Value::String(word) if *word == "on" => Switch::On,
-        Value::String(word) if *word == "null" => Switch::Null,
-        _ => return call.bad(1, "invalid option"),
-    });
-    match setting.get() {
-        Switch::Null => call.string(b"null"),
-        other => Ok(Value::Boolean(other == Switch::On)),
+    /// Takes the value from an argument unless that is nil, and returns it.
+    fn change(self, call: &Native<'_>, at: usize) -> Result<Value> {
+        let range = match self {
+            EncodeDepth | DecodeDepth => Some((1, MAX)),
+            Digits => Some((1, 14)),
+            SparseRatio | SparseSafe => Some((0, MAX)),
+            EncodeInvalid | DecodeInvalid | SparseAsObject | KeepBuffer => None,
+        };
+        let value = match (call.arg(at), range) {
+            (Value::Nil, _) => self.of(call),
+            (_, Some((low, high))) => match usize::try_from(call.integer(at)?) {
+                Ok(value) if (low..=high).contains(&value) => value,
+                _ => return call.bad(at, format!("expected integer between {low} and {high}")),
+            },
+            (Value::Boolean(yes), None) => usize::from(*yes),
+            (Value::String(word), None) if let Some(value) = SWITCH.iter().position(|it| word == it) => value,
+            _ => return call.bad(at, "invalid option"),
+        };
+        call.choices.json[self as usize].set(Some(value));
+        match (value, range) {
+            (NULL, None) => call.string(b"null"),
+            (_, None) => Ok(Value::Boolean(value == ON)),
+            _ => call.lua.pack(value),
+        }
     }
 }

@@ -38,6 +38,8 @@ fn write(call: &Native<'_>, out: &mut Vec<u8>, value: &Value, depth: usize) -> R
         Value::Boolean(true) => call.append(out, &[Marker::True.to_u8()]),
         Value::Boolean(false) => call.append(out, &[Marker::False.to_u8()]),
         Value::Integer(number) => encode::write_sint(out, *number).map(drop).into_lua_err(),
+        // Redis drops the sign of -0.
+        Value::Number(0.0) => call.append(out, &[0]),
         Value::Number(number) if f64::from(single(*number)) == *number => {
             encode::write_f32(out, single(*number)).into_lua_err()
         }
@@ -85,12 +87,8 @@ fn unpack(call: &Native<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
         call.push(&mut results, read(call, &mut rest, 0)?)?;
     }
     if !wants_all {
-        let next = if rest.is_empty() {
-            -1.0
-        } else {
-            (data.len() - rest.len()) as f64
-        };
-        results.push_front(Value::Number(next));
+        let next = (data.len() - rest.len()) as f64;
+        results.push_front(Value::Number(if rest.is_empty() { -1.0 } else { next }));
     }
     Ok(results)
 }
@@ -104,9 +102,7 @@ fn read(call: &Native<'_>, rest: &mut &[u8], depth: usize) -> Result<Value> {
         _ if depth > MAX_DEPTH => fail("Too many nested data structures in input."),
         Marker::Null => decode::read_nil(rest).map(|()| Value::Nil).map_err(missing),
         Marker::True | Marker::False => decode::read_bool(rest).map(Value::Boolean).map_err(missing),
-        Marker::F32 => decode::read_f32(rest)
-            .map(|number| Value::Number(number.into()))
-            .map_err(missing),
+        Marker::F32 => Ok(Value::Number(decode::read_f32(rest).map_err(missing)?.into())),
         Marker::F64 => decode::read_f64(rest).map(Value::Number).map_err(missing),
         Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
             let len = decode::read_str_len(rest).map_err(missing)?;

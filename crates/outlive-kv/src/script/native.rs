@@ -3,11 +3,13 @@
 //! A function fails in one of two ways, as in Redis. [`fail`] gives the script a string with its
 //! position. A [`CommandError`](crate::CommandError) gives it a table with the field `err`.
 
+use std::cell::Cell;
 use std::fmt::Display;
 
-use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
+use mlua::{AppDataRef, BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 
 use super::budget::{Budget, VALUE_WORK};
+use super::json;
 use super::numbers::{number_of, truncated};
 
 /// The name under which scripts are compiled.
@@ -19,10 +21,26 @@ const MAX_FRAMES: usize = 16;
 /// A shorter string is allocated before the bound on memory is checked.
 const SMALL_BYTES: usize = 16 << 10;
 
+/// What a script has chosen. It ends with the script.
+#[derive(Default)]
+pub(super) struct Choices {
+    pub json: json::Settings,
+    /// The state of `math.random`, once it has been seeded or used.
+    pub random: Cell<Option<u64>>,
+    /// Set by `redis.setresp`.
+    pub resp3: Cell<bool>,
+}
+
+/// The state of the running script.
+pub(super) fn running(lua: &Lua) -> AppDataRef<'_, (Budget, Choices)> {
+    lua.app_data_ref().expect("Lua runs only with a budget")
+}
+
 /// One call of a function. Arguments are numbered from 1, as in Lua's messages.
 pub(super) struct Native<'a> {
     pub lua: &'a Lua,
     pub budget: &'a Budget,
+    pub choices: &'a Choices,
     pub args: MultiValue,
     name: &'static str,
 }
@@ -32,7 +50,7 @@ pub(super) fn define<R: IntoLuaMulti>(
     lua: &Lua,
     library: &Table,
     name: &'static str,
-    body: impl Fn(&Native<'_>) -> Result<R> + Send + 'static,
+    body: impl Fn(&Native<'_>) -> Result<R> + 'static,
 ) -> Result<()> {
     library.raw_set(
         name,
@@ -49,14 +67,21 @@ pub(super) fn enter<R>(
     body: impl FnOnce(&Native<'_>) -> Result<R>,
 ) -> Result<R> {
     let limit = lua.set_memory_limit(0)?;
+    let (budget, choices) = &*running(lua);
     let result = body(&Native {
         lua,
-        budget: &Budget::of(lua),
+        budget,
+        choices,
         args,
         name,
     });
     lua.set_memory_limit(limit)?;
-    result.map_err(|error| match (error, script_line(lua)) {
+    // As in Lua, an error has no position if `pcall` has called the function directly.
+    let line = || {
+        lua.inspect_stack(1, |caller| caller.current_line())?
+            .and(script_line(lua))
+    };
+    result.map_err(|error| match (error, line()) {
         (Error::RuntimeError(text), Some(line)) => Error::runtime(format!("{}:{line}: {text}", &SOURCE[1..])),
         (error, _) => error,
     })
@@ -165,12 +190,12 @@ impl Native<'_> {
         Ok(())
     }
 
-    /// The number of entries of a table, and its highest key if all are positive integers.
+    /// The number of entries of a table, and its highest key if all are positive C `int`s.
     pub(super) fn measure(&self, table: &Table) -> Result<(usize, Option<usize>)> {
         let (mut entries, mut highest) = (0, Some(0));
         table.for_each(|key: Value, _: bool| {
             entries += 1;
-            let index = key.as_usize().filter(|index| *index > 0);
+            let index = key.as_usize().filter(|index| (1..1 << 31).contains(index));
             highest = highest.zip(index).map(|(highest, index)| index.max(highest));
             self.spend(VALUE_WORK)
         })?;

@@ -69,10 +69,8 @@ impl<'a> Matcher<'a> {
                 [b'%', b'f', b'[', ..] => {
                     let (class, rest) = self.split_class(&pattern[2..])?;
                     let has = |byte: Option<&u8>| contains(class, byte.copied().unwrap_or(0));
-                    (
-                        (!has(self.text[..at].last()) && has(ahead.first())).then_some(0),
-                        rest,
-                    )
+                    let is_frontier = !has(self.text[..at].last()) && has(ahead.first());
+                    (is_frontier.then_some(0), rest)
                 }
                 [b'%', b'f', ..] => return fail("missing '[' after '%f' in pattern"),
                 [b'%', digit @ b'0'..=b'9', rest @ ..] => {
@@ -147,11 +145,7 @@ impl<'a> Matcher<'a> {
     fn balanced(&self, ahead: &[u8], open: u8, close: u8) -> Result<Option<usize>> {
         let (inner, mut unclosed) = (ahead.strip_prefix(&[open]).unwrap_or_default(), 1_i64);
         let len = inner.iter().position(|byte| {
-            unclosed += if *byte == close {
-                -1
-            } else {
-                i64::from(*byte == open)
-            };
+            unclosed += i64::from(*byte == open && open != close) - i64::from(*byte == close);
             unclosed == 0
         });
         self.call.spend(len.unwrap_or(inner.len()))?;

@@ -1,15 +1,13 @@
 //! The library `redis`, except for `call` and `pcall`: see `calls.rs`.
 
-use std::cell::Cell;
-
-use mlua::{AppDataRef, Error, Lua, Result, Table, Value};
+use mlua::{Error, Lua, Result, Table, Value};
 
 use super::cache::Digest;
 use super::native::{Native, define};
-use super::replies::{tagged, to_lua};
+use super::replies::tagged;
 use crate::commands::Command;
 use crate::error::CommandError;
-use crate::server::REDIS_VERSION;
+use crate::server::{REDIS_VERSION, is_local_command};
 
 /// A longer message of `redis.log` is cut, and ends with dots.
 const MAX_LOG_BYTES: usize = 4 << 10;
@@ -25,18 +23,6 @@ const CONSTANTS: [(&str, u8); 9] = [
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
 ];
-
-/// The protocol that the running script has chosen with `redis.setresp`.
-#[derive(Default)]
-pub(super) struct Protocol {
-    pub resp3: Cell<bool>,
-}
-
-impl Protocol {
-    pub(super) fn of<'a>(call: &Native<'a>) -> AppDataRef<'a, Self> {
-        call.lua.app_data_ref().expect("each run begins with a protocol")
-    }
-}
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let redis = lua.create_table_from(CONSTANTS)?;
@@ -70,7 +56,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     define(lua, &redis, "setresp", |call| {
         match (call.args.len(), call.integer(1)) {
             (1, Ok(version @ (2 | 3))) => {
-                Protocol::of(call).resp3.set(version == 3);
+                call.choices.resp3.set(version == 3);
                 Ok(())
             }
             (1, _) => refuse("ERR RESP version must be 2 or 3."),
@@ -84,9 +70,10 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         _ => refuse("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."),
     })?;
     define(lua, &redis, "acl_check_cmd", |call| {
-        match Command::find(&call.bytes(1)?) {
-            Some(_) => Ok(true),
-            None => refuse("ERR Invalid command passed to redis.acl_check_cmd()"),
+        let name = call.bytes(1)?;
+        match Command::find(&name).is_some_and(|it| it.is_ordinary()) || is_local_command(&name) {
+            true => Ok(true),
+            false => refuse("ERR Invalid command passed to redis.acl_check_cmd()"),
         }
     })?;
     // These do nothing without a debugger.
@@ -98,9 +85,10 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
 fn reply(call: &Native<'_>, tag: &str, word: fn(&[u8]) -> Vec<u8>) -> Result<Value> {
     match (call.args.len(), call.arg(1)) {
         (1, Value::String(text)) => tagged(call, tag, call.string(&word(&text.as_bytes()))?),
-        _ => to_lua(
+        _ => tagged(
             call,
-            CommandError::text("ERR wrong number or type of arguments").into(),
+            "err",
+            call.string(b"ERR wrong number or type of arguments")?,
         ),
     }
 }

@@ -6,7 +6,6 @@ use mlua::{LuaString, Result, Table, Value};
 use super::budget::{MAX_DEPTH, VALUE_WORK};
 use super::native::Native;
 use super::numbers::{general, number_of, truncated};
-use super::redis::Protocol;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::number::float;
 use crate::reply::{ITEM_BYTES, Reply};
@@ -18,7 +17,7 @@ pub(super) fn to_lua(call: &Native<'_>, reply: Reply) -> Result<Value> {
     match reply {
         Reply::Int(number) => Ok(Value::Integer(number)),
         Reply::Bulk(bytes) | Reply::Verbatim(bytes) => call.string(&bytes),
-        Reply::Nil | Reply::NilArray if Protocol::of(call).resp3.get() => Ok(Value::Nil),
+        Reply::Nil | Reply::NilArray if call.choices.resp3.get() => Ok(Value::Nil),
         Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
         Reply::Bool(yes) => Ok(Value::Boolean(yes)),
         Reply::Status(status) => text("ok", status.as_bytes()),
@@ -76,7 +75,7 @@ impl Builder<'_> {
             Value::String(text) => Reply::Bulk(self.copy(&text)?),
             Value::Integer(number) => Reply::Int(number),
             Value::Number(number) => Reply::Int(truncated(number)),
-            Value::Boolean(yes) if Protocol::of(self.call).resp3.get() => {
+            Value::Boolean(yes) if self.call.choices.resp3.get() => {
                 self.either(Reply::flag, Reply::Bool, yes)
             }
             Value::Boolean(true) => Reply::Int(1),
@@ -92,8 +91,9 @@ impl Builder<'_> {
     /// The reply for a table whose field names a type, such as `{ok = "OK"}`.
     fn scalar(&mut self, table: &Table) -> Result<Option<Reply>> {
         Ok(Some(if let Value::String(text) = table.raw_get("err")? {
+            let text = self.copy(&text)?;
             Reply::Error(
-                String::from_utf8_lossy(&self.copy(&text)?)
+                String::from_utf8_lossy(&text)
                     .trim_end_matches(['\r', '\n'])
                     .into(),
             )
@@ -151,12 +151,10 @@ impl Builder<'_> {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
-        match self.bytes > MAX_REPLY_BYTES {
-            true => Err(self
-                .call
-                .budget
-                .exceeded(&format!("returned more than {MAX_REPLY_BYTES} bytes"))),
-            false => self.call.spend(bytes),
+        if self.bytes > MAX_REPLY_BYTES {
+            let did = format!("returned more than {MAX_REPLY_BYTES} bytes");
+            return Err(self.call.budget.exceeded(&did));
         }
+        self.call.spend(bytes)
     }
 }

@@ -35,22 +35,30 @@ local function read_only(contents)
   return setmetatable(proxy, { __index = contents, __newindex = refuse, __metatable = proxy })
 end
 
-for _, name in ipairs { "rawset", "setmetatable" } do
-  local write = _G[name]
-  visible[name] = function(target, ...)
-    if shared[target] then refuse() end
-    return write(target, ...)
-  end
+function visible.rawset(...)
+  return shared[...] and refuse() or rawset(...)
 end
 
-function visible.rawget(source, key)
-  return rawget(shared[source] or source, key)
+function visible.setmetatable(...)
+  return shared[...] and refuse() or setmetatable(...)
+end
+
+function visible.rawget(source, ...)
+  return rawget(shared[source] or source, ...)
+end
+
+-- An error names the line of the function's caller, which may be a wrapper in this file. This
+-- names the script's line instead, if it is known.
+local function caught(failure, line)
+  failure = recover(failure)
+  if type(failure) ~= "string" then return failure end
+  return (gsub(failure, "^library:%d+: ", line and "user_script:" .. line .. ": " or ""))
 end
 
 -- As in Redis, `pcall` returns the error of a command as a string.
 local function after_pcall(ok, ...)
   if ok then return true, ... end
-  local failure = recover((...))
+  local failure = caught((...))
   return false, type(failure) == "table" and type(failure.err) == "string" and failure.err or failure
 end
 
@@ -62,7 +70,7 @@ end
 -- if the hook has raised the error.
 local function after_xpcall(handler, ok, ...)
   if ok then return true, ... end
-  return false, (select(2, visible.pcall(handler, recover((...)))))
+  return false, (select(2, visible.pcall(handler, caught((...)))))
 end
 
 function visible.xpcall(body, handler)
@@ -190,12 +198,8 @@ local function run(script, keys, arguments, call, protected_call)
   local ok, result = xpcall(script, note_line)
   visible.KEYS, visible.ARGV = false, false
   if ok then return result end
-  result = recover(result)
-  if type(result) ~= "table" then
-    -- A function in C names the line of its caller, which may be a wrapper in this file.
-    local place = failed_line and "user_script:" .. failed_line or "%0"
-    return { err = "ERR " .. gsub(tostring(result), "^library:%d+", place) }, failed_line
-  end
+  result = caught(result, failed_line)
+  if type(result) ~= "table" then return { err = "ERR " .. tostring(result) }, failed_line end
   local text = rawget(result, "err")
   return { err = type(text) == "string" and text or "ERR unknown error" }, failed_line
 end

@@ -92,11 +92,9 @@ fn expand(
 
 /// The offset at which a search begins. A negative argument counts from the end.
 fn start(call: &Native<'_>, len: usize) -> Result<usize> {
-    let position = call.integer_or(3, 1)?;
-    let offset = if position < 0 {
-        position + len as i64
-    } else {
-        position - 1
+    let offset = match call.integer_or(3, 1)? {
+        back @ ..0 => back + len as i64,
+        position => position - 1,
     };
     Ok(usize::try_from(offset).unwrap_or(0).min(len))
 }

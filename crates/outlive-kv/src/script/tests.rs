@@ -6,13 +6,14 @@ use outlive_pair::{Moment, Service};
 
 use super::budget::Bounds;
 use super::cache::{Digest, MAX_CODE_BYTES, MAX_SCRIPTS};
+use super::states::MAX_KEPT_BYTES;
 use crate::{Kv, request};
 
 fn bounded(time_ms: u64, memory_bytes: usize) -> Kv {
     let (kv, time) = (Kv::default(), Duration::from_millis(time_ms));
     kv.local()
         .scripts
-        .with(|cache| cache.bounds = Bounds { time, memory_bytes });
+        .with(|cache, _| cache.bounds = Bounds { time, memory_bytes });
     kv
 }
 
@@ -89,7 +90,7 @@ fn no_script_exceeds_its_memory() {
         "table.concat(t)",
         "s:gsub('.', s)",
         "cjson.encode(t)",
-        "cjson.encode_sparse_array(false, 0) cjson.encode({[2 ^ 40] = 1})",
+        "cjson.encode_sparse_array(false, 0) cjson.encode({[2 ^ 30] = 1})",
         "cjson.decode('[' .. ('[],'):rep(5e4) .. '1]')",
         "cmsgpack.pack(t)",
         r"cmsgpack.unpack('\221\255\255\255\255' .. ('\144'):rep(1e5))",
@@ -241,6 +242,35 @@ fn the_cache_is_bounded_and_keeps_loaded_and_recent_scripts() {
     }
     assert_eq!(kv.local().scripts.count(), 4);
     assert!(is_known(&mut kv, "return 'loaded'"));
+}
+
+#[test]
+fn a_script_is_known_on_every_thread_and_a_state_ends_with_its_thread() {
+    let mut kv = patient();
+    let loaded = ask(&mut kv, &["SCRIPT", "LOAD", "return 7"]);
+    let one_bytes = kv.local().scripts.heap_bytes();
+    let other = std::thread::spawn(move || {
+        assert_eq!(ask(&mut kv, &["EVALSHA", &loaded[5..45], "0"]), ":7\r\n");
+        assert!(kv.local().scripts.heap_bytes() > one_bytes);
+        ask(&mut kv, &["SCRIPT", "FLUSH"]);
+        check(&mut kv, "return 8", ":8");
+        kv
+    });
+    let mut kv = other.join().expect("the thread ends");
+    assert_eq!(kv.local().scripts.heap_bytes(), one_bytes);
+    assert!(!is_known(&mut kv, "return 7"));
+}
+
+#[test]
+fn compiled_code_is_bounded() {
+    for (scripts, bytes) in [(2 * MAX_SCRIPTS, 0), (16, MAX_KEPT_BYTES / 16)] {
+        let mut kv = patient();
+        assert!((0..scripts).any(|number| {
+            let script = format!("return '{number}{}'", "x".repeat(bytes));
+            ask(&mut kv, &["SCRIPT", "LOAD", &script]);
+            kv.local().scripts.heap_bytes() == 0
+        }));
+    }
 }
 
 #[test]

@@ -2,16 +2,18 @@
 
 use mlua::{Result, Value};
 
-use super::{ESCAPED, ESCAPES, Settings, Switch};
+use super::{ESCAPED, ESCAPES, OFF, Setting};
 use crate::script::budget::{MAX_DEPTH, VALUE_WORK};
 use crate::script::native::{Native, fail};
 
-pub(super) fn decode(call: &Native<'_>, settings: &Settings) -> Result<Value> {
+pub(super) fn decode(call: &Native<'_>) -> Result<Value> {
     let text = call.bytes(1)?;
     call.spend(text.len())?;
+    if let [0, _, ..] | [_, 0, ..] = *text {
+        return fail("JSON parser does not support UTF-16 or UTF-32");
+    }
     let mut decoder = Decoder {
         call,
-        settings,
         rest: &text,
         len: text.len(),
         start: 0,
@@ -33,7 +35,6 @@ enum Token {
 
 struct Decoder<'a> {
     call: &'a Native<'a>,
-    settings: &'a Settings,
     rest: &'a [u8],
     len: usize,
     /// The position of the last token, or of the fault in it, counted from 1.
@@ -44,7 +45,7 @@ impl<'a> Decoder<'a> {
     fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
         match first {
             Token::Scalar(value) => Ok(value),
-            Token::Sign(b'[' | b'{') if depth >= self.settings.decode_depth.get().min(MAX_DEPTH) => {
+            Token::Sign(b'[' | b'{') if depth >= Setting::DecodeDepth.of(self.call).min(MAX_DEPTH) => {
                 let (depth, at) = (depth + 1, self.start);
                 fail(format!(
                     "Found too many nested data structures ({depth}) at character {at}"
@@ -88,7 +89,7 @@ impl<'a> Decoder<'a> {
             b"true" | b"false" => Token::Scalar(Value::Boolean(word == b"true")),
             b"null" => Token::Scalar(Value::NULL),
             b"" => match self.rest.split_off_first() {
-                None => Token::End,
+                None | Some(0) => Token::End,
                 Some(b'"') => self.string()?,
                 Some(sign) => Token::Sign(*sign),
             },
@@ -102,13 +103,13 @@ impl<'a> Decoder<'a> {
             [b'1'..=b'9', ..] | [b'0'] | [b'0', b'.' | b'e' | b'E', ..] => {
                 String::from_utf8_lossy(word).parse().ok()
             }
-            _ if self.settings.decode_invalid.get() == Switch::Off || word[0] == b'.' => None,
+            _ if Setting::DecodeInvalid.of(self.call) == OFF || word[0] == b'.' => None,
             // Lua reads what `strtod` does, such as `0x1f` and `nan`.
             _ => self.call.lua.coerce_number(self.call.string(word)?)?,
         };
         Ok(match (number, word[0]) {
             (Some(number), _) => Token::Scalar(Value::Number(number)),
-            (None, b'-' | b'0'..=b'9') => Token::Invalid("invalid number"),
+            (None, b'+' | b'-' | b'0'..=b'9') => Token::Invalid("invalid number"),
             (None, _) => Token::Invalid("invalid token"),
         })
     }
@@ -155,11 +156,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn take_while(&mut self, wanted: impl Fn(&u8) -> bool) -> &'a [u8] {
-        let taken;
-        (taken, self.rest) = self
-            .rest
-            .split_at(self.rest.iter().take_while(|byte| wanted(byte)).count());
-        taken
+        let len = self.rest.iter().take_while(|byte| wanted(byte)).count();
+        self.rest.split_off(..len).unwrap_or_default()
     }
 
     fn position(&self) -> usize {
@@ -182,9 +180,7 @@ impl<'a> Decoder<'a> {
             Token::Invalid(why) => why,
             Token::End => "T_END",
         };
-        fail(format!(
-            "Expected {wanted} but found {found} at character {}",
-            self.start
-        ))
+        let at = self.start;
+        fail(format!("Expected {wanted} but found {found} at character {at}"))
     }
 }

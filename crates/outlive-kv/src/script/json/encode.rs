@@ -2,21 +2,20 @@
 
 use mlua::{Result, Table, Value};
 
-use super::{Settings, Switch};
+use super::{NULL, OFF, Setting};
 use crate::script::budget::MAX_DEPTH;
 use crate::script::native::{Native, fail, type_name};
 use crate::script::numbers::general;
 
-pub(super) fn encode(call: &Native<'_>, settings: &Settings) -> Result<Value> {
-    let out = Vec::new();
-    let mut encoder = Encoder { call, settings, out };
+pub(super) fn encode(call: &Native<'_>) -> Result<Value> {
+    let out = Vec::with_capacity(256);
+    let mut encoder = Encoder { call, out };
     encoder.value(call.arg(1), 0)?;
     call.string(&encoder.out)
 }
 
 struct Encoder<'a> {
     call: &'a Native<'a>,
-    settings: &'a Settings,
     out: Vec<u8>,
 }
 
@@ -28,7 +27,7 @@ impl Encoder<'_> {
             Value::Integer(number) => self.number(*number as f64),
             Value::Number(number) => self.number(*number),
             Value::String(text) => self.string(&text.as_bytes()),
-            Value::Table(_) if depth >= self.settings.encode_depth.get().min(MAX_DEPTH) => {
+            Value::Table(_) if depth >= Setting::EncodeDepth.of(self.call).min(MAX_DEPTH) => {
                 fail(format!("Cannot serialise, excessive nesting ({})", depth + 1))
             }
             Value::Table(table) => match self.array_len(table)? {
@@ -42,10 +41,10 @@ impl Encoder<'_> {
     /// 0 if the table is written as an object.
     fn array_len(&self, table: &Table) -> Result<usize> {
         let (entries, highest) = self.call.measure(table)?;
-        let (len, ratio) = (highest.unwrap_or(0), self.settings.sparse_ratio.get());
-        match self.settings.sparse_as_object.get() {
-            _ if ratio == 0 || len <= self.settings.sparse_safe.get().max(entries * ratio) => Ok(len),
-            Switch::Off => refuse("table", "excessively sparse array"),
+        let (len, ratio) = (highest.unwrap_or(0), Setting::SparseRatio.of(self.call));
+        match Setting::SparseAsObject.of(self.call) {
+            _ if ratio == 0 || len <= Setting::SparseSafe.of(self.call).max(entries * ratio) => Ok(len),
+            OFF => refuse("table", "excessively sparse array"),
             _ => Ok(0),
         }
     }
@@ -80,11 +79,11 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, number: f64) -> Result<()> {
-        match self.settings.encode_invalid.get() {
-            Switch::Off if !number.is_finite() => refuse("number", "must not be NaN or Inf"),
-            Switch::Null if !number.is_finite() => self.put("null"),
+        match Setting::EncodeInvalid.of(self.call) {
+            OFF if !number.is_finite() => refuse("number", "must not be NaN or Inf"),
+            NULL if !number.is_finite() => self.put("null"),
             _ if number.is_nan() => self.put("nan"),
-            _ => self.put(general(number, self.settings.digits.get())),
+            _ => self.put(general(number, Setting::Digits.of(self.call))),
         }
     }
 
