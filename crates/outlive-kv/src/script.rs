@@ -10,7 +10,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::commands::{Args, Call, Command, NO_KEYS, Outcome, is_word, step};
+use crate::commands::subcommand::{self, Subcommands};
+use crate::commands::{Call, Command, NO_KEYS, Outcome, is_word, step};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
@@ -49,6 +50,16 @@ pub(crate) const COMMANDS: &[Command] = &[
     step("script", -2, NO_KEYS, script).not_for_scripts(),
 ];
 
+const SUBCOMMANDS: Subcommands = &[
+    ("load", 3, "LOAD script"),
+    ("exists", -3, "EXISTS sha1 [sha1 ...]"),
+    ("flush", -2, "FLUSH [ASYNC|SYNC]"),
+    ("kill", 2, "KILL"),
+    ("debug", 3, "DEBUG NO"),
+    ("help", 2, "HELP"),
+];
+
+const FLUSH_OPTION: CommandError = CommandError::text("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
 const NO_SCRIPT: CommandError = CommandError::text("NOSCRIPT No matching script. Please use EVAL.");
 
 /// The scripts that this member has received.
@@ -124,51 +135,25 @@ fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
 }
 
 fn script(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
-    let subcommand = String::from_utf8_lossy(call.words[1]);
-    step.local.scripts.with(
-        |cache, states| match (&*subcommand.to_ascii_lowercase(), &call.words[2..]) {
-            ("load", [source]) => cache.add(source, Origin::Load, states).map(Reply::bulk),
-            ("exists", digests @ [_, ..]) => {
-                let is_known = |text: &&[u8]| Digest::parse(text).is_some_and(|it| cache.contains(&it));
-                Ok(Reply::Array(
-                    digests.iter().map(is_known).map(Reply::flag).collect(),
-                ))
-            }
-            ("flush", options) => flush(cache, options),
-            // This command has waited for its turn, so any script has ended or been stopped.
-            ("kill", []) => Err(CommandError::text("NOTBUSY No scripts in execution right now.")),
-            ("debug", [mode]) if is_word(mode, "no") => Ok(Reply::OK),
-            ("debug", [_]) => Err(CommandError::text("ERR this server has no debugger for scripts")),
-            ("help", []) => {
-                let forms = [
-                    "SCRIPT LOAD <script>",
-                    "SCRIPT EXISTS <sha1> [<sha1> ...]",
-                    "SCRIPT FLUSH [ASYNC|SYNC]",
-                ];
-                Ok(Reply::Array(forms.map(Reply::Status).into()))
-            }
-            (known @ ("load" | "exists" | "kill" | "debug" | "help"), _) => {
-                Err(CommandError::Arity(format!("script|{known}")))
-            }
-            _ => Err(CommandError::UnknownSubcommand {
-                command: "SCRIPT",
-                subcommand: subcommand.to_string(),
-            }),
-        },
-    )
-}
-
-fn flush(cache: &mut Cache, options: Args<'_>) -> Outcome {
-    match options {
-        [] => {}
-        [mode] if is_word(mode, "sync") || is_word(mode, "async") => {}
-        _ => {
-            return Err(CommandError::text(
-                "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
-            ));
+    let name = subcommand::find("SCRIPT", SUBCOMMANDS, call.args())?;
+    let args = &call.args()[1..];
+    let only = |word| matches!(args, [arg] if is_word(arg, word));
+    step.local.scripts.with(|cache, states| match name {
+        "load" => cache.add(args[0], Origin::Load, states).map(Reply::bulk),
+        "exists" => {
+            let is_known = |text: &&[u8]| Digest::parse(text).is_some_and(|it| cache.contains(&it));
+            Ok(Reply::Array(args.iter().map(is_known).map(Reply::flag).collect()))
         }
-    }
-    *cache = Cache::default();
-    states::discard();
-    Ok(Reply::OK)
+        "flush" if args.is_empty() || only("sync") || only("async") => {
+            *cache = Cache::default();
+            states::discard();
+            Ok(Reply::OK)
+        }
+        "flush" => Err(FLUSH_OPTION),
+        // This command has waited for its turn, so any script has ended or been stopped.
+        "kill" => Err(CommandError::text("NOTBUSY No scripts in execution right now.")),
+        "debug" if only("no") => Ok(Reply::OK),
+        "debug" => Err(CommandError::text("ERR this server has no debugger for scripts")),
+        _ => Ok(subcommand::help(SUBCOMMANDS)),
+    })
 }
