@@ -1,4 +1,4 @@
-//! Copies all keys from one server of the Redis protocol to another, for `outlive kv-copy`.
+//! Copies the keys from one server of the Redis protocol to another, for `outlive kv-copy`.
 //!
 //! It uses only ordinary commands, because managed services refuse `PSYNC`. So it reads no
 //! snapshot, and only the comparison after the copy says whether both sides hold the same.
@@ -11,6 +11,7 @@ mod link;
 mod sink;
 mod streams;
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,8 @@ use self::sink::{Limits, Sink};
 /// The pause before keys are written again to a full pair, whose region may be growing.
 const GROWTH_PAUSE: Duration = Duration::from_millis(200);
 
-/// Connections to the primaries of two different servers.
+/// Connections to the primaries of both sides. If the source's address names a database, each
+/// side consists of only one database.
 pub struct Transfer {
     source: Link,
     target: Link,
@@ -41,8 +43,17 @@ impl Transfer {
     /// # Errors
     /// If a server cannot be reached or used, or both are the same.
     pub fn connect(source: &Endpoint, target: &Endpoint, tls: &ClientTls, timeout: Duration) -> Result<Self> {
-        let source = Link::to_primary("source", source, tls, timeout)?;
+        let databases = match (source.database, target.database) {
+            // That could mean the source's database 0, or the one with the same number.
+            (None, Some(_)) => return Err(TransferError::NoSourceDatabase),
+            (from, to) => from.zip(to.or(from)),
+        };
+        let mut source = Link::to_primary("source", source, tls, timeout)?;
         let mut target = Link::to_primary("target", target, tls, timeout)?;
+        if let Some((from, to)) = databases {
+            source.confine(from)?;
+            target.confine(to)?;
+        }
         let mut transfer = Self {
             limits: Limits::between(&source, &mut target)?,
             source,
@@ -71,6 +82,16 @@ impl Transfer {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// The number of keys in each database of the source that its address leaves out.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn left_out(&mut self) -> Result<BTreeMap<u32, u64>> {
+        let (mut all, used) = (self.source.keyspace()?, self.source.databases()?);
+        all.retain(|database, _| self.source.is_confined && !used.contains(database));
+        Ok(all)
     }
 
     /// Deletes all keys of the target, and returns their number.

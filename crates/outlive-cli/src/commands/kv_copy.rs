@@ -21,19 +21,19 @@ const NAMED_DIFFERENCES: u64 = 20;
 
 /// Copy all keys from Redis into a key-value pair, or the reverse
 ///
-/// Copies all databases with their expiry times, and then compares both sides. It names what it
-/// cannot copy, and exits with 0 only if both sides hold the same. Stop the clients that write
-/// first. The source is only read. A target that has keys is only compared, unless you give
-/// --replace.
+/// Copies all databases with their expiry times, or the one that the source's address names, and
+/// then compares both sides. It names what it does not copy, and exits with 0 only if both sides
+/// hold the same. Stop the clients that write first. The source is only read. A target that has
+/// keys is only compared, unless you give --replace.
 #[derive(Debug, Args)]
 pub(crate) struct KvCopy {
     /// The source: Redis 6 or later, Valkey, or either member of a pair, as `HOST:PORT` or
-    /// `redis://[USER[:PASSWORD]@]HOST[:PORT]`; `rediss://` uses TLS
+    /// `redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]`; `rediss://` uses TLS
     // Clap does not parse the addresses, because its errors would show the passwords.
     from: String,
-    /// The target, in the same form
+    /// The target, in the same form. Its database defaults to the source's
     to: String,
-    /// First delete all keys in all databases of the target
+    /// First delete all keys of the target: in all databases, unless an address names one
     #[arg(long)]
     replace: bool,
     /// File with the source's password, which other users could see in the address
@@ -60,6 +60,17 @@ impl KvCopy {
         let target = endpoint("target", &self.to, self.to_password_file.as_deref(), output)?;
         let tls = self.tls(source.uses_tls || target.uses_tls)?;
         let mut transfer = Transfer::connect(&source, &target, &tls, invocation.retry_for.max(TIMEOUT))?;
+        let mut printed = Ok(());
+        for (database, keys) in transfer.left_out()? {
+            let value = json!({"event": "left_out", "database": database, "keys": keys});
+            let text = || {
+                format!(
+                    "left out: {} in the source's database {database}",
+                    count(keys, "key")
+                )
+            };
+            printed = printed.and_then(|()| output.result(&value, text));
+        }
         // Dropping the spinner clears its line.
         let spinner = progress::spinner("copying");
         let deleted = if self.replace { transfer.clear_target()? } else { 0 };
@@ -71,7 +82,7 @@ impl KvCopy {
             .copy()
             .map_err(advised("the copy is incomplete: repeat it with --replace"))?;
         spinner.set_message("comparing");
-        let (mut differences, mut printed) = (0, Ok(()));
+        let mut differences = 0;
         let summary = transfer.compare(|finding| {
             differences += u64::from(!finding.is_unsupported);
             if printed.is_ok() && (finding.is_unsupported || differences <= NAMED_DIFFERENCES) {
@@ -80,7 +91,11 @@ impl KvCopy {
         });
         drop(spinner);
         let summary = summary.map_err(advised("the comparison is incomplete: repeat the command"))?;
-        let verdict = verdict(&summary, copied || self.replace);
+        let verdict = verdict(
+            &summary,
+            copied || self.replace,
+            target.database.or(source.database),
+        );
         let result = json!({
             "event": "compared",
             "ok": verdict.is_ok(),
@@ -92,9 +107,10 @@ impl KvCopy {
             "took_us": micros(began.elapsed()),
         });
         let keys = count(summary.keys, "key");
+        let sides = source.database.map_or("sides", |_| "databases");
         let concluded = output.result(&result, || match (verdict.is_ok(), copied) {
-            (true, true) => format!("ok: copied {keys}, and both sides hold the same"),
-            (true, false) => format!("ok: both sides already hold the same {keys}"),
+            (true, true) => format!("ok: copied {keys}, and both {sides} hold the same"),
+            (true, false) => format!("ok: both {sides} already hold the same {keys}"),
             (false, _) => format!("the target holds {keys}"),
         });
         // The verdict comes first, because a closed pipe counts as a success.
@@ -157,7 +173,11 @@ fn tell(finding: &Finding, output: Output) -> Result<(), Failure> {
     })
 }
 
-fn verdict(summary: &Summary, has_written: bool) -> Result<(), Failure> {
+fn verdict(summary: &Summary, has_written: bool, database: Option<u32>) -> Result<(), Failure> {
+    let replaced = match database {
+        Some(number) => format!("the keys of its database {number} first"),
+        None => "all of the target's keys first; to copy one database, name it as in redis://HOST/2".into(),
+    };
     let differences = count(summary.different, "difference");
     let (exit, message) = match (summary.different, summary.unsupported) {
         (0, 0) => return Ok(()),
@@ -179,7 +199,7 @@ fn verdict(summary: &Summary, has_written: bool) -> Result<(), Failure> {
             Exit::Exists,
             format!(
                 "the target already has keys, with {differences} from the source, so nothing was \
-                 copied: --replace deletes all of the target's keys first"
+                 copied: --replace deletes {replaced}"
             ),
         ),
     };

@@ -34,6 +34,8 @@ fn a_target_with_keys_is_only_compared_unless_it_is_replaced() {
     let first: Value = serde_json::from_str(refused.text().lines().next().unwrap()).unwrap();
     assert_eq!(refused.code, 4);
     assert!(first["event"] == "differs" && first["key"] == r"\xff", "{first}");
+    let events = world.json(&["kv-copy", &format!("{from}/1"), to]);
+    assert!(events[0]["event"] == "left_out" && events[0]["database"] == 0 && events[0]["keys"] == 1);
     let () = source.set("visitors", "HYLL\0\0\0\0").unwrap();
     let partial = world.run(&["kv-copy", from, to, "--replace"]);
     assert_eq!(partial.code, 13);
@@ -50,7 +52,8 @@ fn a_wrong_address_is_refused_without_showing_its_password() {
     let world = World::new();
     for address in [
         "http://:secret@a",
-        "redis://:secret@a/1",
+        "redis://:secret@a/x",
+        "redis://secret:1/2@a",
         "secret:1#2@a",
         ":secret@a:b",
         "",

@@ -62,7 +62,11 @@ impl Transfer {
         for reason in self.besides_keys()? {
             found(true, None, None, reason);
         }
-        for database in &self.source.databases()? | &self.target.databases()? {
+        let mut databases = self.source.databases()?;
+        if !self.target.is_confined {
+            databases.extend(self.target.databases()?);
+        }
+        for database in databases {
             let mut found = |is_unsupported, key, reason| found(is_unsupported, Some(database), key, reason);
             if !self.target.select_if_present(database)? {
                 found(true, None, "the target has no such database".into());

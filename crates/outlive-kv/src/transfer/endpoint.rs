@@ -22,6 +22,8 @@ pub struct Endpoint {
     pub(super) user: Option<String>,
     pub password: Option<Vec<u8>>,
     pub uses_tls: bool,
+    /// The only database to use. `None` means all.
+    pub database: Option<u32>,
 }
 
 /// A connection with or without TLS.
@@ -33,21 +35,24 @@ impl FromStr for Endpoint {
     type Err = TransferError;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (uses_tls, rest) = match text.split_once("://") {
-            None => (false, text),
-            Some(("redis" | "valkey", rest)) => (false, rest),
-            Some(("rediss" | "valkeys", rest)) => (true, rest),
-            Some(_) => return Err(TransferError::Address),
+        let invalid = TransferError::Address;
+        let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
+        let uses_tls = match &scheme.to_ascii_lowercase()[..] {
+            "redis" | "valkey" => false,
+            "rediss" | "valkeys" => true,
+            _ => {
+                return Err(invalid(
+                    "it must name one server, not sentinels or a socket's file",
+                ));
+            }
         };
-        // In a password, these characters would turn a part of it into the host, which is printed.
-        if rest.trim_end_matches('/').contains(['/', '?', '#']) {
-            return Err(TransferError::Address);
-        }
-        let url = format!("redis://{rest}")
-            .into_connection_info()
-            .map_err(|_| TransferError::Address)?;
+        let (server, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let database = database_in(tail).map_err(invalid)?;
+        let malformed = || invalid("its host or port is malformed");
+        let url = format!("redis://{server}").into_connection_info();
+        let url = url.map_err(|_| malformed())?;
         let ConnectionAddr::Tcp(host, port) = url.addr().clone() else {
-            return Err(TransferError::Address);
+            return Err(malformed());
         };
         Ok(Self {
             host,
@@ -55,7 +60,20 @@ impl FromStr for Endpoint {
             user: url.redis_settings().username().map(str::to_owned),
             password: url.redis_settings().password().map(Vec::from),
             uses_tls,
+            database,
         })
+    }
+}
+
+/// The database that the end of a URL names, as `/2` or `?db=2`.
+fn database_in(tail: &str) -> std::result::Result<Option<u32>, &'static str> {
+    let tail = tail.trim_matches('/');
+    match tail.strip_prefix("?db=").unwrap_or(tail).parse() {
+        Ok(number) => Ok(Some(number)),
+        _ if tail.is_empty() => Ok(None),
+        _ if tail.contains('@') => Err("a password's /, ? and # must be percent-encoded"),
+        _ if tail.contains(['?', '#']) => Err("remove the options after its ? or #"),
+        _ => Err("its database is not a number"),
     }
 }
 

@@ -6,11 +6,10 @@ pub(super) type Result<T> = std::result::Result<T, TransferError>;
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// The text is not repeated, because it may contain a password.
-    #[error(
-        "expected HOST:PORT or redis[s]://[USER[:PASSWORD]@]HOST[:PORT], with a percent-encoded password, \
-         and without options or a database's number (all databases are copied)"
-    )]
-    Address,
+    #[error("{0}; expected HOST:PORT or redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]")]
+    Address(&'static str),
+    #[error("only the target's address names a database: name the source's too, as in redis://HOST/0")]
+    NoSourceDatabase,
     #[error("cannot use the {what} for TLS: {why}")]
     Tls { what: &'static str, why: String },
     #[error("cannot reach {server}: {why}")]

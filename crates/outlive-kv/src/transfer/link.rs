@@ -1,6 +1,6 @@
 //! A pipelined connection to the primary on one side of a transfer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,8 @@ pub(super) struct Link {
     /// The reply to `INFO`.
     info: String,
     database: u32,
+    /// Whether it stays in `database`, whichever number the other side uses.
+    pub(super) is_confined: bool,
     unsent: Vec<Cmd>,
     unsent_bytes: usize,
     /// The first write that was refused since `finish_writes`.
@@ -91,6 +93,7 @@ impl Link {
             server,
             info: String::new(),
             database: 0,
+            is_confined: false,
             unsent: Vec::new(),
             unsent_bytes: 0,
             refusal: None,
@@ -134,15 +137,38 @@ impl Link {
         !self.info("outlive_version").is_empty()
     }
 
-    /// The databases that have keys. Database 0 is always included, so that a server that hides
-    /// its keys from `INFO` does not pass as empty.
-    pub(super) fn databases(&mut self) -> Result<BTreeSet<u32>> {
-        let keyspace: String = self.ask(cmd("INFO").arg("keyspace"))?;
-        let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
-        Ok(keyspace.lines().filter_map(number).chain([0]).collect())
+    /// Uses only this database from now on.
+    pub(super) fn confine(&mut self, database: u32) -> Result<()> {
+        if !self.select_if_present(database)? {
+            return Err(self.unsuitable(format!("has no database {database}")));
+        }
+        self.is_confined = true;
+        Ok(())
     }
 
-    /// The number of keys in all databases.
+    /// The number of keys in each database that has some, according to `INFO`.
+    pub(super) fn keyspace(&mut self) -> Result<BTreeMap<u32, u64>> {
+        let keyspace: String = self.ask(cmd("INFO").arg("keyspace"))?;
+        let counted = |line: &str| {
+            let (database, fields) = line.strip_prefix("db")?.split_once(':')?;
+            let keys = fields
+                .split(',')
+                .find_map(|it| it.strip_prefix("keys=")?.parse().ok());
+            Some((database.parse().ok()?, keys.unwrap_or(0)))
+        };
+        Ok(keyspace.lines().filter_map(counted).collect())
+    }
+
+    /// The databases to use. Unless it is confined, they include database 0, so that a server that
+    /// hides its keys from `INFO` does not pass as empty.
+    pub(super) fn databases(&mut self) -> Result<BTreeSet<u32>> {
+        Ok(match self.is_confined {
+            true => [self.database].into(),
+            false => self.keyspace()?.into_keys().chain([0]).collect(),
+        })
+    }
+
+    /// The number of keys in those databases.
     pub(super) fn count_keys(&mut self) -> Result<u64> {
         self.databases()?.into_iter().try_fold(0, |count: u64, database| {
             self.select(database)?;
@@ -152,7 +178,7 @@ impl Link {
 
     pub(super) fn select(&mut self, database: u32) -> Result<()> {
         // A service with only one database may not have the command.
-        if database != self.database {
+        if database != self.database && !self.is_confined {
             self.ask::<()>(cmd("SELECT").arg(database))?;
             self.database = database;
         }

@@ -133,6 +133,82 @@ fn each_change_is_found_and_a_new_copy_replaces_the_old_one() {
 }
 
 #[test]
+fn one_database_moves_into_a_pair_that_others_use() {
+    let Some(redis) = Redis::start() else { return };
+    let lab = Lab::start();
+    let (member, backup) = (lab.member(), lab.member());
+    let (mut source, mut target) = (client(redis.address()), member.connect());
+    run(
+        &mut source,
+        "MSET a 1 b 1; SELECT 2; RPUSH jobs x; SELECT 5; SET c 1",
+    );
+    run(&mut target, "SET session 1; SELECT 5; SET old 1");
+    let between = |from, to| {
+        connect(
+            format!("{}{from}", redis.address()),
+            format!("{}{to}", backup.address),
+        )
+    };
+    let mut transfer = between("/2", "").unwrap();
+    assert_eq!(transfer.left_out().unwrap(), [(0, 2), (5, 1)].into());
+    assert!(transfer.copy().unwrap());
+    assert_eq!(compare(&mut transfer), NOTHING);
+    let mut transfer = between("/2", "/5").unwrap();
+    assert!(!transfer.copy().unwrap());
+    assert_eq!(compare(&mut transfer).len(), 2);
+    assert_eq!(transfer.clear_target().unwrap(), 1);
+    assert!(transfer.copy().unwrap());
+    assert_eq!(compare(&mut transfer), NOTHING);
+    assert!(matches!(
+        between("/3", "/0").unwrap().clear_target(),
+        Err(TransferError::EmptySource)
+    ));
+    for (database, key) in [(0, "session"), (2, "jobs"), (5, "jobs")] {
+        let keys = run(&mut target, &format!("SELECT {database}; KEYS *"));
+        assert_eq!(keys, Value::Array(vec![Value::BulkString(key.into())]));
+    }
+    for (refused, expected) in [
+        (between("", "/5"), "name the source's too"),
+        (between("/2", "/16"), "has no database 16"),
+        (
+            connect(format!("{}/2", member.address), backup.address),
+            "the same server",
+        ),
+    ] {
+        assert!(
+            refused.err().unwrap().to_string().contains(expected),
+            "{expected}"
+        );
+    }
+}
+
+#[test]
+fn usual_addresses_are_understood_or_refused_with_a_reason() {
+    for address in [
+        "a:1/2",
+        "REDIS://a/2/",
+        "rediss://u:p%2F@[::1]:1/2",
+        "valkey://a?db=2",
+        "redis://a/?db=2",
+    ] {
+        assert_eq!(endpoint(address).database, Some(2), "{address}");
+    }
+    assert_eq!(endpoint("redis://a/").database, None);
+    for (address, reason) in [
+        ("sentinel://a", "not sentinels"),
+        ("unix:///a", "socket"),
+        ("redis://u:1/2@a", "percent-encoded"),
+        ("rediss://a/0?ssl_cert_reqs=none", "options"),
+        ("redis://a/1?db=2", "options"),
+        ("redis://a/-1", "not a number"),
+        ("redis:///0", "host"),
+    ] {
+        let error = address.parse::<Endpoint>().err().unwrap().to_string();
+        assert!(error.contains(reason), "{address}: {error}");
+    }
+}
+
+#[test]
 fn keys_that_expire_meanwhile_are_no_difference() {
     let Some(redis) = Redis::start() else { return };
     let lab = Lab::start();
