@@ -4,6 +4,13 @@ use std::borrow::Cow;
 
 use crate::limits::{MAX_PADDED_BYTES, MAX_REPLY_BYTES};
 
+mod advice;
+
+pub(crate) use advice::advice;
+
+/// The end of each error for a request that is too large.
+pub(crate) const SMALLER: &str = "; nothing of it was applied: send smaller batches or values";
+
 /// Why a command was refused or has failed. The client receives its `Display` text after the `-`.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
@@ -12,7 +19,7 @@ pub enum CommandError {
     #[error("ERR Protocol error: request is not a command")]
     NotACommand,
     /// The command does not exist.
-    #[error("ERR unknown command '{name}', with args beginning with: {args}")]
+    #[error("ERR unknown command '{name}', with args beginning with: {args}{}", advice(.name).trim_start())]
     Unknown {
         /// As the client wrote it.
         name: String,
@@ -20,7 +27,7 @@ pub enum CommandError {
         args: String,
     },
     /// The subcommand does not exist.
-    #[error("ERR unknown subcommand '{subcommand}'. Try {command} HELP.")]
+    #[error("ERR unknown subcommand '{subcommand}'. Try {command} HELP.{}", advice(&[*.command, .subcommand].join(" ")))]
     UnknownSubcommand {
         /// The command's name in capitals.
         command: &'static str,
@@ -120,7 +127,7 @@ pub enum CommandError {
     #[error("ERR Syntax error in HELLO option '{0}'")]
     HelloOption(String),
     /// `CONFIG SET`: nothing can be configured at run time.
-    #[error("ERR Unknown option or number of arguments for CONFIG SET - '{0}'")]
+    #[error("ERR Unknown option or number of arguments for CONFIG SET - '{0}'{advice}", advice = advice("config set"))]
     ConfigSet(String),
     /// A client name with spaces or line breaks.
     #[error("ERR Client names cannot contain spaces, newlines or special characters.")]
@@ -162,7 +169,7 @@ pub enum CommandError {
     #[error("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")]
     ExecArity,
     /// The commands of a transaction, or its watched keys, exceed the size limit of a request.
-    #[error("TOOLARGE the transaction and its watched keys have more than {limit_bytes} bytes")]
+    #[error("TOOLARGE the transaction and its watched keys have more than {limit_bytes} bytes{SMALLER}")]
     TransactionTooLarge {
         /// The limit.
         limit_bytes: usize,

@@ -11,22 +11,22 @@
 use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
-use redis_protocol::resp2::{encode::extend_encode_borrowed, types::BorrowedFrame};
 
 use crate::error::CommandError;
 use crate::number::integer;
+use crate::reply::{ITEM_BYTES, write_bulk};
 
 /// Most words in one request, the traditional limit of Redis.
 pub const MAX_WORDS: i64 = 1 << 20;
-/// Longest request in bytes. A longer one ends the connection. A pair may have a lower limit,
-/// above which a request only gets an error.
+/// Longest request in bytes. A pair may have a lower limit.
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// Longest line in bytes: an inline command or a length. As in Redis.
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// Initial capacity, enough for the words of most requests.
 const USUAL_WORDS: usize = 8;
 
-/// The bytes are not a valid request. The server sends this error and closes the connection.
+/// The bytes are not a valid request. Unless it is only too large, the server sends this error and
+/// closes the connection.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
@@ -177,20 +177,23 @@ fn word(buffer: &[u8], at: usize) -> Result<Option<Range<usize>>, ProtocolError>
 
 /// Encodes words as a request.
 pub fn encode<T: AsRef<[u8]>>(words: &[T]) -> Bytes {
-    let frames: Vec<_> = words
-        .iter()
-        .map(|word| BorrowedFrame::BulkString(word.as_ref()))
-        .collect();
-    let mut out = BytesMut::new();
-    extend_encode_borrowed(&mut out, &BorrowedFrame::Array(&frames), false)
-        .expect("an extensible buffer has room for any frame");
-    out.freeze()
+    prefixed(words, 0, &[]).into()
+}
+
+/// A request of the words in `head`, followed by `count` words that are encoded already.
+pub(crate) fn prefixed<T: AsRef<[u8]>>(head: &[T], count: usize, encoded: &[u8]) -> Vec<u8> {
+    let mut out = format!("*{}\r\n", head.len() + count).into_bytes();
+    let head = head.iter().map(T::as_ref);
+    out.reserve(encoded.len() + head.clone().map(|word| word.len() + ITEM_BYTES).sum::<usize>());
+    head.for_each(|word| write_bulk(&mut out, word.len(), [word]));
+    out.extend_from_slice(encoded);
+    out
 }
 
 /// The number after the type byte at `at`, and the end of its line; `None` if the line is
 /// incomplete.
 #[inline]
-fn length(
+pub(crate) fn length(
     buffer: &[u8],
     at: usize,
     errors: (ProtocolError, ProtocolError),

@@ -15,8 +15,10 @@ use tokio::task::JoinSet;
 
 use crate::Kv;
 use crate::channels::Channels;
+use crate::stats::Counter;
 
 mod answer;
+mod arrival;
 mod auth;
 mod backpressure;
 mod client;
@@ -28,7 +30,6 @@ mod events;
 mod failure;
 mod info;
 mod local;
-mod metered;
 mod moves;
 mod multi;
 mod numbered;
@@ -37,6 +38,7 @@ mod password;
 mod peer;
 mod pipeline;
 mod pulse;
+mod queued;
 mod replies;
 mod resp3;
 mod role;
@@ -249,7 +251,7 @@ impl Server {
             moves: Moves::default(),
             others,
             max_request_bytes,
-            further_reads: 0.into(),
+            further_reads: Counter::default(),
             stats,
             started: Instant::now(),
             port: address.port(),

@@ -1,6 +1,7 @@
 //! What a member has counted since it started, for `INFO`. It is no part of the state, and no
 //! command's result depends on it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,6 +9,11 @@ use std::time::{Duration, Instant};
 use hashbrown::HashTable;
 
 use crate::commands::name_hash;
+
+/// Most codes of errors, and most bytes of one. Scripts can invent more, which count as `ERR`.
+const MAX_CODES: usize = 128;
+/// How the errors begin with which a command is refused before it runs.
+const REJECTIONS: [&str; 5] = ["ERR wrong number", "NOAUTH", "OOM", "READONLY", "MASTERDOWN"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
@@ -20,6 +26,7 @@ pub(crate) struct Stats {
     pub output_bytes: Counter,
     pub used_bytes: Counter,
     pub peak_bytes: Counter,
+    errors: Mutex<BTreeMap<String, u64>>,
     commands: Mutex<HashTable<Calls>>,
 }
 
@@ -32,6 +39,8 @@ pub(crate) struct Calls {
     pub name: &'static str,
     pub count: usize,
     pub time: Duration,
+    pub rejected: u64,
+    pub failed: u64,
 }
 
 impl Stats {
@@ -44,17 +53,44 @@ impl Stats {
     }
 
     pub(crate) fn add_calls(&self, name: &'static str, count: usize, time: Duration) {
+        self.change(name, |calls| {
+            calls.count += count;
+            calls.time += time;
+        });
+    }
+
+    /// Counts the errors with which these encoded replies begin.
+    pub(crate) fn add_errors(&self, command: Option<&'static str>, replies: &[u8]) {
+        let lines = replies.split(|byte| *byte == b'\n');
+        for text in lines.map_while(|line| line.strip_prefix(b"-").map(String::from_utf8_lossy)) {
+            let mut errors = self.errors();
+            let code = text.split([' ', '\r', ':']).next().filter(|code| {
+                (1..=MAX_CODES).contains(&code.len())
+                    && (errors.len() < MAX_CODES || errors.contains_key(*code))
+            });
+            *errors.entry(code.unwrap_or("ERR").into()).or_default() += 1;
+            match (command, REJECTIONS.iter().any(|start| text.starts_with(start))) {
+                (Some(name), true) => self.change(name, |calls| calls.rejected += 1),
+                (Some(name), false) => self.change(name, |calls| calls.failed += 1),
+                (None, _) => {}
+            }
+        }
+    }
+
+    /// The number of error replies for each code.
+    pub(crate) fn errors(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, name: &'static str, change: impl FnOnce(&mut Calls)) {
         let mut commands = self.lock();
         let hash = |name: &str| name_hash(name.as_bytes());
         let entry = commands.entry(hash(name), |calls| calls.name == name, |calls| hash(calls.name));
-        let calls = entry
-            .or_insert(Calls {
-                name,
-                ..Calls::default()
-            })
-            .into_mut();
-        calls.count += count;
-        calls.time += time;
+        let new = || Calls {
+            name,
+            ..Calls::default()
+        };
+        change(entry.or_insert_with(new).into_mut());
     }
 
     /// The commands that were called, by name, without those that only connections send.
@@ -74,6 +110,7 @@ impl Stats {
     /// `CONFIG RESETSTAT`.
     pub(crate) fn reset(&self) {
         self.lock().clear();
+        self.errors().clear();
         let keys = [&self.hits, &self.misses, &self.expired_keys];
         let network = [
             &self.connections,

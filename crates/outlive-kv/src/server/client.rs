@@ -8,56 +8,52 @@ use super::auth;
 use super::clients::Filter;
 use super::peer::Peer;
 use super::shared::Shared;
-use crate::commands::{Args, check_arity, is_word};
+use crate::commands::subcommand::{self, Subcommands};
+use crate::commands::{Args, is_word};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
 
+const SUBCOMMANDS: Subcommands = &[
+    ("id", 2, "ID"),
+    ("getname", 2, "GETNAME"),
+    ("setname", 3, "SETNAME <name>"),
+    ("setinfo", 4, "SETINFO LIB-NAME|LIB-VER <value>"),
+    ("list", -2, "LIST [TYPE <type> | ID <id> ...]"),
+    ("info", 2, "INFO"),
+    ("kill", -3, "KILL <address> | <filter> <value> ..."),
+    ("unblock", -3, "UNBLOCK <id> [TIMEOUT|ERROR]"),
+    ("reply", 3, "REPLY ON|OFF|SKIP"),
+    ("no-evict", 3, "NO-EVICT ON|OFF"),
+    ("no-touch", 3, "NO-TOUCH ON|OFF"),
+    ("help", 2, "HELP"),
+];
+
 pub(super) fn client(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
-    let (subcommand, args) = args.split_first().ok_or(CommandError::Syntax)?;
-    let lower = subcommand.to_ascii_lowercase();
-    let arity = |arity| {
-        let name = format!("client|{}", String::from_utf8_lossy(&lower));
-        check_arity(&name, arity, args.len() + 2)
-    };
-    let reply = match &lower[..] {
-        b"id" => arity(2).map(|()| Reply::Int(i64::try_from(peer.id).unwrap_or(i64::MAX)))?,
-        b"getname" => {
-            arity(2)?;
-            shared.clients.name(peer.id).map_or(Reply::Nil, Reply::Bulk)
-        }
-        b"setname" => {
-            arity(3)?;
-            shared.clients.set_name(peer.id, args[0])?;
-            Reply::OK
-        }
-        b"setinfo" => {
-            arity(4)?;
-            set_info(shared, peer, args[0], args[1])?;
-            Reply::OK
-        }
-        b"list" => list(shared, peer, args)?,
-        b"info" => {
-            arity(2)?;
-            list(shared, peer, &[b"id", peer.id.to_string().as_bytes()])?
-        }
+    let (name, args) = (subcommand::find("CLIENT", SUBCOMMANDS, args)?, &args[1..]);
+    Ok(Answer::Now(match name {
+        "id" => Reply::Int(peer.id.cast_signed()),
+        "getname" => shared.clients.name(peer.id).map_or(Reply::Nil, Reply::Bulk),
+        "setname" => shared.clients.set_name(peer.id, args[0]).map(|()| Reply::OK)?,
+        "setinfo" => set_info(shared, peer, args[0], args[1]).map(|()| Reply::OK)?,
+        "list" => list(shared, peer, args)?,
+        "info" => list(shared, peer, &[b"id", peer.id.to_string().as_bytes()])?,
         // The sentinel's address admits every command without the password.
-        b"kill" | b"unblock" if !auth::is_given(shared, peer) => return Err(CommandError::NoAuthentication),
-        b"kill" => return arity(-3).and_then(|()| kill(shared, peer, args)),
-        b"unblock" => arity(-3).and_then(|()| unblock(shared, args))?,
-        b"no-evict" | b"no-touch" => {
-            arity(3)?;
+        "kill" | "unblock" if !auth::is_given(shared, peer) => return Err(CommandError::NoAuthentication),
+        "kill" => return kill(shared, peer, args),
+        "unblock" => unblock(shared, args)?,
+        "reply" => {
+            peer.muted = match &args[0].to_ascii_lowercase()[..] {
+                b"on" => 0,
+                b"off" => u64::MAX,
+                b"skip" => peer.muted.max(2),
+                _ => return Err(CommandError::Syntax),
+            };
             Reply::OK
         }
-        _ => {
-            let subcommand = String::from_utf8_lossy(subcommand).into_owned();
-            return Err(CommandError::UnknownSubcommand {
-                command: "CLIENT",
-                subcommand,
-            });
-        }
-    };
-    Ok(Answer::Now(reply))
+        "no-evict" | "no-touch" => Reply::OK,
+        _ => subcommand::help(SUBCOMMANDS),
+    }))
 }
 
 fn list(shared: &Shared, peer: &Peer, args: Args<'_>) -> Result<Reply, CommandError> {

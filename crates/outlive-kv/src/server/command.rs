@@ -1,6 +1,6 @@
 //! The `COMMAND` command, which lists the available commands.
 
-use crate::commands::{Args, Command, Handler};
+use crate::commands::{Args, Command, Handler, subcommand};
 use crate::error::CommandError;
 use crate::reply::Reply;
 
@@ -18,13 +18,7 @@ pub(super) fn command(args: Args<'_>, local: Local<'_>) -> Result<Reply, Command
         b"info" => Reply::Array(names.iter().map(|name| one(name, local)).collect()),
         // There is no documentation here. Clients then use their own.
         b"docs" => Reply::Array(vec![]),
-        _ => {
-            let subcommand = String::from_utf8_lossy(subcommand).into_owned();
-            return Err(CommandError::UnknownSubcommand {
-                command: "COMMAND",
-                subcommand,
-            });
-        }
+        _ => return Err(subcommand::unknown("COMMAND", subcommand)),
     };
     Ok(reply)
 }

@@ -11,8 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -23,24 +22,25 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::answer::Answer;
-use super::metered::meter;
 use super::peer::{Face, Peer};
-use super::replies::{self, Doubt, Owed, Unanswered};
+use super::queued::QueuedRun;
+use super::replies::{self, Doubt, Due, Owed, Unanswered};
 use super::resp3::Shape;
 use super::shared::Shared;
 use super::tls::{self, Input};
-use super::{auth, backpressure, failure, info, local, multi, pipeline, role, sentinel, subscribe};
+use super::{arrival, auth, backpressure, failure, info, local, multi, pipeline, role, sentinel, subscribe};
 use crate::channels::Mail;
 use crate::commands::blocking::Blocking;
-use crate::commands::{Call, Handler, unknown};
+use crate::commands::{Args, Call, Command, Handler, unknown};
 use crate::error::CommandError;
 use crate::presence::Presence;
 use crate::reply::Reply;
-use crate::request::{Framer, encode, words};
+use crate::request::{Framer, prefixed, words};
 use crate::series::MAX_READS;
 
 mod blocked;
 mod messages;
+mod oversize;
 
 /// Commands of one client in progress. A deeper pipeline gains nothing: commands already share
 /// commits at a much smaller depth. Each command may hold a large reply that the client does not
@@ -79,9 +79,10 @@ pub(super) async fn run(
         _ = stopped.wait_for(|stopped| *stopped) => return,
     };
     let (input, output) = match opened {
-        Ok(opened) => meter(opened, &shared.stats),
+        Ok(opened) => opened,
         Err(error) => return tracing::debug!(client = %address, %error, "no handshake"),
     };
+    shared.stats.connections.add(1);
     let (owe, owed) = mpsc::channel(MAX_PIPELINE);
     let writing = tokio::spawn(replies::write(output, owed, shared.clone()));
     let mut peer = shared.clients.enter(address, local_address, face);
@@ -89,7 +90,9 @@ pub(super) async fn run(
     let (id, kill) = (peer.id, peer.handle.kill.clone());
     let mut reader = Reader {
         input,
+        waker: None,
         owe,
+        queued: QueuedRun::default(),
         in_series: Arc::new(Semaphore::new(MAX_PIPELINE)),
         peer,
         stopped: stopped.clone(),
@@ -123,7 +126,10 @@ pub(super) async fn run(
 
 struct Reader {
     input: Input,
-    owe: mpsc::Sender<Owed>,
+    /// See [`arrival::in_order`].
+    waker: Option<Waker>,
+    owe: mpsc::Sender<Due>,
+    queued: QueuedRun,
     /// A permit for each read of a series, which takes only one place in `owe`.
     in_series: Arc<Semaphore>,
     peer: Peer,
@@ -166,11 +172,13 @@ impl Reader {
                         let Ok(place) = owe.reserve().await else {
                             return Ok(());
                         };
-                        let (owed, goes_on) = self.carry_out(request, &mut buffer).await;
+                        let (due, goes_on) = self.carry_out(request, &mut buffer).await;
                         if buffer.is_empty() {
                             self.peer.show();
                         }
-                        place.send(owed);
+                        if let Some(due) = self.queued.merge(due) {
+                            place.send(due);
+                        }
                         if !goes_on {
                             return Ok(());
                         }
@@ -178,15 +186,16 @@ impl Reader {
                     Ok(None)
                         if buffer.len() > MAX_UNKNOWN_BYTES && !auth::is_given(&self.shared, &self.peer) =>
                     {
-                        let reply = Reply::from(CommandError::NoAuthentication).encode();
-                        let _ = owe.send(Owed::Now(reply)).await;
-                        return Ok(());
+                        return self.refuse(CommandError::NoAuthentication.to_string()).await;
                     }
                     Ok(None) => break,
                     Err(error) => {
-                        let reply = Reply::Error(error.to_string()).encode();
-                        let _ = owe.send(Owed::Now(reply)).await;
-                        return Ok(());
+                        let Some(why) = Box::pin(self.pass_over(&error, &mut buffer)).await else {
+                            return self.refuse(error.to_string()).await;
+                        };
+                        framer = Framer::default();
+                        self.await_room(&mut buffer).await?;
+                        self.refuse(why).await?;
                     }
                 }
             }
@@ -207,6 +216,18 @@ impl Reader {
         }
     }
 
+    /// Answers bytes that are no command.
+    async fn refuse(&mut self, why: String) -> io::Result<()> {
+        let mut due = Due::from(Owed::Now(Reply::Error(why).encode()));
+        due.is_muted = self.peer.take_muted();
+        self.push(due).await
+    }
+
+    async fn push(&mut self, due: Due) -> io::Result<()> {
+        self.queued = QueuedRun::default();
+        Ok(self.owe.send(due).await.or(Err(io::ErrorKind::BrokenPipe))?)
+    }
+
     /// Waits until another command or series can be in progress.
     async fn await_room(&mut self, buffer: &mut BytesMut) -> io::Result<()> {
         if self.owe.capacity() > 0 && self.in_series.available_permits() >= MAX_READS as usize {
@@ -222,11 +243,14 @@ impl Reader {
                 self.in_series.acquire_many(MAX_READS).await,
             )
         };
+        let before = buffer.len();
         tokio::select! {
             biased;
-            _ = room => Ok(()),
-            error = backpressure::read_ahead(&mut self.input, buffer, most) => Err(error),
+            _ = room => {}
+            error = backpressure::read_ahead(&mut self.input, buffer, most) => return Err(error),
         }
+        self.shared.stats.input_bytes.add(buffer.len() - before);
+        Ok(())
     }
 
     async fn next(&mut self, buffer: &mut BytesMut) -> io::Result<Next> {
@@ -238,8 +262,10 @@ impl Reader {
         // announces.
         buffer.reserve(READ_BYTES / 4);
         let mut input = (&mut self.input).take(READ_BYTES as u64);
+        let read = pin!(input.read_buf(buffer));
+        let read = arrival::in_order(self.peer.id, &mut self.waker, read);
         tokio::select! {
-            read = input.read_buf(buffer) => read.map(Next::Read),
+            read = read => read.inspect(|bytes| self.shared.stats.input_bytes.add(*bytes)).map(Next::Read),
             _ = self.stopped.wait_for(|stopped| *stopped) => Ok(Next::Leave),
             _ = self.dismissals.changed(), if follows_primary => Ok(Next::Leave),
             mail = async { subscriptions?.inbox.recv().await }, if is_subscriber => Ok(Next::Mail(mail)),
@@ -248,20 +274,31 @@ impl Reader {
 
     /// Executes one command, and with a read those that follow it in `buffer`. Returns the reply,
     /// and whether the connection continues.
-    async fn carry_out(&mut self, request: Bytes, buffer: &mut BytesMut) -> (Owed, bool) {
-        let answer = self.answer(&request, buffer);
+    async fn carry_out(&mut self, request: Bytes, buffer: &mut BytesMut) -> (Due, bool) {
+        let words = words(&request).expect("the framer returns only requests");
+        let answer = self.answer(&request, &words, buffer);
+        let mut answer = answer.unwrap_or_else(|error| Answer::Now(error.into()));
+        if let Answer::Now(Reply::Error(_)) = answer {
+            let local = local::find(words[0]).map(|command| command.name);
+            self.peer.command = local.or_else(|| Some(Command::find(words[0])?.name));
+        }
         // The reply to `HELLO 3` is already in RESP3.
-        let shape = self.peer.resp3.then(|| match &answer {
-            Ok(Answer::Exec(exec)) => exec.shape.clone(),
-            _ => words(&request).map_or(Shape::Plain, |words| Shape::of(&words)),
+        let shape = self.peer.resp3.then(|| match &mut answer {
+            Answer::Exec(exec) => std::mem::replace(&mut exec.shape, Shape::Plain),
+            _ => Shape::of(&words),
         });
-        let answer = answer.unwrap_or_else(|error| Answer::Now(error.into()));
+        let is_muted = self.peer.take_muted() && !matches!(answer, Answer::Messages(_));
         let (owed, goes_on) = self.owe_for(answer, buffer).await;
-        let owed = match shape {
-            Some(shape) => owed.in_resp3(shape),
-            None => owed,
-        };
-        (owed, goes_on)
+        let command = self.peer.command;
+        (
+            Due {
+                owed,
+                shape,
+                command,
+                is_muted,
+            },
+            goes_on,
+        )
     }
 
     async fn owe_for(&mut self, answer: Answer, buffer: &mut BytesMut) -> (Owed, bool) {
@@ -298,27 +335,31 @@ impl Reader {
         (owed, true)
     }
 
-    fn answer(&mut self, request: &Bytes, buffer: &mut BytesMut) -> Result<Answer, CommandError> {
+    fn answer(
+        &mut self,
+        request: &[u8],
+        words: Args<'_>,
+        buffer: &mut BytesMut,
+    ) -> Result<Answer, CommandError> {
         if self.peer.standing.is_dismissed() {
             return Ok(Answer::Dismiss);
         }
-        let words = words(request)?;
-        if !auth::admits(&self.shared, &self.peer, &words) {
+        if !auth::admits(&self.shared, &self.peer, words) {
             return Err(CommandError::NoAuthentication);
         }
         subscribe::admits(&self.peer, words[0])?;
         let local = local::find(words[0]);
         if self.peer.transaction.is_open() && !local.is_some_and(|command| command.is_immediate) {
-            return multi::queue(&self.shared, &mut self.peer, &words, local.is_some());
+            return multi::queue(&self.shared, &mut self.peer, words, local.is_some());
         }
         if let Some(command) = local {
             self.peer.command = Some(command.name);
-            return command.answer(&self.shared, &mut self.peer, &words);
+            return command.answer(&self.shared, &mut self.peer, words);
         }
         if self.peer.face == Face::Sentinel {
             return Err(unknown(words[0], &words[1..]));
         }
-        let call = Call::resolve(&words)?;
+        let call = Call::resolve(words)?;
         let command = call.command;
         if command.is_internal() {
             return Err(unknown(words[0], &words[1..]));
@@ -329,28 +370,25 @@ impl Reader {
             && call.words.len() == words.len()
             && let Some(blocking) = Blocking::parse(&call)?
         {
-            // The service counts the plain command that serves the client, which for a stream has
-            // the same name.
-            if matches!(command.handler, Handler::Step(_)) {
-                self.shared.stats.add_calls(command.name, 1, Duration::ZERO);
-            }
             return Ok(Answer::Block(blocking));
         }
         if command.is_plain_read()
-            && let Some(series) = pipeline::take_series(&self.shared, &self.peer, (request, &words), buffer)
+            && self.peer.muted == 0
+            && let Some(series) = pipeline::take_series(&self.shared, &self.peer, (request, words), buffer)
         {
             return Ok(series);
         }
-        let mut addressed = command.address(self.peer.database, self.peer.resp3);
+        let address = command.address(self.peer.database, self.peer.resp3);
         let doubt = match command.handler {
             Handler::Step(_) => Doubt::Disconnect,
             _ => Doubt::Tell,
         };
-        if addressed.is_empty() {
-            return Ok(Answer::Send(Request::plain(&request[..]), doubt));
+        if address.is_empty() {
+            return Ok(Answer::Send(Request::plain(request), doubt));
         }
-        addressed.extend(words.iter().map(|word| request.slice_ref(word)));
-        Ok(Answer::Send(Request::plain(encode(&addressed)), doubt))
+        let first_word = request.iter().take_while(|byte| **byte != b'$').count();
+        let addressed = prefixed(&address, words.len(), &request[first_word..]);
+        Ok(Answer::Send(Request::plain(addressed), doubt))
     }
 
     /// Begins to watch keys. Later commands wait until the primary reports their changes.
@@ -383,9 +421,7 @@ impl Reader {
             Err(error) if doubt.hides(&error) => return Owed::Refused(commands),
             Err(error) => return Owed::Now(failure::bytes(Err(error), commands)),
         };
-        self.shared
-            .further_reads
-            .fetch_add(commands as u64 - 1, Ordering::Relaxed);
+        self.shared.further_reads.add(commands - 1);
         self.peer.standing.was_served = true;
         let standing = self.peer.standing.clone();
         let later = async move {

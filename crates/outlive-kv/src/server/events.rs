@@ -6,7 +6,9 @@ use bytes::Bytes;
 use super::moves::Move;
 use super::role::split_address;
 use crate::channels::Message;
+use crate::glob;
 
+const SWITCH: &[u8] = b"+switch-master";
 /// How the events of Redis Sentinel begin, after their sign.
 const STEMS: &str = "* cmd-link config-update convert-to dup-sentinel elected-leader failover fix-slave \
     monitor new-epoch odown promoted-slave pubsub-link reboot redirect-to replica reset-master role-change \
@@ -20,6 +22,7 @@ pub(super) fn may_be_event(name: &[u8]) -> bool {
 /// Whether a sentinel is known to have it. A channel such as `+15550100` is the application's.
 pub(super) fn is_event(name: &[u8]) -> bool {
     match name {
+        [b'+', ..] if glob::matches(name, SWITCH) => true,
         [b'+' | b'-', rest @ ..] => STEMS.split(' ').any(|stem| rest.starts_with(stem.as_bytes())),
         _ => name == b"*",
     }
@@ -32,7 +35,7 @@ pub(super) fn switch(pair: &str, moved: &Move) -> Message {
         format!("{host} {port}")
     });
     Message {
-        channel: Bytes::from_static(b"+switch-master"),
+        channel: Bytes::from_static(SWITCH),
         text: format!("{pair} {from} {to}").into(),
         is_data: false,
     }

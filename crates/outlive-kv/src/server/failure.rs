@@ -15,6 +15,7 @@
 use bytes::Bytes;
 use outlive_pair::CallError;
 
+use crate::error::SMALLER;
 use crate::reply::Reply;
 
 /// A reply of the pair, or its error in Redis's form, once for each of the request's commands.
@@ -40,7 +41,7 @@ pub(super) fn reply(error: CallError) -> Reply {
         error @ CallError::UnknownSession { .. } => format!("UNKNOWNSESSION {error}"),
         error @ CallError::OutOfOrder { .. } => format!("OUTOFORDER {error}"),
         error @ CallError::ReplyForgotten { .. } => format!("REPLYFORGOTTEN {error}"),
-        error @ CallError::TooLarge { .. } => format!("TOOLARGE {error}"),
+        error @ CallError::TooLarge { .. } => format!("TOOLARGE {error}{SMALLER}"),
         error @ CallError::RegionMissing { .. } => format!("MASTERDOWN {error}"),
         error @ CallError::Full { .. } => format!("OOM {error}"),
         error @ CallError::Stopped { .. } => format!("STOPPED {error}"),

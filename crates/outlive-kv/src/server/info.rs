@@ -1,8 +1,5 @@
 //! The status of this member: `INFO` and `ROLE`.
 
-use std::fmt::Write;
-use std::sync::atomic::Ordering;
-
 use outlive_pair::{Request, Role, RoleView};
 use redis_protocol::resp2::{decode::decode, types::OwnedFrame};
 
@@ -30,6 +27,7 @@ const SECTIONS: &[&str] = &[
     "stats",
     "replication",
     "commandstats",
+    "errorstats",
     "outlive",
     "keyspace",
 ];
@@ -54,6 +52,7 @@ pub(super) async fn reply(shared: &Shared, face: Face, sections: &[String]) -> R
         let by_default = name != "commandstats" && (sections.is_empty() || has("default"));
         by_default || has(name) || has("all") || has("everything")
     };
+    let line = |(name, value)| format!("{name}:{value}\r\n");
     let mut text = String::new();
     let known = match face {
         Face::Member => SECTIONS,
@@ -65,13 +64,10 @@ pub(super) async fn reply(shared: &Shared, face: Face, sections: &[String]) -> R
         }
         let (first, rest) = section.split_at(1);
         text += &format!("# {}{rest}\r\n", first.to_ascii_uppercase());
-        let prefix = if *section == "commandstats" {
-            "cmdstat_"
-        } else {
-            ""
-        };
-        for (name, value) in fields(shared, face, section).await {
-            let _ = write!(text, "{prefix}{name}:{value}\r\n");
+        match *section {
+            "commandstats" => text.extend(usage::commands(&shared.stats)),
+            "errorstats" => text.extend(usage::errors(&shared.stats)),
+            _ => text.extend(fields(shared, face, section).await.into_iter().map(line)),
         }
     }
     Reply::bulk(text)
@@ -101,7 +97,7 @@ pub(super) fn role(view: &RoleView) -> Reply {
 /// The status of this member, for `INFO` and `OUTLIVE STATUS`.
 pub(super) fn status(shared: &Shared) -> Vec<(&'static str, String)> {
     let (view, metrics) = (shared.role(), shared.member.metrics());
-    let further_reads = shared.further_reads.load(Ordering::Relaxed);
+    let further_reads = shared.further_reads.get();
     let mut fields = vec![
         ("pair", shared.pair.clone()),
         ("role", view.role.to_string()),
@@ -158,7 +154,6 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         // No member answers `LOADING`. One that is not ready reports that it is not primary.
         "persistence" => vec![("loading", "0".into())],
         "stats" => usage::counters(shared),
-        "commandstats" => usage::commands(&shared.stats),
         "replication" => replication(&shared.role()),
         "outlive" => own(shared),
         "sentinel" => watched_pair(shared).await,

@@ -3,8 +3,8 @@
 use super::answer::Answer;
 use super::peer::{Face, Peer};
 use super::{Shared, auth, client, command, info, multi, numbered, role, sentinel, subscribe};
-use crate::commands::{Args, DATABASES, check_arity};
-use crate::error::CommandError;
+use crate::commands::{Args, DATABASES, check_arity, is_word, subcommand};
+use crate::error::{CommandError, advice};
 use crate::glob;
 use crate::number::integer;
 use crate::reply::Reply;
@@ -70,8 +70,9 @@ pub(super) fn find(name: &[u8]) -> Option<&'static LocalCommand> {
         .find(|command| name.eq_ignore_ascii_case(command.name.as_bytes()))
 }
 
+/// Whether the command is about the connection or the member, even if a pair lacks it.
 pub(crate) fn is_local_command(name: &[u8]) -> bool {
-    find(name).is_some()
+    find(name).is_some() || !advice(&String::from_utf8_lossy(name)).is_empty()
 }
 
 impl LocalCommand {
@@ -82,7 +83,7 @@ impl LocalCommand {
         words: &[&[u8]],
     ) -> Result<Answer, CommandError> {
         if let Err(error) = check_arity(self.name, self.arity, words.len()) {
-            peer.transaction.refuse();
+            peer.transaction.refuse(None);
             return Err(error);
         }
         shared
@@ -221,21 +222,21 @@ fn config(shared: &Shared, _: &mut Peer, args: Args<'_>) -> Result<Answer, Comma
         }
         [word, rest @ ..] if word.eq_ignore_ascii_case(b"SET") => {
             check_arity("config|set", -4, args.len() + 1)?;
-            Err(CommandError::ConfigSet(
-                String::from_utf8_lossy(rest[0]).into_owned(),
-            ))
+            let is_so = |asked: &Args<'_>| {
+                let mut fixed = CONFIGURATION.iter();
+                asked.len() == 2
+                    && fixed.any(|(name, value)| is_word(asked[0], name) && is_word(asked[1], value))
+            };
+            match rest.chunks(2).find(|asked| !is_so(asked)) {
+                Some(asked) => Err(CommandError::ConfigSet(String::from_utf8_lossy(asked[0]).into())),
+                None => now(Reply::OK),
+            }
         }
         [word] if word.eq_ignore_ascii_case(b"RESETSTAT") => {
             shared.stats.reset();
             now(Reply::OK)
         }
-        [word, ..] => {
-            let subcommand = String::from_utf8_lossy(word).into_owned();
-            Err(CommandError::UnknownSubcommand {
-                command: "CONFIG",
-                subcommand,
-            })
-        }
+        [word, ..] => Err(subcommand::unknown("CONFIG", word)),
         [] => Err(CommandError::Syntax),
     }
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::answer::Answer;
 use super::peer::{Face, Peer};
-use super::resp3::Shape;
 use super::shared::Shared;
 use super::transaction::Transaction;
 use crate::commands::{Args, Call, unknown};
@@ -24,27 +23,23 @@ pub(super) fn queue(
 ) -> Result<Answer, CommandError> {
     if let Some(error) = shared.member.refusal() {
         // If this member is soon primary again, `EXEC` must not carry out the later commands alone.
-        peer.transaction.refuse();
+        peer.transaction.refuse(None);
         return Ok(Answer::refusal(&peer.standing, error));
     }
-    let queued = match Call::resolve(words) {
-        Ok(call) if call.command.is_ordinary() => {
-            let mut all = call.command.address(peer.database, peer.resp3);
-            // A part of the request would keep the whole read buffer in memory.
-            all.extend(words.iter().map(|word| Bytes::copy_from_slice(word)));
-            peer.transaction
-                .push(all, Shape::of(words), shared.max_request_bytes)
-        }
+    let call = match Call::resolve(words) {
+        Ok(call) if call.command.is_ordinary() => Ok(call),
         Err(error) if !is_local => Err(error),
         _ => Err(CommandError::NotInTransaction),
     };
-    match queued {
-        Ok(()) => Ok(Answer::Now(Reply::Status("QUEUED"))),
-        Err(error) => {
-            peer.transaction.refuse();
-            Err(error)
-        }
+    let command = call.inspect_err(|_| peer.transaction.refuse(None))?.command;
+    let address = command.address(peer.database, peer.resp3);
+    if peer.transaction.push(&address, words, peer.resp3) > shared.max_request_bytes {
+        let limit_bytes = shared.member.max_request_bytes();
+        let error = CommandError::TransactionTooLarge { limit_bytes };
+        peer.transaction.refuse(Some(error.to_string()));
+        return Err(error);
     }
+    Ok(Answer::Now(Reply::Status("QUEUED")))
 }
 
 pub(super) fn multi(_: &Shared, peer: &mut Peer, _: Args<'_>) -> Result<Answer, CommandError> {

@@ -16,7 +16,7 @@ use super::answer::Answer;
 use super::peer::{Face, Peer};
 use super::replies::Doubt;
 use super::{Shared, info};
-use crate::commands::{Args, Call, address, check_arity, unknown};
+use crate::commands::{Args, Call, address, check_arity, subcommand, unknown};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
@@ -60,12 +60,6 @@ pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Resul
                 fields.flat_map(|(name, value)| [name.to_owned(), value]),
             )))
         }
-        _ => {
-            let subcommand = String::from_utf8_lossy(subcommand).into_owned();
-            Err(CommandError::UnknownSubcommand {
-                command: "OUTLIVE",
-                subcommand,
-            })
-        }
+        _ => Err(subcommand::unknown("OUTLIVE", subcommand)),
     }
 }

@@ -29,6 +29,8 @@ pub(super) struct Peer {
     pub(super) session: Option<SessionId>,
     /// Whether the client asked for RESP3.
     pub(super) resp3: bool,
+    /// How many commands get no reply, from the current one on (`CLIENT REPLY`).
+    pub(super) muted: u64,
     /// The database that it has selected.
     pub(super) database: usize,
     pub(super) transaction: Transaction,
@@ -49,6 +51,7 @@ impl Peer {
             face,
             session: None,
             resp3: false,
+            muted: 0,
             database: 0,
             transaction: Transaction::default(),
             subscriptions: None,
@@ -63,6 +66,11 @@ impl Peer {
     pub(super) fn subscribed(&self) -> [usize; 2] {
         let subscriptions = self.subscriptions.as_ref();
         [Kind::Channel, Kind::Pattern].map(|kind| subscriptions.map_or(0, |it| it.of(kind).len()))
+    }
+
+    /// Whether the current command gets no reply. Call it once for each command.
+    pub(super) fn take_muted(&mut self) -> bool {
+        self.muted.checked_sub(1).map(|left| self.muted = left).is_some()
     }
 
     /// Brings up to date what `CLIENT LIST` shows of this connection.

@@ -15,9 +15,21 @@ use super::resp3::Shape;
 use super::tls::Output;
 use super::{Shared, failure};
 use crate::reply::Reply;
+use crate::stats::Stats;
 
 /// Replies are sent once this many bytes are buffered, or earlier if the next reply is not ready.
 pub(super) const WRITE_BYTES: usize = 64 << 10;
+
+/// A place in the queue of replies.
+pub(super) struct Due {
+    pub(super) owed: Owed,
+    /// `None` in RESP2.
+    pub(super) shape: Option<Shape>,
+    /// The command for which an error counts.
+    pub(super) command: Option<&'static str>,
+    /// The reply is awaited, but not sent.
+    pub(super) is_muted: bool,
+}
 
 /// A reply that the client is still to receive.
 pub(super) enum Owed {
@@ -61,15 +73,13 @@ impl Doubt {
     }
 }
 
-impl Owed {
-    pub(super) fn in_resp3(self, shape: Shape) -> Self {
-        match self {
-            Self::Now(bytes) => Self::Now(shape.apply(bytes)),
-            Self::Later(commands, reply) => Self::Later(
-                commands,
-                Box::pin(async move { reply.await.map(|reply| shape.apply(reply)) }),
-            ),
-            Self::Refused(_) => self,
+impl From<Owed> for Due {
+    fn from(owed: Owed) -> Self {
+        Self {
+            owed,
+            shape: None,
+            command: None,
+            is_muted: false,
         }
     }
 }
@@ -82,12 +92,12 @@ pub(super) fn joined(replies: Vec<Reply>) -> Bytes {
 
 /// Sends the replies in order until the queue is closed, a command is refused, or the client's
 /// connection fails.
-pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Owed>, shared: Arc<Shared>) {
+pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Due>, shared: Arc<Shared>) {
     let refusal = || {
         let primary = shared.role().primary;
         failure::reply(CallError::NotPrimary { primary }).encode()
     };
-    if let Ok(true) = send_all(&mut output, owed, refusal).await {
+    if let Ok(true) = send_all(&mut output, owed, &shared.stats, refusal).await {
         // The client will ask which member is primary now.
         shared.await_primary().await;
     }
@@ -102,20 +112,21 @@ pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Owed>, shared
 /// then get `refusal`.
 async fn send_all(
     output: &mut (impl AsyncWrite + Unpin),
-    mut owed: mpsc::Receiver<Owed>,
+    mut owed: mpsc::Receiver<Due>,
+    stats: &Stats,
     refusal: impl Fn() -> Bytes,
 ) -> io::Result<bool> {
     let mut gathered = BytesMut::new();
     let (mut is_ending, mut unanswered) = (false, 0);
     while let Some(next) = owed.recv().await {
-        let (commands, reply) = match next {
+        let (commands, reply) = match next.owed {
             Owed::Now(bytes) => (1, Ok(bytes)),
             Owed::Refused(commands) => (commands, Err(Unanswered::Refused)),
             Owed::Later(commands, mut reply) => {
                 match poll_fn(|context| Poll::Ready(reply.as_mut().poll(context))).await {
                     Poll::Ready(bytes) => (commands, bytes),
                     Poll::Pending => {
-                        send(output, &mut gathered).await?;
+                        send(output, &mut gathered, stats).await?;
                         (commands, reply.await)
                     }
                 }
@@ -123,35 +134,47 @@ async fn send_all(
         };
         if let Err(Unanswered::Unknown) = reply {
             owed.close();
-            send(output, &mut gathered).await?;
+            send(output, &mut gathered, stats).await?;
             return Ok(true);
         }
         if let Ok(reply) = reply {
+            if reply.starts_with(b"-") {
+                stats.add_errors(next.command, &reply);
+            }
+            let reply = match next.shape {
+                _ if next.is_muted => Bytes::new(),
+                Some(shape) => shape.apply(reply),
+                None => reply,
+            };
             (0..mem::take(&mut unanswered)).for_each(|_| gathered.extend_from_slice(&refusal()));
             if gathered.is_empty() && owed.is_empty() {
                 // A single reply needs no copy.
-                send_bytes(output, &reply).await?;
+                send_bytes(output, &reply, stats).await?;
                 continue;
             }
             gathered.extend_from_slice(&reply);
         } else {
-            unanswered += commands;
+            unanswered += if next.is_muted { 0 } else { commands };
             is_ending = true;
             // Only the commands that were already passed on still follow.
             owed.close();
         }
         if owed.is_empty() || gathered.len() >= WRITE_BYTES {
-            send(output, &mut gathered).await?;
+            send(output, &mut gathered, stats).await?;
         }
     }
     Ok(is_ending)
 }
 
-async fn send(output: &mut (impl AsyncWrite + Unpin), gathered: &mut BytesMut) -> io::Result<()> {
+async fn send(
+    output: &mut (impl AsyncWrite + Unpin),
+    gathered: &mut BytesMut,
+    stats: &Stats,
+) -> io::Result<()> {
     if gathered.is_empty() {
         return Ok(());
     }
-    send_bytes(output, gathered).await?;
+    send_bytes(output, gathered, stats).await?;
     // Do not keep the memory of a single large reply for the rest of the connection.
     if gathered.capacity() > 4 * WRITE_BYTES {
         *gathered = BytesMut::new();
@@ -160,7 +183,8 @@ async fn send(output: &mut (impl AsyncWrite + Unpin), gathered: &mut BytesMut) -
     Ok(())
 }
 
-async fn send_bytes(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+async fn send_bytes(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8], stats: &Stats) -> io::Result<()> {
+    stats.output_bytes.add(bytes.len());
     output.write_all(bytes).await?;
     // TLS keeps the last bytes until it is told that no more follow soon.
     output.flush().await
@@ -173,18 +197,22 @@ mod tests {
     async fn sent(all: Vec<Owed>) -> String {
         let (owe, owed) = mpsc::channel(all.len());
         for one in all {
-            assert!(owe.try_send(one).is_ok());
+            assert!(owe.try_send(one.into()).is_ok());
         }
         let mut output = Vec::new();
         let refusal = || Bytes::from_static(b"refused ");
         // It ends although the sender is alive: the connection reads no further commands.
-        assert!(send_all(&mut output, owed, refusal).await.expect("into memory"));
+        assert!(
+            send_all(&mut output, owed, &Stats::default(), refusal)
+                .await
+                .expect("into memory")
+        );
         String::from_utf8(output).expect("text")
     }
 
     #[tokio::test]
     async fn each_read_of_a_refused_series_gets_a_refusal_before_a_later_reply() {
-        let series = Owed::Later(2, Box::pin(async { Err(Unanswered::Refused) })).in_resp3(Shape::Plain);
+        let series = Owed::Later(2, Box::pin(async { Err(Unanswered::Refused) }));
         let all = vec![series, Owed::Refused(3), Owed::Now(Bytes::from_static(b"OK"))];
         assert_eq!(sent(all).await, "refused ".repeat(5) + "OK");
     }

@@ -16,7 +16,7 @@ use super::Shared;
 use super::answer::Answer;
 use super::peer::Peer;
 use super::role::{is_primary, primary_address, split_address};
-use crate::commands::{Args, check_arity};
+use crate::commands::{Args, check_arity, subcommand};
 use crate::error::CommandError;
 use crate::reply::Reply;
 
@@ -64,13 +64,7 @@ pub(super) async fn reply(shared: &Shared, words: &[Bytes]) -> Result<Reply, Com
             }
             Reply::Status("OK 1 usable Sentinels. Quorum and failover authorization can be reached")
         }
-        _ => {
-            let subcommand = String::from_utf8_lossy(subcommand).into_owned();
-            return Err(CommandError::UnknownSubcommand {
-                command: "SENTINEL",
-                subcommand,
-            });
-        }
+        _ => return Err(subcommand::unknown("SENTINEL", subcommand)),
     })
 }
 

@@ -1,7 +1,6 @@
 //! The state that all connections of a server share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use outlive_pair::{Member, RoleView};
@@ -14,7 +13,7 @@ use super::pulse::Pulse;
 use super::role::without_itself;
 use super::tls::Tls;
 use crate::channels::Channels;
-use crate::stats::Stats;
+use crate::stats::{Counter, Stats};
 use crate::step::Local;
 use crate::watches::Watches;
 
@@ -38,7 +37,7 @@ pub(super) struct Shared {
     /// Longest request that the pair takes.
     pub(super) max_request_bytes: usize,
     /// Reads that the pair has not counted, because a series is one request to it.
-    pub(super) further_reads: AtomicU64,
+    pub(super) further_reads: Counter,
     pub(super) stats: Arc<Stats>,
     pub(super) started: Instant,
     /// The port for data commands.

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::resp3::Shape;
-use crate::commands::address;
+use crate::commands::{Args, address};
 use crate::error::CommandError;
+use crate::reply::write_bulk;
 use crate::request;
 use crate::watches::{Watch, Watches};
 
@@ -26,11 +27,14 @@ pub(super) struct Transaction {
 /// The commands since `MULTI`.
 #[derive(Default)]
 struct Queue {
-    /// Each command after the number of its words.
-    words: Vec<Bytes>,
+    /// Each command after the number of its words, as bulk strings.
+    encoded: Vec<u8>,
+    words: usize,
+    commands: usize,
+    /// Empty in RESP2.
     shapes: Vec<Shape>,
-    bytes: usize,
-    is_refused: bool,
+    /// The reply to `EXEC`, once a command was refused.
+    refusal: Option<CommandError>,
 }
 
 struct Watched {
@@ -45,7 +49,7 @@ struct Watched {
 
 /// A transaction that is ready to be sent.
 pub(super) struct Exec {
-    pub(super) request: Bytes,
+    pub(super) request: Vec<u8>,
     /// The shape of its reply in RESP3.
     pub(super) shape: Shape,
     /// Must be kept until the reply is there: the primary decides by it.
@@ -60,7 +64,7 @@ impl Transaction {
 
     /// Number of commands since `MULTI`, if it is open.
     pub(super) fn queued(&self) -> Option<usize> {
-        self.queue.as_ref().map(|queue| queue.shapes.len())
+        self.queue.as_ref().map(|queue| queue.commands)
     }
 
     /// Queues commands from now on.
@@ -68,37 +72,32 @@ impl Transaction {
         self.queue = Some(Queue::default());
     }
 
-    /// `EXEC` will be refused.
-    pub(super) fn refuse(&mut self) {
-        if let Some(queue) = &mut self.queue {
+    /// `EXEC` will be refused. Its error repeats the `cause`, because some libraries show no other.
+    pub(super) fn refuse(&mut self, cause: Option<String>) {
+        if let Some(queue) = self.queue.as_mut().filter(|queue| queue.refusal.is_none()) {
+            let explained = |cause| CommandError::formatted(format!("{} {cause}", CommandError::ExecAbort));
             // Nothing of the queue is needed any more.
             *queue = Queue {
-                is_refused: true,
+                refusal: Some(cause.map_or(CommandError::ExecAbort, explained)),
                 ..Queue::default()
             };
         }
     }
 
-    /// Adds a command, whose reply has this shape in RESP3.
-    pub(super) fn push(
-        &mut self,
-        words: Vec<Bytes>,
-        shape: Shape,
-        limit_bytes: usize,
-    ) -> Result<(), CommandError> {
-        let watched_bytes = self.watched.as_ref().map_or(0, |watched| watched.bytes);
-        let Some(queue) = self.queue.as_mut().filter(|queue| !queue.is_refused) else {
-            return Ok(());
+    /// Adds a command behind its `address`. Returns how many bytes the transaction has now.
+    pub(super) fn push(&mut self, address: &[Bytes], words: Args<'_>, resp3: bool) -> usize {
+        let Some(queue) = self.queue.as_mut().filter(|queue| queue.refusal.is_none()) else {
+            return 0;
         };
-        let count = Bytes::from(words.len().to_string());
-        queue.bytes += size(&words) + size(std::slice::from_ref(&count));
-        if queue.bytes + watched_bytes > limit_bytes {
-            return Err(CommandError::TransactionTooLarge { limit_bytes });
+        let count = (address.len() + words.len()).to_string();
+        let command = address.iter().map(|word| &word[..]).chain(words.iter().copied());
+        for word in std::iter::once(count.as_bytes()).chain(command) {
+            write_bulk(&mut queue.encoded, word.len(), [word]);
+            queue.words += 1;
         }
-        queue.words.push(count);
-        queue.words.extend(words);
-        queue.shapes.push(shape);
-        Ok(())
+        queue.commands += 1;
+        queue.shapes.extend(resp3.then(|| Shape::of(words)));
+        queue.encoded.len() + self.watched.as_ref().map_or(0, |watched| watched.bytes)
     }
 
     /// The request that begins to watch these keys. After its reply, call [`Self::confirm`].
@@ -140,21 +139,20 @@ impl Transaction {
     pub(super) fn finish(&mut self) -> Result<Option<Exec>, CommandError> {
         let queue = self.queue.take().ok_or(CommandError::NoMulti("EXEC"))?;
         let watched = self.watched.take();
-        if queue.is_refused {
-            return Err(CommandError::ExecAbort);
+        if let Some(refusal) = queue.refusal {
+            return Err(refusal);
         }
         let is_broken = |watched: &Watched| watched.unconfirmed > 0 || watched.watch.has_changed();
         if watched.as_ref().is_some_and(is_broken) {
             return Ok(None);
         }
         let watch = watched.map(|watched| watched.watch);
-        let mut words: Vec<Bytes> = match &watch {
-            Some(watch) => vec!["outlive.guarded".into(), watch.id().to_string().into()],
-            None => vec!["outlive.exec".into(), "0".into()],
+        let (name, number) = match &watch {
+            Some(watch) => ("outlive.guarded", watch.id()),
+            None => ("outlive.exec", 0),
         };
-        words.extend(queue.words);
         Ok(Some(Exec {
-            request: request::encode(&words),
+            request: request::prefixed(&[name, &number.to_string()], queue.words, &queue.encoded),
             shape: Shape::Each(queue.shapes),
             watch,
         }))

@@ -2,7 +2,7 @@
 
 use super::Shared;
 use crate::channels::Kind;
-use crate::stats::{Calls, Stats};
+use crate::stats::Stats;
 
 pub(super) fn memory(shared: &Shared) -> Vec<(&'static str, String)> {
     let (stats, scripts) = (&shared.stats, &shared.local.scripts);
@@ -52,17 +52,25 @@ pub(super) fn counters(shared: &Shared) -> Vec<(&'static str, String)> {
         ("keyspace_misses", stats.misses.get()),
         ("pubsub_channels", channels.count(Kind::Channel) as u64),
         ("pubsub_patterns", channels.count(Kind::Pattern) as u64),
+        ("total_error_replies", stats.errors().values().sum()),
     ];
     counters.map(|(name, count)| (name, count.to_string())).into()
 }
 
-/// A field for each command, named without `cmdstat_`.
-pub(super) fn commands(stats: &Stats) -> Vec<(&'static str, String)> {
-    let field = |Calls { name, count, time }| {
-        let (usec, mean) = (time.as_micros(), time.as_secs_f64() * 1e6 / count as f64);
-        (name, format!("calls={count},usec={usec},usec_per_call={mean:.2}"))
-    };
-    stats.commands().into_iter().map(field).collect()
+/// A line for each command.
+pub(super) fn commands(stats: &Stats) -> impl Iterator<Item = String> {
+    stats.commands().into_iter().map(|calls| {
+        let (name, count, usec) = (calls.name, calls.count, calls.time.as_micros());
+        let mean = calls.time.as_secs_f64() * 1e6 / count.max(1) as f64;
+        let errors = format!("rejected_calls={},failed_calls={}", calls.rejected, calls.failed);
+        format!("cmdstat_{name}:calls={count},usec={usec},usec_per_call={mean:.2},{errors}\r\n")
+    })
+}
+
+/// A line for each code of an error.
+pub(super) fn errors(stats: &Stats) -> Vec<String> {
+    let line = |(code, count)| format!("errorstat_{code}:count={count}\r\n");
+    stats.errors().clone().into_iter().map(line).collect()
 }
 
 /// Without shared memory, because a member maps the region of a unit on the same host. `None` on a

@@ -6,6 +6,7 @@ use outlive_kv::request;
 
 use crate::redis_server::Connection;
 use crate::support::{Lab, ask, eventually, expect};
+use crate::wire::Wire;
 
 /// The number behind this text.
 fn number(info: &str, before: &str) -> usize {
@@ -82,4 +83,51 @@ fn commands_lookups_expiries_and_bytes_are_counted() {
     ask(&mut connection, "CONFIG RESETSTAT");
     let info = ask(&mut connection, "INFO all");
     assert!(info.contains("keyspace_hits:0") && !info.contains("cmdstat_get"));
+}
+
+#[test]
+fn errors_are_counted_even_if_their_replies_are_off() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let mut client = Wire::to(&member);
+    client.send("CLIENT REPLY OFF;SET a 1;LPOP a;LPOP;CLIENT REPLY SKIP;NOTHING;INCR a;CLIENT REPLY ON");
+    client.send("CLIENT REPLY SKIP;GET b;GET a");
+    client.gets(&["+OK", "2"]);
+    let info = client.ask("INFO all");
+    for part in [
+        "errorstat_ERR:count=2 errorstat_WRONGTYPE:count=1 ",
+        "rejected_calls=1,failed_calls=1 ",
+        "total_error_replies:3 ",
+    ] {
+        assert!(info.contains(part), "{part}: {info}");
+    }
+    client.ask("CONFIG RESETSTAT");
+    let invented: String = (0..200)
+        .map(|n| format!("EVAL \"return {{err='E{n} x'}}\" 0;"))
+        .collect();
+    client.ask(&(invented + "PING"));
+    assert!(client.ask("INFO errorstats").contains("errorstat_ERR:count=72"));
+}
+
+#[test]
+fn missing_commands_of_operators_name_the_other_way() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let mut client = Wire::to(&member);
+    for (command, start, advice) in [
+        ("BGSAVE", "-ERR unknown command 'BGSAVE'", "outlive backup"),
+        ("slowlog get", "-ERR unknown command", "INFO commandstats"),
+        ("SENTINEL FAILOVER a", "-ERR unknown sub", "outlive switchover"),
+        ("MEMORY STATS", "-ERR unknown sub", "INFO memory"),
+        (
+            "CONFIG SET timeout 0 appendonly no",
+            "-ERR Unknown",
+            "'appendonly' (see",
+        ),
+        ("CONFIG SET timeout 0 save", "-ERR Unknown", "'save'"),
+        ("CONFIG SET maxmemory-policy noeviction", "+OK", ""),
+    ] {
+        let reply = client.ask(command);
+        assert!(reply.starts_with(start) && reply.contains(advice), "{reply}");
+    }
 }

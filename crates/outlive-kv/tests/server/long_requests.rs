@@ -1,7 +1,9 @@
 //! Requests that are longer than a batch, which `outlive kv` admits.
 
+use std::io::Write;
+
 use outlive::RegionSpec;
-use outlive_kv::request::MAX_REQUEST_BYTES;
+use outlive_kv::request::{MAX_REQUEST_BYTES, encode};
 use outlive_pair::Role;
 use redis::{Commands, cmd};
 
@@ -58,4 +60,47 @@ fn clients_fill_the_journal_twice_with_the_longest_that_the_member_names() {
             scope.spawn(move || (0..4).for_each(|_| longest.exec(&mut redis).expect("fits")));
         }
     });
+}
+
+#[test]
+fn one_beyond_the_limit_is_explained_and_the_connection_goes_on() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let mut socket = member.socket();
+    let mut client = Wire::over(socket.try_clone().expect("a descriptor"));
+    // No part of a value may be taken for a command.
+    let [job, value] = [3000, 3 << 20].map(|times| "INCR n\n".repeat(times));
+    for items in [vec![&job[..]; 1000], vec![&value, ""], vec![""; 1 << 20]] {
+        let request = encode(&[vec!["RPUSH", "jobs"], items].concat());
+        client.ask("MULTI;INCR n");
+        socket.write_all(&request).expect("it is read to its end");
+        let error = client.receive().expect("a reply");
+        for part in ["-TOOLARGE ", "1048576 bytes", "send smaller batches"] {
+            assert!(error.contains(part), "{error}");
+        }
+        let aborted = client.ask("INCR n;EXEC");
+        assert!(
+            aborted.starts_with("-EXECABORT ") && aborted.ends_with(&error[1..]),
+            "{aborted}"
+        );
+    }
+    socket.write_all(&encode(&["SET", "k", &value])).expect("sends");
+    assert!(client.receive().expect("a reply").starts_with("-TOOLARGE "));
+    assert_eq!(client.ask("DBSIZE"), ":0");
+}
+
+#[test]
+fn a_transaction_is_read_to_its_end_while_replies_wait() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let () = member.connect().set("k", "x".repeat(1_000_000)).expect("fits");
+    let mut client = Wire::to(&member);
+    // The first replies fill the sockets, and the transaction is more than a member reads ahead.
+    let writes = format!("SET n {};", "x".repeat(1000)).repeat(30_000);
+    let aborted = client.ask(&format!("{}MULTI;{writes}EXEC", "GET k;".repeat(20)));
+    assert!(
+        aborted.starts_with("-EXECABORT ") && aborted.contains("smaller batches"),
+        "{aborted}"
+    );
+    assert_eq!(client.ask("EXISTS n"), ":0");
 }

@@ -118,7 +118,7 @@ fn a_former_primary_keeps_only_the_subscribers_of_events() {
     .map(subscriber);
     Wire::to(&primary).ask("PUBLISH news x");
     of_data[0].gets(&["*4 pmessage * news x"]);
-    let of_events = ["PSUBSCRIBE *", "SUBSCRIBE +switch-master"].map(subscriber);
+    let of_events = ["PSUBSCRIBE *", "PSUBSCRIBE +s*", "SUBSCRIBE +switch-master"].map(subscriber);
     primary.switch_over();
     backup.wait_for(Role::Primary);
     for mut client in of_data {

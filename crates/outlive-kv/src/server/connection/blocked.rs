@@ -4,12 +4,13 @@
 //! shows only behind the commands that the client has pipelined.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use outlive_pair::Request;
 
 use super::{Next, Reader};
-use crate::commands::blocking::{Blocking, NOT_READY, WAIT};
+use crate::commands::blocking::{Blocking, Family, NOT_READY, WAIT};
 use crate::reply::Reply;
 use crate::request::encode;
 use crate::server::backpressure::MAX_AHEAD_BYTES;
@@ -18,6 +19,17 @@ use crate::server::replies::{Doubt, Owed, Unanswered};
 impl Reader {
     /// Returns the command's reply once it is known, and whether the connection continues.
     pub(super) async fn block(&mut self, command: Box<Blocking>, buffer: &mut BytesMut) -> (Owed, bool) {
+        let is_stream = command.family == Family::Stream;
+        let ended = self.wait(command, buffer).await;
+        // The service counts the plain command that serves a client. A stream's has the same name.
+        let is_served = matches!(&ended.0, Owed::Now(reply) if matches!(reply[..], [b'*', b'1'..=b'9', ..]));
+        if let Some(name) = self.peer.command.filter(|_| !(is_stream && is_served)) {
+            self.shared.stats.add_calls(name, 1, Duration::ZERO);
+        }
+        ended
+    }
+
+    async fn wait(&mut self, command: Box<Blocking>, buffer: &mut BytesMut) -> (Owed, bool) {
         if self.is_leaving {
             return (Owed::Refused(1), false);
         }

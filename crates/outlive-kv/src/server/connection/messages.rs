@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::Reader;
 use crate::channels::Mail;
-use crate::server::replies::{Owed, WRITE_BYTES};
+use crate::server::replies::{Due, Owed, WRITE_BYTES};
 use crate::server::resp3::Shape;
 
 impl Reader {
@@ -44,15 +44,11 @@ impl Reader {
                 drop(rooms);
                 Ok(bytes.into())
             };
-            let mut messages = Owed::Later(0, Box::pin(taken));
-            if self.peer.resp3 {
-                messages = messages.in_resp3(Shape::Push);
-            }
-            for owed in [messages]
-                .into_iter()
-                .chain(is_dismissed.then_some(Owed::Refused(0)))
-            {
-                self.owe.send(owed).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+            let mut messages = Due::from(Owed::Later(0, Box::pin(taken)));
+            messages.shape = self.peer.resp3.then_some(Shape::Push);
+            self.push(messages).await?;
+            if is_dismissed {
+                self.push(Owed::Refused(0).into()).await?;
             }
             self.is_leaving |= is_dismissed;
         }
