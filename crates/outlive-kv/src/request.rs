@@ -184,10 +184,17 @@ pub fn encode<T: AsRef<[u8]>>(words: &[T]) -> Bytes {
 pub(crate) fn prefixed<T: AsRef<[u8]>>(head: &[T], count: usize, encoded: &[u8]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", head.len() + count).into_bytes();
     let head = head.iter().map(T::as_ref);
-    out.reserve(encoded.len() + head.clone().map(|word| word.len() + ITEM_BYTES).sum::<usize>());
+    out.reserve(encoded.len() + encoded_bytes(head.clone()) + ITEM_BYTES);
     head.for_each(|word| write_bulk(&mut out, word.len(), [word]));
     out.extend_from_slice(encoded);
     out
+}
+
+/// The bytes that these words take in a request.
+pub(crate) fn encoded_bytes<'a>(words: impl Iterator<Item = &'a [u8]>) -> usize {
+    words
+        .map(|word| word.len() + word.len().max(1).ilog10() as usize + "$0\r\n\r\n".len())
+        .sum()
 }
 
 /// The number after the type byte at `at`, and the end of its line; `None` if the line is

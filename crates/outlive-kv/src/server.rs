@@ -54,7 +54,6 @@ use clients::Clients;
 use door::Door;
 pub(crate) use info::REDIS_VERSION;
 pub(crate) use local::is_local_command;
-use moves::Moves;
 use others::Others;
 pub use password::Password;
 use peer::Face;
@@ -248,7 +247,7 @@ impl Server {
             watches,
             local,
             events: Channels::default(),
-            moves: Moves::default(),
+            dismissals: watch::Sender::new(()),
             others,
             max_request_bytes,
             further_reads: Counter::default(),
@@ -266,10 +265,7 @@ impl Server {
                     .address(events::switch(&follower.pair, moved))
                     .deliver()
             };
-            follower
-                .moves
-                .follow(changes, &follower.advertise, announce)
-                .await;
+            moves::follow(&follower.dismissals, changes, &follower.advertise, announce).await;
         };
         let mut following = JoinSet::from_iter([following]);
         let mut open = |listener, address, face| {

@@ -31,11 +31,12 @@ const SUBCOMMANDS: Subcommands = &[
 
 pub(super) fn client(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
     let (name, args) = (subcommand::find("CLIENT", SUBCOMMANDS, args)?, &args[1..]);
+    let clients = &shared.clients;
     Ok(Answer::Now(match name {
         "id" => Reply::Int(peer.id.cast_signed()),
-        "getname" => shared.clients.name(peer.id).map_or(Reply::Nil, Reply::Bulk),
-        "setname" => shared.clients.set_name(peer.id, args[0]).map(|()| Reply::OK)?,
-        "setinfo" => set_info(shared, peer, args[0], args[1]).map(|()| Reply::OK)?,
+        "getname" => clients.name(peer.id).map_or(Reply::Nil, Reply::Bulk),
+        "setname" => clients.set_name(peer.id, args[0]).map(|()| Reply::OK)?,
+        "setinfo" => clients.set_info(peer.id, args[0], args[1]).map(|()| Reply::OK)?,
         "list" => list(shared, peer, args)?,
         "info" => list(shared, peer, &[b"id", peer.id.to_string().as_bytes()])?,
         // The sentinel's address admits every command without the password.
@@ -143,14 +144,4 @@ fn unblock(shared: &Shared, args: Args<'_>) -> Result<Reply, CommandError> {
     };
     let client = integer(args[0])?.cast_unsigned();
     Ok(Reply::flag(shared.local.waiters.release(client, reply)))
-}
-
-fn set_info(shared: &Shared, peer: &Peer, attribute: &[u8], value: &[u8]) -> Result<(), CommandError> {
-    match &attribute.to_ascii_lowercase()[..] {
-        b"lib-name" => shared.clients.set_library(peer.id, value),
-        b"lib-ver" => shared.clients.set_library_version(peer.id, value),
-        lower => Err(CommandError::UnknownClientAttribute(
-            String::from_utf8_lossy(lower).into_owned(),
-        )),
-    }
 }

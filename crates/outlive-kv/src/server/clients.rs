@@ -105,17 +105,15 @@ impl Clients {
         name.filter(|name| !name.is_empty())
     }
 
-    /// Sets the name of the client's library.
-    pub(super) fn set_library(&self, id: u64, name: &[u8]) -> Result<(), CommandError> {
-        let text = printable(name).ok_or_else(|| CommandError::ClientAttribute("lib-name".to_owned()))?;
-        self.change(id, |client| client.library = text);
-        Ok(())
-    }
-
-    /// Sets the version of the client's library.
-    pub(super) fn set_library_version(&self, id: u64, version: &[u8]) -> Result<(), CommandError> {
-        let text = printable(version).ok_or_else(|| CommandError::ClientAttribute("lib-ver".to_owned()))?;
-        self.change(id, |client| client.library_version = text);
+    /// Sets the name or the version of the client's library.
+    pub(super) fn set_info(&self, id: u64, attribute: &[u8], value: &[u8]) -> Result<(), CommandError> {
+        let attribute = String::from_utf8_lossy(attribute).to_ascii_lowercase();
+        match (&attribute[..], printable(value)) {
+            ("lib-name", Some(text)) => self.change(id, |client| client.library = text),
+            ("lib-ver", Some(text)) => self.change(id, |client| client.library_version = text),
+            ("lib-name" | "lib-ver", None) => return Err(CommandError::ClientAttribute(attribute)),
+            _ => return Err(CommandError::UnknownClientAttribute(attribute)),
+        }
         Ok(())
     }
 

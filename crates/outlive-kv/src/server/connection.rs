@@ -96,7 +96,7 @@ pub(super) async fn run(
         in_series: Arc::new(Semaphore::new(MAX_PIPELINE)),
         peer,
         stopped: stopped.clone(),
-        dismissals: shared.moves.dismissals(),
+        dismissals: shared.dismissals.subscribe(),
         is_leaving: false,
         presence,
         shared: shared.clone(),

@@ -32,11 +32,6 @@ const SECTIONS: &[&str] = &[
     "keyspace",
 ];
 
-const DATABASE_NAMES: [&str; DATABASES] = [
-    "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12", "db13",
-    "db14", "db15",
-];
-
 pub(super) fn info(_: &Shared, _: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
     Ok(Answer::Info(
         args.iter()
@@ -67,6 +62,7 @@ pub(super) async fn reply(shared: &Shared, face: Face, sections: &[String]) -> R
         match *section {
             "commandstats" => text.extend(usage::commands(&shared.stats)),
             "errorstats" => text.extend(usage::errors(&shared.stats)),
+            "keyspace" => text.extend(keyspace(shared).await),
             _ => text.extend(fields(shared, face, section).await.into_iter().map(line)),
         }
     }
@@ -156,8 +152,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         "stats" => usage::counters(shared),
         "replication" => replication(&shared.role()),
         "outlive" => own(shared),
-        "sentinel" => watched_pair(shared).await,
-        _ => keyspace(shared).await,
+        _ => watched_pair(shared).await,
     }
 }
 
@@ -206,20 +201,20 @@ fn replication(view: &RoleView) -> Vec<(&'static str, String)> {
 
 /// The keyspace section: a line for each database that has keys. It is empty if this member is not
 /// primary.
-async fn keyspace(shared: &Shared) -> Vec<(&'static str, String)> {
+async fn keyspace(shared: &Shared) -> Vec<String> {
     // All databases are asked together, so that they share one confirmation by the unit.
     let mut replies = Vec::new();
-    for (database, name) in DATABASE_NAMES.into_iter().enumerate() {
+    for database in 0..DATABASES {
         let mut words = address(database, None);
         words.push("outlive.counts".into());
         let request = Request::plain(request::encode(&words));
         match shared.member.send(request).await {
-            Ok(reply) => replies.push((name, reply)),
+            Ok(reply) => replies.push((database, reply)),
             Err(_) => return Vec::new(),
         }
     }
     let mut lines = Vec::new();
-    for (name, reply) in replies {
+    for (database, reply) in replies {
         if let Ok(reply) = reply.await
             && let Ok(Some((OwnedFrame::Array(counts), _))) = decode(&reply)
             && let [
@@ -228,7 +223,9 @@ async fn keyspace(shared: &Shared) -> Vec<(&'static str, String)> {
                 OwnedFrame::Integer(ttl_ms),
             ] = counts[..]
         {
-            lines.push((name, format!("keys={keys},expires={expires},avg_ttl={ttl_ms}")));
+            lines.push(format!(
+                "db{database}:keys={keys},expires={expires},avg_ttl={ttl_ms}\r\n"
+            ));
         }
     }
     lines

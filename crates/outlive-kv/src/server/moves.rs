@@ -25,62 +25,42 @@ pub(super) struct Move {
     pub(super) to: String,
 }
 
-/// What connections can wait for.
-pub(super) struct Moves {
-    /// Changes when clients have to look for the primary again.
-    dismissals: watch::Sender<()>,
-}
-
-impl Default for Moves {
-    fn default() -> Self {
-        Self {
-            dismissals: watch::Sender::new(()),
+/// Follows the member's role until it ends, and calls `announce` for each move. `dismissals` changes
+/// when clients have to look for the primary again.
+pub(super) async fn follow(
+    dismissals: &watch::Sender<()>,
+    mut changes: watch::Receiver<RoleView>,
+    advertise: &str,
+    announce: impl Fn(&Move),
+) {
+    let mut history = History::default();
+    let mut deadline = None;
+    loop {
+        let view = changes.borrow_and_update().clone();
+        let seen = history.see(&without_itself(view, advertise));
+        if seen.has_lost_role {
+            deadline = Some(Instant::now() + PATIENCE);
         }
-    }
-}
-
-impl Moves {
-    /// Changes when this member's clients have to look for the primary again.
-    pub(super) fn dismissals(&self) -> watch::Receiver<()> {
-        self.dismissals.subscribe()
-    }
-
-    /// Follows the member's role until it ends, and calls `announce` for each move.
-    pub(super) async fn follow(
-        &self,
-        mut changes: watch::Receiver<RoleView>,
-        advertise: &str,
-        announce: impl Fn(&Move),
-    ) {
-        let mut history = History::default();
-        let mut deadline = None;
-        loop {
-            let view = changes.borrow_and_update().clone();
-            let seen = history.see(&without_itself(view, advertise));
-            if seen.has_lost_role {
-                deadline = Some(Instant::now() + PATIENCE);
+        if let Some(to_another) = seen.moved {
+            announce(&to_another);
+        }
+        if history.is_primary {
+            deadline = None;
+        } else if seen.is_dismissal {
+            deadline = None;
+            dismissals.send_replace(());
+        }
+        let overdue = async {
+            match deadline {
+                Some(deadline) => sleep_until(deadline).await,
+                None => std::future::pending().await,
             }
-            if let Some(to_another) = seen.moved {
-                announce(&to_another);
-            }
-            if history.is_primary {
+        };
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = overdue => {
                 deadline = None;
-            } else if seen.is_dismissal {
-                deadline = None;
-                self.dismissals.send_replace(());
-            }
-            let overdue = async {
-                match deadline {
-                    Some(deadline) => sleep_until(deadline).await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                changed = changes.changed() => if changed.is_err() { return },
-                () = overdue => {
-                    deadline = None;
-                    self.dismissals.send_replace(());
-                }
+                dismissals.send_replace(());
             }
         }
     }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use outlive_pair::{Member, RoleView};
+use tokio::sync::watch;
 
 use super::clients::Clients;
-use super::moves::{Moves, PATIENCE};
+use super::moves::PATIENCE;
 use super::others::Others;
 use super::password::Password;
 use super::pulse::Pulse;
@@ -31,7 +32,8 @@ pub(super) struct Shared {
     pub(super) local: Local,
     /// The subscriptions to the sentinel's events. Those to data are in `local`.
     pub(super) events: Channels,
-    pub(super) moves: Moves,
+    /// Changes when clients have to look for the primary again.
+    pub(super) dismissals: watch::Sender<()>,
     pub(super) others: Others,
     pub(super) pulse: Pulse,
     /// Longest request that the pair takes.

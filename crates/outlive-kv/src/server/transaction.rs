@@ -117,7 +117,7 @@ impl Transaction {
         watched.unconfirmed += 1;
         let is_new = |key: &&Bytes| !watched.keys.contains(&(database, Bytes::clone(key)));
         let new: Vec<Bytes> = keys.iter().filter(is_new).cloned().collect();
-        watched.bytes += size(&new) + new.len() * BYTES_PER_WATCH;
+        watched.bytes += request::encoded_bytes(new.iter().map(|key| &key[..])) + new.len() * BYTES_PER_WATCH;
         if watched.bytes > limit_bytes {
             return Err(CommandError::TransactionTooLarge { limit_bytes });
         }
@@ -162,10 +162,4 @@ impl Transaction {
     pub(super) fn unwatch(&mut self) {
         self.watched = None;
     }
-}
-
-/// Bytes that these words take in a request: each has `$`, its length and two line ends.
-fn size(words: &[Bytes]) -> usize {
-    let digits = |word: &Bytes| word.len().checked_ilog10().unwrap_or(0) as usize + 1;
-    words.iter().map(|word| word.len() + digits(word) + 5).sum()
 }

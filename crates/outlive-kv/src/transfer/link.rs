@@ -9,6 +9,7 @@ use redis::{Cmd, FromRedisValue, Parser, RedisError, Value, cmd};
 use super::endpoint::{ClientTls, Endpoint, Socket};
 use super::error::{Result, TransferError};
 use crate::client::words;
+use crate::request::encoded_bytes;
 
 /// The keys, or items of one key, that one request asks for.
 pub(super) const PAGE: usize = 256;
@@ -296,13 +297,6 @@ impl Link {
 
 pub(super) fn parse<T: FromRedisValue>(reply: Value) -> Result<T> {
     redis::from_redis_value(reply).map_err(|_| TransferError::Reply)
-}
-
-/// The bytes that these words take in a request.
-pub(super) fn encoded_bytes<'a>(words: impl Iterator<Item = &'a [u8]>) -> usize {
-    words
-        .map(|word| word.len() + word.len().max(1).ilog10() as usize + "$0\r\n\r\n".len())
-        .sum()
 }
 
 fn lost(server: &str, error: &RedisError) -> TransferError {

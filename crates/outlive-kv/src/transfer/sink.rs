@@ -6,8 +6,9 @@ use ring::digest::{Context, SHA256};
 
 use super::error::Result;
 use super::keys::Key;
-use super::link::{Link, encoded_bytes};
+use super::link::Link;
 use crate::client::words;
+use crate::request::encoded_bytes;
 
 /// Strings and collections are written in requests of about this size.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
