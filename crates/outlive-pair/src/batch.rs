@@ -201,6 +201,11 @@ pub fn is_new(set: &[u8]) -> bool {
     matches!(set, [VERSION_WITH_NEW_REQUESTS..=NEWEST_VERSION, ..])
 }
 
+/// The lowest format level at which a primary writes this set.
+pub(crate) fn format_level(set: &[u8]) -> u32 {
+    1 + u32::from(set.first() > Some(&VERSION_WITH_NEW_REQUESTS))
+}
+
 /// Decodes a set.
 ///
 /// # Errors

@@ -40,6 +40,7 @@ pub struct Replica<S> {
     lacks_fingerprint: bool,
     /// Size of the service's snapshot at the last restore or fingerprint.
     service_bytes: usize,
+    proven_level: u32,
 }
 
 /// Result of carrying out one request.
@@ -80,6 +81,7 @@ impl<S: Service> Replica<S> {
             is_spoilt: false,
             lacks_fingerprint: false,
             service_bytes: 0,
+            proven_level: 1,
         }
     }
 
@@ -282,6 +284,11 @@ impl<S: Service> Replica<S> {
             .compare_state(journalled, self.service.has_stable_snapshots(), own, judge);
     }
 
+    /// The format level that the applied sets prove. Their primary may have heard of it first.
+    pub(crate) fn proven_level(&self) -> u32 {
+        self.proven_level
+    }
+
     pub(crate) fn has_spare(&self) -> bool {
         self.has_spare
     }
@@ -324,6 +331,7 @@ impl<S: Service> Replica<S> {
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn apply_set(&mut self, set: &[u8]) -> Result<(), ReplicaError> {
         let record = batch::decode(set)?;
+        self.proven_level = self.proven_level.max(batch::format_level(set));
         match &record {
             Record::Requests { at_ms, entries } if entries.is_empty() && *at_ms < self.at_ms => {
                 if Fingerprint::in_set(set).is_none() {
@@ -528,7 +536,9 @@ impl<S: Service> Replica<S> {
             return Ok(());
         }
         let (body, at) = (entry.body(), self.moment());
-        let reply = if self.service.is_read_only(body) {
+        // A request without a number was journalled as a write, which only other code may dispute.
+        let is_write = matches!(entry, Entry::Plain(_)) && self.replay.is_alike();
+        let reply = if !is_write && self.service.is_read_only(body) {
             self.service.query(body, at)
         } else {
             self.is_spoilt = true;

@@ -35,7 +35,8 @@ pub trait Service: Send + 'static {
     /// Where [`Turn::may_wait`] allows it, it may change nothing and return `None`. It is then
     /// called again when the journal has more room, and later requests wait behind it.
     ///
-    /// The default calls [`query`](Self::query), or [`apply`](Self::apply) and journals the request.
+    /// The default answers a read with [`query`](Self::query). It passes any other request to
+    /// [`apply`](Self::apply), and journals it.
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
         Some(match self.is_read_only(request) {
             true => Led::new(self.query(request, turn.at), Journalled::Read),

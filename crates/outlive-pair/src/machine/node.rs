@@ -6,7 +6,7 @@ use crate::basis::Dropped;
 use crate::batch::{self, Record};
 use crate::frozen::FrozenReplica;
 use crate::guard::guard;
-use crate::lead::Action;
+use crate::lead::{Action, NEWEST_LEVEL};
 use crate::output::{Answer, CallId};
 use crate::replica::Replica;
 use crate::tenure::MAX_BEGINNINGS;
@@ -77,6 +77,8 @@ pub struct Node<S> {
     limits: Limits,
     /// See [`PairConfig::long_request_bytes`].
     long_request_bytes: usize,
+    /// The site's format level, as the driver has last heard it.
+    pub(crate) format_level: u32,
     replica: Replica<S>,
     pair_clock: PairClock,
     /// The last read found nothing new. So the next set that it reads was journalled just now.
@@ -156,6 +158,7 @@ impl<S: Service> Node<S> {
             actions: BTreeMap::new(),
             room: Room::default(),
             long_request_bytes: 0,
+            format_level: NEWEST_LEVEL,
             saves_for_entry: false,
             saving: Saving::Idle,
             frozen: None,
@@ -267,6 +270,9 @@ impl<S: Service> Node<S> {
 
     /// Runs what has waited for these answers. The driver calls it just before they leave.
     pub(crate) fn act_on(&mut self, answers: &[Answer]) {
+        if self.actions.is_empty() {
+            return;
+        }
         for answer in answers.iter().filter(|answer| answer.result.is_ok()) {
             for action in self.actions.remove(&answer.call).into_iter().flatten() {
                 // The panic hook has reported a failure, and the request is committed all the same.

@@ -19,7 +19,7 @@ const TIME_GRAIN_MS: u64 = 10;
 /// The same limit while the pair is full, when the space that such sets take is not freed.
 pub(super) const FULL_TIME_GRAIN_MS: u64 = 1000;
 
-/// The room for entries that are longer than their requests.
+/// What the entries of a batch may use.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
     /// What the journal can take beyond the requests of the batch.
@@ -29,6 +29,7 @@ pub(super) struct Budget {
     /// The batch ends once its entries have grown by this much.
     pub(super) batch_bytes: usize,
     pub(super) is_full: bool,
+    pub(super) format_level: u32,
     /// A snapshot is under way or can begin.
     pub(super) can_make_room: bool,
 }
@@ -95,6 +96,7 @@ pub(super) fn serve<S: Service>(
             .min(own_bytes + budget.spare_bytes.saturating_sub(grown_bytes));
         let turn = Turn {
             is_full: budget.is_full,
+            format_level: budget.format_level,
             room_bytes,
             may_wait: budget.can_make_room && room_bytes < budget.entry_bytes,
             ..Turn::new(replica.moment())

@@ -21,6 +21,7 @@ use crate::{CallError, PairConfig, Role, Service};
 
 use super::belonging::Belonging;
 use super::flights::Flights;
+use super::format_level::FormatLevel;
 use super::growth::Grower;
 use super::region::{fed, is_fatal, journal};
 use super::set_aside::SetAside;
@@ -53,6 +54,7 @@ pub(super) struct Core<S> {
     /// Increased whenever a link is dropped, so that late events of the old link are ignored.
     pub(super) epoch: u64,
     pub(super) growth: Grower,
+    pub(super) format_level: FormatLevel,
     /// Largest snapshot of the region, as this member last read it as a backup.
     backup_max_snapshot: u64,
     started: Instant,
@@ -118,6 +120,7 @@ impl<S: Service> Core<S> {
                 .accepting(config.accept_replay)
                 .with_long_requests(config.long_request_bytes),
             growth: Grower::new(&session, &config, &shared),
+            format_level: FormatLevel::default(),
             backup_max_snapshot: 0,
             shared,
             session,
@@ -363,6 +366,7 @@ impl<S: Service> Core<S> {
 
     /// Numbers the gathered calls and turns them into an event for the node.
     pub(super) fn enter_gathered(&mut self) -> Event {
+        self.node.format_level = self.format_level.get();
         let queue = std::mem::take(&mut self.gathered);
         let (asks, replies): (Vec<_>, Vec<_>) =
             queue.into_iter().map(|queued| (queued.ask, queued.reply)).unzip();

@@ -11,6 +11,7 @@ mod core;
 mod effects;
 mod exit;
 mod flights;
+mod format_level;
 mod growth;
 mod lull;
 mod opening;

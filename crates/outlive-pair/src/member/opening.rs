@@ -156,11 +156,14 @@ impl<S: Service> Core<S> {
     }
 
     fn open_known(&mut self) -> Result<Event, Event> {
-        let mut found = match self.session.describe(&self.config.pair) {
-            Ok(found) => found,
-            Err(Error::NoSuchRegion { .. }) => return Err(self.nothing_found()),
+        let found = match self.session.describe(&self.config.pair) {
+            Ok(found) => Some(found),
+            Err(Error::NoSuchRegion { .. }) => None,
             Err(error) => return Err(region::open_failed(&error)),
         };
+        // Every member passes here before its first role, and has just needed the manager anyway.
+        self.format_level.learn(&self.session)?;
+        let mut found = found.ok_or_else(|| self.nothing_found())?;
         let orders = self.orders();
         // A manager learns of a takeover that it has missed only when the region is opened. If that
         // fails, the next attempt tries it again.

@@ -1,6 +1,7 @@
 //! Upgrades: builds in the status, the format gate, and media of other releases.
 
 mod joining;
+mod kv;
 mod newer_formats;
 mod previous_release;
 mod released_media;

@@ -114,6 +114,30 @@ fn a_snapshot_that_brings_the_previous_release_back_loses_nothing() {
     }
 }
 
+#[test]
+fn the_previous_release_follows_and_reopens_a_pair_whose_clients_try_new_commands() {
+    let Some(old) = &previous_release().map(|it| it.join("outlive")) else {
+        return;
+    };
+    let host = Host::new(1);
+    let (world, _server) = (&host.world, serve(&host, old.as_ref(), &["--site", &host.name]));
+    let (primary, mut client) = kv::member(world, env!("CARGO_BIN_EXE_outlive"), "primary");
+    let (backup, mut old_client) = kv::member(world, old, "backup");
+    kv::assert_refuses_new_commands(&mut client);
+    // The previous release does not accept so long a request from its own clients.
+    let long = "x".repeat(3 << 19);
+    cmd("SET").arg("long").arg(&long).exec(&mut client).unwrap();
+    let assert_whole = |client: &mut redis::Connection| {
+        let found = cmd("MGET").arg(&["n", "long"]).query(client);
+        assert!(found == Ok((1, long.clone())));
+    };
+    drop(primary);
+    backup.await_role("primary");
+    assert_whole(&mut old_client);
+    drop(backup);
+    assert_whole(&mut kv::member(world, old, "primary").1);
+}
+
 /// Three hosts, a pair, and a client that adds one number after another to a set.
 struct Site<'a> {
     hosts: &'a [Host; 3],

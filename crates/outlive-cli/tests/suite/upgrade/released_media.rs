@@ -15,7 +15,7 @@ use redis::cmd;
 
 use super::*;
 
-fn unpacked(archive: &str) -> World {
+pub(super) fn unpacked(archive: &str) -> World {
     let world = World::existing();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")

@@ -141,6 +141,7 @@ impl<S: Service> Node<S> {
             entry_bytes: self.room.longest_entry(),
             batch_bytes: self.limits.batch_bytes,
             is_full,
+            format_level: self.format_level.max(self.replica.proven_level()),
             can_make_room: !is_full && (self.saving == Saving::UnderWay || self.may_save(now)),
         };
         let blank = self

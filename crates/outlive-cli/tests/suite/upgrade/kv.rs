@@ -1,0 +1,51 @@
+//! The commands of `kv` that the previous release lacks wait for the end of the upgrade.
+
+use std::ffi::OsStr;
+use std::process::Command;
+
+use redis::{Connection, RedisResult, cmd};
+
+use super::released_media::unpacked;
+use super::*;
+
+#[test]
+fn new_commands_work_once_the_upgrade_is_finished() {
+    let world = unpacked("0b392c33-layers.tar.xz");
+    let _server = world.serve();
+    let (_member, mut client) = member(&world, env!("CARGO_BIN_EXE_outlive"), "primary");
+    assert_refuses_new_commands(&mut client);
+    world.ok(&FINISH);
+    eventually(|| ask(&mut client, "XADD s * a 1").is_ok());
+}
+
+/// Has the member refuse each kind of new request, and then add 1 to the key `n`.
+pub(super) fn assert_refuses_new_commands(client: &mut Connection) {
+    ask(client, "OUTLIVE SESSION").unwrap();
+    for line in [
+        "XADD s * a 1",
+        "LMPOP 1 list LEFT",
+        "BRPOP list 1",
+        "EVAL redis.call('XADD','s','*','a','1') 0",
+        "OUTLIVE REQ 1 XADD s * a 1",
+        "OUTLIVE REQ 2 XLEN s",
+        "OUTLIVE REQ 3 EVAL return 0",
+        "OUTLIVE REQ 4 OUTLIVE.EXEC 0 2 INCR n 2 XLEN s",
+    ] {
+        let refusal = ask(client, line).expect_err(line).to_string();
+        assert!(refusal.contains("outlive upgrade finish"), "{line}: {refusal}");
+    }
+    ask(client, "OUTLIVE REQ 5 INCR n").unwrap();
+}
+
+pub(super) fn member(world: &World, program: impl AsRef<OsStr>, role: &str) -> (Process, Connection) {
+    let line = "--json kv --pair shelf --size 32MiB --suspect-after 5s --listen 127.0.0.1:0";
+    let process = Process::start(world.on(Command::new(program), &Vec::from_iter(line.split(' '))));
+    let client = redis::Client::open(format!("redis://{}", process.member_address())).unwrap();
+    process.await_role(role);
+    (process, client.get_connection().unwrap())
+}
+
+fn ask(client: &mut Connection, line: &str) -> RedisResult<()> {
+    let words = Vec::from_iter(line.split(' '));
+    cmd(words[0]).arg(&words[1..]).exec(client)
+}
