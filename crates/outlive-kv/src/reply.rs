@@ -95,11 +95,6 @@ impl Reply {
     }
 
     /// Encodes the reply.
-    pub(crate) fn encode(self) -> Bytes {
-        self.to_vec().into()
-    }
-
-    /// As [`encode`](Self::encode), in the form that the pair takes.
     pub(crate) fn to_vec(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.write(&mut out);
@@ -193,11 +188,11 @@ mod tests {
             Reply::Array(vec![]),
         ]);
         assert_eq!(
-            &nested.encode()[..],
+            &nested.to_vec()[..],
             b"*5\r\n:-9223372036854775808\r\n$2\r\nab\r\n$-1\r\n*-1\r\n*0\r\n"
         );
-        assert_eq!(&Reply::NilArray.encode()[..], b"*-1\r\n");
-        assert_eq!(&Reply::OK.encode()[..], b"+OK\r\n");
-        assert_eq!(&Reply::Error("ERR a\r\nb".into()).encode()[..], b"-ERR a  b\r\n");
+        assert_eq!(&Reply::NilArray.to_vec()[..], b"*-1\r\n");
+        assert_eq!(&Reply::OK.to_vec()[..], b"+OK\r\n");
+        assert_eq!(&Reply::Error("ERR a\r\nb".into()).to_vec()[..], b"-ERR a  b\r\n");
     }
 }

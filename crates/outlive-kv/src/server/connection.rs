@@ -218,7 +218,7 @@ impl Reader {
 
     /// Answers bytes that are no command.
     async fn refuse(&mut self, why: String) -> io::Result<()> {
-        let mut due = Due::from(Owed::Now(Reply::Error(why).encode()));
+        let mut due = Due::from(Owed::Now(Reply::Error(why).to_vec()));
         due.is_muted = self.peer.take_muted();
         self.push(due).await
     }
@@ -302,13 +302,13 @@ impl Reader {
     }
 
     async fn owe_for(&mut self, answer: Answer, buffer: &mut BytesMut) -> (Owed, bool) {
-        let now = |reply: Reply| Owed::Now(reply.encode());
+        let now = |reply: Reply| Owed::Now(reply.to_vec());
         let owed = match answer {
             Answer::Now(reply) => now(reply),
             Answer::Close(reply) => return (now(reply), false),
             // Boxed, because its future would make that of every command larger.
             Answer::Block(command) => return Box::pin(self.block(command, buffer)).await,
-            Answer::Messages(messages) => Owed::Now(replies::joined(messages)),
+            Answer::Messages(messages) => Owed::Now(messages.iter().flat_map(Reply::to_vec).collect()),
             Answer::Dismiss => Owed::Refused(1),
             Answer::Send(request, doubt) => self.send(request, 1, doubt, ()).await,
             Answer::Series(request, reads) => {
@@ -397,14 +397,14 @@ impl Reader {
         let transaction = &mut self.peer.transaction;
         let request = match transaction.watch(&shared.watches, database, &keys, shared.max_request_bytes) {
             Ok(request) => request,
-            Err(error) => return Owed::Now(Reply::from(error).encode()),
+            Err(error) => return Owed::Now(Reply::from(error).to_vec()),
         };
         match shared.member.call(Request::plain(request)).await {
             Ok(_) => transaction.confirm(database, keys),
             Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused(1),
-            Err(error) => return Owed::Now(failure::reply(error).encode()),
+            Err(error) => return Owed::Now(failure::reply(error).to_vec()),
         }
-        Owed::Now(Reply::OK.encode())
+        Owed::Now(Reply::OK.to_vec())
     }
 
     /// Passes a request with so many commands to the pair, and keeps `held` until it is answered.

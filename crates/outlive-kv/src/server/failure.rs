@@ -12,17 +12,14 @@
 //! - `OUTCOMEUNKNOWN`, `UNKNOWNSESSION`, `OUTOFORDER`, `REPLYFORGOTTEN`, `TOOLARGE`, `STOPPED`:
 //!   specific to this server. No client library repeats a request by itself because of them.
 
-use bytes::Bytes;
 use outlive_pair::CallError;
 
 use crate::error::SMALLER;
 use crate::reply::Reply;
 
 /// A reply of the pair, or its error in Redis's form, once for each of the request's commands.
-pub(super) fn bytes(outcome: Result<Vec<u8>, CallError>, commands: usize) -> Bytes {
-    outcome
-        .unwrap_or_else(|error| reply(error).to_vec().repeat(commands))
-        .into()
+pub(super) fn bytes(outcome: Result<Vec<u8>, CallError>, commands: usize) -> Vec<u8> {
+    outcome.unwrap_or_else(|error| reply(error).to_vec().repeat(commands))
 }
 
 pub(super) fn reply(error: CallError) -> Reply {

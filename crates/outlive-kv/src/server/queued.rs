@@ -25,7 +25,7 @@ impl QueuedRun {
         }
         let count = self.0.insert(last.unwrap_or_default());
         let count = (count.fetch_add(1, Relaxed) == 0).then(|| count.clone())?;
-        let replies = async move { Ok(QUEUED.repeat(count.swap(0, Relaxed)).into()) };
+        let replies = async move { Ok(QUEUED.repeat(count.swap(0, Relaxed))) };
         Some(Owed::Later(0, Box::pin(replies)).into())
     }
 }

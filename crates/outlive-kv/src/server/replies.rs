@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::{io, mem};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use outlive_pair::CallError;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -14,7 +14,6 @@ use tokio::sync::mpsc;
 use super::resp3::Shape;
 use super::tls::Output;
 use super::{Shared, failure};
-use crate::reply::Reply;
 use crate::stats::Stats;
 
 /// Replies are sent once this many bytes are buffered, or earlier if the next reply is not ready.
@@ -33,11 +32,11 @@ pub(super) struct Due {
 
 /// A reply that the client is still to receive.
 pub(super) enum Owed {
-    Now(Bytes),
+    Now(Vec<u8>),
     /// The replies to so many commands.
     Later(
         usize,
-        Pin<Box<dyn Future<Output = Result<Bytes, Unanswered>> + Send>>,
+        Pin<Box<dyn Future<Output = Result<Vec<u8>, Unanswered>> + Send>>,
     ),
     /// This member is no longer primary and has not carried out so many commands. The connection
     /// ends without a reply, because many clients then send them again to the new primary.
@@ -84,18 +83,12 @@ impl From<Owed> for Due {
     }
 }
 
-/// Several replies, one after the other.
-pub(super) fn joined(replies: Vec<Reply>) -> Bytes {
-    let encoded: Vec<Bytes> = replies.into_iter().map(Reply::encode).collect();
-    encoded.concat().into()
-}
-
 /// Sends the replies in order until the queue is closed, a command is refused, or the client's
 /// connection fails.
 pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Due>, shared: Arc<Shared>) {
     let refusal = || {
         let primary = shared.role().primary;
-        failure::reply(CallError::NotPrimary { primary }).encode()
+        failure::reply(CallError::NotPrimary { primary }).to_vec()
     };
     if let Ok(true) = send_all(&mut output, owed, &shared.stats, refusal).await {
         // The client will ask which member is primary now.
@@ -114,7 +107,7 @@ async fn send_all(
     output: &mut (impl AsyncWrite + Unpin),
     mut owed: mpsc::Receiver<Due>,
     stats: &Stats,
-    refusal: impl Fn() -> Bytes,
+    refusal: impl Fn() -> Vec<u8>,
 ) -> io::Result<bool> {
     let mut gathered = BytesMut::new();
     let (mut is_ending, mut unanswered) = (false, 0);
@@ -142,7 +135,7 @@ async fn send_all(
                 stats.add_errors(next.command, &reply);
             }
             let reply = match next.shape {
-                _ if next.is_muted => Bytes::new(),
+                _ if next.is_muted => Vec::new(),
                 Some(shape) => shape.apply(reply),
                 None => reply,
             };
@@ -200,7 +193,7 @@ mod tests {
             assert!(owe.try_send(one.into()).is_ok());
         }
         let mut output = Vec::new();
-        let refusal = || Bytes::from_static(b"refused ");
+        let refusal = || Vec::from(b"refused ");
         // It ends although the sender is alive: the connection reads no further commands.
         assert!(
             send_all(&mut output, owed, &Stats::default(), refusal)
@@ -213,7 +206,7 @@ mod tests {
     #[tokio::test]
     async fn each_read_of_a_refused_series_gets_a_refusal_before_a_later_reply() {
         let series = Owed::Later(2, Box::pin(async { Err(Unanswered::Refused) }));
-        let all = vec![series, Owed::Refused(3), Owed::Now(Bytes::from_static(b"OK"))];
+        let all = vec![series, Owed::Refused(3), Owed::Now(Vec::from(b"OK"))];
         assert_eq!(sent(all).await, "refused ".repeat(5) + "OK");
     }
 
@@ -231,13 +224,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_unknown_outcome_is_told_even_after_a_refused_command() {
-        let now = |text: &'static str| Owed::Now(Bytes::from_static(text.as_bytes()));
+        let now = |text: &'static str| Owed::Now(Vec::from(text.as_bytes()));
         let later = |reply: Option<&'static str>| {
             Owed::Later(
                 1,
                 Box::pin(async move {
                     tokio::task::yield_now().await;
-                    reply.map(Bytes::from).ok_or(Unanswered::Refused)
+                    reply.map(Vec::from).ok_or(Unanswered::Refused)
                 }),
             )
         };

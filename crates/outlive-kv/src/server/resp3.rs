@@ -4,14 +4,14 @@
 //! replies just before sending. The command determines the RESP3 types. Those that a script has
 //! returned already pass unchanged.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::BufMut;
 
 pub(super) use crate::reply::Shape;
 
 impl Shape {
     /// Converts RESP2 replies to RESP3. Bytes that are not valid replies are returned unchanged.
-    pub(super) fn apply(&self, resp2: Bytes) -> Bytes {
-        let mut out = BytesMut::with_capacity(resp2.len() + 16);
+    pub(super) fn apply(&self, resp2: Vec<u8>) -> Vec<u8> {
+        let mut out = Vec::with_capacity(resp2.len() + 16);
         let mut rest = &resp2[..];
         while !rest.is_empty() {
             match self.convert(rest, &mut out) {
@@ -19,11 +19,11 @@ impl Shape {
                 None => return resp2,
             }
         }
-        out.freeze()
+        out
     }
 
     /// Converts one value and returns the remaining input.
-    fn convert<'a>(&self, input: &'a [u8], out: &mut BytesMut) -> Option<&'a [u8]> {
+    fn convert<'a>(&self, input: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
         let end = input.windows(2).position(|pair| pair == b"\r\n")?;
         let (line, rest) = (input.get(1..end)?, &input[end + 2..]);
         let length = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
@@ -53,7 +53,7 @@ impl Shape {
         Some(rest)
     }
 
-    fn convert_items<'a>(&self, count: usize, mut rest: &'a [u8], out: &mut BytesMut) -> Option<&'a [u8]> {
+    fn convert_items<'a>(&self, count: usize, mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
         let (sign, shown) = match self {
             Self::Map(_) => ('%', count / 2),
             Self::PairsAsMap => ('%', count),
@@ -82,10 +82,8 @@ mod tests {
 
     fn seen(command: &str, resp2: &'static str) -> String {
         let words: Vec<_> = command.split(' ').map(str::as_bytes).collect();
-        let converted = Shape::of(&words).apply(Bytes::from_static(resp2.as_bytes()));
-        String::from_utf8(converted.to_vec())
-            .expect("text")
-            .replace("\r\n", " ")
+        let converted = Shape::of(&words).apply(resp2.into());
+        String::from_utf8(converted).expect("text").replace("\r\n", " ")
     }
 
     #[test]
@@ -132,7 +130,7 @@ mod tests {
             let shape = Shape::of(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             let typed = shape.typed(reply.clone());
             let transaction = Shape::Each(vec![Shape::Plain, shape]);
-            let both = transaction.apply(Reply::Array(vec![typed, reply]).encode());
+            let both = transaction.apply(Reply::Array(vec![typed, reply]).to_vec());
             assert_eq!(
                 String::from_utf8_lossy(&both).replace("\r\n", " "),
                 format!("*2 {expected}{expected}")

@@ -6,7 +6,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use outlive_pair::Request;
 
 use super::{Next, Reader};
@@ -45,7 +45,7 @@ impl Reader {
         let mut outcome = pin!(async {
             // However short the timeout is, the client gets what is there.
             let reply = attempt.await?;
-            if reply != NOT_READY.encode() {
+            if reply != NOT_READY.to_vec() {
                 return Ok(reply);
             }
             let reply = match timeout {
@@ -59,7 +59,7 @@ impl Reader {
                     }
                 },
             };
-            reply.map(Reply::encode).map_err(|_| Unanswered::Unknown)
+            reply.map(|reply| reply.to_vec()).map_err(|_| Unanswered::Unknown)
         });
         let last = loop {
             if self.is_leaving {
@@ -68,7 +68,7 @@ impl Reader {
             if buffer.len() > MAX_AHEAD_BYTES {
                 let why =
                     format!("TOOLARGE more than {MAX_AHEAD_BYTES} bytes wait behind a blocking command");
-                break Owed::Now(Reply::Error(why).encode());
+                break Owed::Now(Reply::Error(why).to_vec());
             }
             let next = tokio::select! {
                 biased;
@@ -88,7 +88,7 @@ impl Reader {
     }
 }
 
-fn finish(outcome: Result<Bytes, Unanswered>) -> (Owed, bool) {
+fn finish(outcome: Result<Vec<u8>, Unanswered>) -> (Owed, bool) {
     match outcome {
         Ok(reply) => (Owed::Now(reply), true),
         // No reply follows, so the client is never told that the command was refused.

@@ -42,7 +42,7 @@ impl Reader {
             // The messages count against the subscriber's bound until the writer takes them.
             let taken = async move {
                 drop(rooms);
-                Ok(bytes.into())
+                Ok(bytes)
             };
             let mut messages = Due::from(Owed::Later(0, Box::pin(taken)));
             messages.shape = self.peer.resp3.then_some(Shape::Push);
