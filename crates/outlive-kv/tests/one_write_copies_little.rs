@@ -123,6 +123,43 @@ fn a_long_series_of_gets_allocates_as_often_as_a_short_one() {
     assert_eq!(allocations(32), allocations(2));
 }
 
+/// The allocations of the last command and their bytes, after the other commands.
+fn cost(kv: &mut Kv, lines: &str) -> Option<(usize, usize)> {
+    let mut run = |line: &str| {
+        let words: Vec<_> = line.split(' ').collect();
+        let region = Region::new(ALLOCATOR);
+        ask(kv, &words);
+        (region.change().allocations, region.change().bytes_allocated)
+    };
+    // The test harness may allocate meanwhile.
+    (0..20).filter_map(|_| lines.split(';').map(&mut run).reduce(|_, last| last)).min()
+}
+
+#[test]
+fn a_command_rebuilds_a_pack_once() {
+    let _alone = ALONE.lock();
+    let mut kv = Kv::default();
+    for (one, several) in [
+        ("HSET k a 1", "HSET k a 1 b 2 a 3"),
+        ("SADD k a", "SADD k a b c"),
+        ("ZADD k 1 a", "ZADD k 1 a 2 b 3 c"),
+    ] {
+        let mut allocations = |line| cost(&mut kv, &format!("DEL k;{line}")).map(|(count, _)| count);
+        assert_eq!(allocations(one), allocations(several), "{several}");
+    }
+}
+
+#[test]
+fn finding_the_next_due_job_costs_the_same_in_a_longer_queue() {
+    let _alone = ALONE.lock();
+    let mut kv = Kv::default();
+    let [short, long] = [200, 5000].map(|len| {
+        (0..len).for_each(|n| ask(&mut kv, &["ZADD", "k", &n.to_string(), &n.to_string()]));
+        cost(&mut kv, "ZRANGEBYSCORE k -inf inf LIMIT 0 1")
+    });
+    assert_eq!(short, long);
+}
+
 #[test]
 fn small_entries_of_a_stream_take_at_most_half_as_much_again_as_in_redis() {
     let _alone = ALONE.lock();

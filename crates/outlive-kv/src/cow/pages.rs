@@ -152,6 +152,14 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_comparison_reads_no_shared_block() {
+        // These would be unequal if they were read.
+        let mut pages = Pages::default();
+        (0..PAGE).for_each(|_| pages.push(f64::NAN));
+        assert!(pages == pages.clone());
+    }
+
     thread_local!(static COPIED: Cell<usize> = const { Cell::new(0) });
 
     struct Item;

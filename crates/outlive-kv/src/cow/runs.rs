@@ -323,6 +323,20 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_queue_leaves_no_tiny_runs() {
+        let mut runs = Runs::default();
+        // Jobs in the order of their times, before a full run of later ones.
+        for time in (10_000..10_000 + RUN).chain(0..10_000) {
+            runs.insert(runs.find(|there| *there < time), time);
+        }
+        assert!(runs.runs.len() < 100, "{}", runs.runs.len());
+        for time in (0..10_000).filter(|time| time % 100 > 0) {
+            runs.remove(runs.find(|there| *there < time));
+        }
+        assert!(runs.runs.len() < 8, "{}", runs.runs.len());
+    }
+
     proptest! {
         #[test]
         fn it_does_what_a_vector_does_and_its_clones_stay(
