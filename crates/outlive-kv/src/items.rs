@@ -1,4 +1,6 @@
 //! Serializes collections item by item, so that no second copy of the whole is made.
+//!
+//! In postcard, a map is a sequence of pairs, and `()` takes no bytes.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -39,6 +39,9 @@ pub(crate) fn count(text: &[u8]) -> Result<usize, CommandError> {
 pub(crate) fn float(text: &[u8]) -> Result<f64, CommandError> {
     let text = std::str::from_utf8(text).map_err(|_| CommandError::NotAFloat)?;
     let value: f64 = text.parse().map_err(|_| CommandError::NotAFloat)?;
+    if value.is_normal() {
+        return Ok(value);
+    }
     let written_infinite = text.contains(['n', 'N']);
     let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
     let underflowed = value == 0.0 && mantissa.contains(|c: char| ('1'..='9').contains(&c));
@@ -54,14 +57,17 @@ pub(crate) fn float_text(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "inf" } else { "-inf" }.into();
     }
+    // Clients read whole scores, such as times, as integers.
+    if value.fract() == 0.0 && value.abs() < 1e17 {
+        return value.to_string();
+    }
     let scientific = format!("{value:e}");
     let (mantissa, exponent) = scientific.split_once('e').expect("{:e} writes an exponent");
     let exponent: i32 = exponent.parse().expect("{:e} writes an integer exponent");
     let digits = i32::try_from(mantissa.bytes().filter(u8::is_ascii_digit).count()).unwrap_or(i32::MAX);
     let scale = exponent - digits + 1;
     let plain = if scale >= 0 {
-        // Clients read whole scores, such as times, as integers.
-        exponent < 17 || exponent < digits + 7
+        exponent < digits + 7
     } else {
         scale > -7 || exponent.abs() < 4
     };

@@ -55,7 +55,8 @@ impl Local {
 
     /// The keys that a write may change, and for which a client waits.
     fn awaited_among(&self, call: &Call<'_>) -> Vec<Name> {
-        if self.waiters.is_idle() {
+        // A consumer's write gives no other client anything to read.
+        if self.waiters.is_idle() || matches!(call.command.manner, Manner::Consumes) {
             return Vec::new();
         }
         if call.keys().next().is_none() {

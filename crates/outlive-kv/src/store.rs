@@ -63,22 +63,19 @@ impl Store {
     /// Advances the store's time, which never goes back, and removes a bounded number of expired
     /// keys.
     pub(crate) fn advance(&mut self, now_ms: u64) {
-        self.reap(now_ms, REAP_PER_REQUEST);
-    }
-
-    /// Advances the store's time and removes all expired keys.
-    pub(crate) fn tidy(&mut self, now_ms: u64) {
-        self.reap(now_ms, usize::MAX);
-    }
-
-    fn reap(&mut self, now_ms: u64, limit: usize) {
         self.now_ms = self.now_ms.max(now_ms);
-        for _ in 0..limit {
+        for _ in 0..REAP_PER_REQUEST {
             match self.keys.deadlines().first() {
                 Some((deadline_ms, place)) if deadline_ms <= self.now_ms => self.expire(place),
                 _ => break,
             }
         }
+    }
+
+    /// Advances the store's time and removes all expired keys.
+    pub(crate) fn tidy(&mut self, now_ms: u64) {
+        self.now_ms = self.now_ms.max(now_ms);
+        self.expired += self.keys.remove_expired(self.now_ms);
     }
 
     /// The time of the request that is being applied, in Unix milliseconds.
@@ -88,7 +85,7 @@ impl Store {
 
     /// Whether the key uses memory, even if it has expired.
     pub(crate) fn holds(&self, key: &[u8]) -> bool {
-        self.keys.find(key).is_some()
+        self.keys.find(key).is_ok()
     }
 
     /// Whether no key uses memory.
@@ -132,12 +129,10 @@ impl Store {
     /// # Errors
     /// [`CommandError::WrongType`].
     pub(crate) fn change<T: Kind>(&mut self, key: &[u8]) -> Result<Option<&mut T>, CommandError> {
-        match self.find_live(key) {
-            Some(place) => T::of_mut(self.keys.value_mut(place))
-                .map(Some)
-                .ok_or(CommandError::WrongType),
-            None => Ok(None),
-        }
+        let value = self.find_live(key).ok().map(|place| self.keys.value_mut(place));
+        value
+            .map(|value| T::of_mut(value).ok_or(CommandError::WrongType))
+            .transpose()
     }
 
     /// The value for a change. If the key does not exist, an empty value is created, and the caller
@@ -147,15 +142,18 @@ impl Store {
     /// [`CommandError::WrongType`].
     pub(crate) fn change_or_make<T: Kind>(&mut self, key: &[u8]) -> Result<&mut T, CommandError> {
         let place = self.find_live(key);
-        let place = place.unwrap_or_else(|| self.keys.push(key, Entry::lasting(T::default())));
+        let place = place.unwrap_or_else(|hash| self.keys.push(key, hash, Entry::lasting(T::default())));
         T::of_mut(self.keys.value_mut(place)).ok_or(CommandError::WrongType)
     }
 
     /// Sets a key's value and deadline, whatever it held. An overwritten key keeps its place.
     pub(crate) fn put(&mut self, key: &[u8], entry: Entry) {
-        let Some(place) = self.keys.find(key) else {
-            self.keys.push(key, entry);
-            return;
+        let place = match self.keys.find(key) {
+            Ok(place) => place,
+            Err(hash) => {
+                self.keys.push(key, hash, entry);
+                return;
+            }
         };
         *self.keys.value_mut(place) = entry.value;
         let old_ms = self.keys.set_deadline(place, entry.deadline_ms);
@@ -164,24 +162,23 @@ impl Store {
 
     /// Removes a key. Returns its entry, unless it had expired.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let place = self.find_live(key)?;
+        let place = self.find_live(key).ok()?;
         self.keys.swap_remove(place)
     }
 
     /// Removes the key if its value is an empty container.
     pub(crate) fn remove_if_empty(&mut self, key: &[u8]) {
-        if self
-            .keys
-            .get(key)
-            .is_some_and(|entry| entry.value.is_empty_container())
+        if let Ok(place) = self.keys.find(key)
+            && let Some(entry) = self.keys.entry(place)
+            && entry.value.is_empty_container()
         {
-            self.remove(key);
+            self.keys.swap_remove(place);
         }
     }
 
     /// Sets or removes the deadline of an existing key. A deadline that has passed removes the key.
     pub(crate) fn set_deadline(&mut self, key: &[u8], deadline_ms: Option<u64>) {
-        let Some(place) = self.keys.find(key) else {
+        let Ok(place) = self.keys.find(key) else {
             return;
         };
         if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.now_ms) {
@@ -196,14 +193,14 @@ impl Store {
         self.keys = Keys::default();
     }
 
-    /// The place of a key. An expired key is removed instead.
-    fn find_live(&mut self, key: &[u8]) -> Option<usize> {
+    /// As [`Keys::find`], but an expired key is removed first.
+    fn find_live(&mut self, key: &[u8]) -> Result<usize, u32> {
         let place = self.keys.find(key)?;
-        if self.keys.entry(place)?.is_expired(self.now_ms) {
+        if matches!(self.keys.entry(place), Some(entry) if entry.is_expired(self.now_ms)) {
             self.expire(place);
-            return None;
+            return self.keys.find(key);
         }
-        Some(place)
+        Ok(place)
     }
 
     fn expire(&mut self, place: usize) {
@@ -229,9 +226,6 @@ impl Entry {
 impl<'de> Deserialize<'de> for Store {
     /// Reads the format of [`Frozen`]. The index of deadlines is rebuilt from the keys.
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct Written(u64, Filled);
-
         struct Filled(Store);
         impl<'de> Deserialize<'de> for Filled {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -241,7 +235,7 @@ impl<'de> Deserialize<'de> for Store {
             }
         }
 
-        let Written(now_ms, Filled(store)) = Written::deserialize(deserializer)?;
+        let (now_ms, Filled(store)) = Deserialize::deserialize(deserializer)?;
         Ok(Self { now_ms, ..store })
     }
 }
@@ -275,11 +269,12 @@ mod tests {
             let (mut store, mut model) = (Store::default(), indexmap::IndexMap::new());
             for (what, key, ttl_ms) in steps {
                 let now_ms = store.now_ms() + u64::from(key < 2);
-                store.advance(now_ms);
+                let tidies = key == 0;
+                if tidies { store.tidy(now_ms) } else { store.advance(now_ms) }
                 let due = model.iter().filter_map(|(key, ms): (&Vec<u8>, &Option<u64>)| {
                     Some((ms.filter(|ms| *ms <= now_ms)?, key.clone()))
                 });
-                for (_, key) in due.collect::<BTreeSet<_>>().iter().take(REAP_PER_REQUEST) {
+                for (_, key) in due.collect::<BTreeSet<_>>().iter().take(if tidies { usize::MAX } else { REAP_PER_REQUEST }) {
                     model.swap_remove(key);
                 }
                 let key = format!("{key:02}").into_bytes();

@@ -9,12 +9,11 @@
 
 use std::sync::Arc;
 
-use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use crate::cow::Text;
-use crate::cow::{Blob, Strings, Table};
-use crate::items::{collect_seq, each_entry};
+use crate::cow::{Blob, Item, Strings, Table};
+use crate::items::collect_seq;
 use crate::stream::Stream;
 use crate::zset::ZSet;
 
@@ -22,10 +21,10 @@ use crate::zset::ZSet;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct List(pub(crate) Strings);
 /// A hash.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Hash(pub(crate) Table<Blob>);
 /// A set.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Set(pub(crate) Table<()>);
 
 /// The value of a key.
@@ -126,47 +125,23 @@ impl Serialize for List {
     }
 }
 
-impl Serialize for Hash {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (field, value) in self.0.iter() {
-            map.serialize_entry(&field, &value)?;
-        }
-        map.end()
-    }
-}
-
-impl Serialize for Set {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        collect_seq(serializer, self.0.len(), self.0.iter().map(|(member, ())| member))
-    }
-}
-
 impl<'de> Deserialize<'de> for List {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut list = Self::default();
-        let elements = Vec::<&[u8]>::deserialize(deserializer)?;
-        elements.into_iter().for_each(|element| list.0.push_back(element));
-        Ok(list)
+        Ok(Self(Strings::from_iter(Vec::<&[u8]>::deserialize(deserializer)?)))
     }
 }
 
 impl<'de> Deserialize<'de> for Hash {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut hash = Self::default();
-        each_entry(deserializer, |field: &[u8], value: &[u8]| {
-            hash.0.insert(field, value.into());
-        })?;
-        Ok(hash)
+        let fields = Vec::<(&[u8], &[u8])>::deserialize(deserializer)?.into_iter();
+        Ok(Self(Table::of(
+            fields.map(|(name, value)| (name, Item::from(value))),
+        )))
     }
 }
 
 impl<'de> Deserialize<'de> for Set {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut set = Self::default();
-        for member in Vec::<&[u8]>::deserialize(deserializer)? {
-            set.0.insert(member, ());
-        }
-        Ok(set)
+        Ok(Self(Table::of(Vec::<(&[u8], ())>::deserialize(deserializer)?)))
     }
 }

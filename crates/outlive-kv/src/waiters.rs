@@ -18,7 +18,6 @@ use crate::error::CommandError;
 use crate::presence::Presence;
 use crate::reply::Reply;
 use crate::step::Step;
-use crate::store::View;
 use crate::watches::Name;
 
 /// The table that the service and the connections share.
@@ -40,8 +39,11 @@ struct Table {
     queues: [HashMap<Box<[u8]>, Queue>; DATABASES],
 }
 
-/// The clients that wait for one key, by the type that they expect and by their turn.
-type Queue = BTreeMap<(Family, u64), u64>;
+/// The clients that wait for one key, by what they expect and by their turn.
+type Queue = BTreeMap<Place, u64>;
+type Place = (Family, u64);
+/// The command that ends a wait, or the error.
+type Ending = Result<Plain, CommandError>;
 
 #[derive(Debug)]
 struct Waiter {
@@ -78,24 +80,17 @@ impl Waiters {
             reply,
         };
         self.lock().waiters.insert(client, waiter);
-        (
-            Wait {
-                client,
-                waiters: self.clone(),
-            },
-            receiver,
-        )
+        let waiters = self.clone();
+        (Wait { client, waiters }, receiver)
     }
 
     /// Carries out the client's command if a key is ready. Otherwise queues the client, unless it
     /// has gone, and returns `None`.
     pub(crate) fn attempt(&self, step: &mut Step<'_>, client: u64) -> Option<Outcome> {
         let mut table = self.lock();
-        let Table {
-            last_turn,
-            waiters,
-            queues,
-        } = &mut *table;
+        table.last_turn += 1;
+        let turn = table.last_turn;
+        let Table { waiters, queues, .. } = &mut *table;
         let waiter = waiters.get_mut(&client)?;
         let database = waiter.database;
         if let Some(plain) = waiter.command.attempt(step.view(database)).transpose() {
@@ -103,11 +98,10 @@ impl Waiters {
             drop(table);
             return waiter.take(step, plain);
         }
-        *last_turn += 1;
-        waiter.turn = Some(*last_turn);
+        waiter.turn = Some(turn);
         for key in &waiter.command.keys {
             let queue = queues[database].entry(key.clone()).or_default();
-            queue.insert((waiter.command.family, *last_turn), client);
+            queue.insert((waiter.command.family.clone(), turn), client);
         }
         self.0.queued.fetch_add(1, Ordering::Relaxed);
         None
@@ -116,14 +110,9 @@ impl Waiters {
     /// Serves the clients whose keys the step has written, the longest waiting first.
     pub(crate) fn serve(&self, step: &mut Step<'_>) {
         while let Some(name) = step.take_ready() {
-            for family in [Family::List, Family::SortedSet, Family::Stream] {
-                let mut turn = 0;
-                while let Some((waiter, plain)) =
-                    self.take_next(step.view(name.database), &name, family, &mut turn)
-                {
-                    let Some(outcome) = waiter.take(step, plain) else {
-                        continue;
-                    };
+            let mut from = (Family::List, 0);
+            while let Some((waiter, plain)) = self.take_next(step, &name, &mut from) {
+                if let Some(outcome) = waiter.take(step, plain) {
                     let reply = outcome.unwrap_or_else(Reply::from);
                     // If the connection breaks meanwhile, this reply is lost like any other.
                     step.after_commit(move || drop(waiter.reply.send(reply)));
@@ -132,23 +121,12 @@ impl Waiters {
         }
     }
 
-    /// Removes the first client from `turn` on that the key can serve, and advances `turn` to it.
-    fn take_next(
-        &self,
-        view: View<'_>,
-        name: &Name,
-        family: Family,
-        turn: &mut u64,
-    ) -> Option<(Waiter, Result<Plain, CommandError>)> {
-        let mut table = self.lock();
-        let queue = table.queues[name.database].get(&name.key)?;
-        // Readers of a stream await different entries. Others get nothing if the first does not.
-        let asked = if family == Family::Stream { usize::MAX } else { 1 };
-        let mut queue = queue.range((family, *turn)..=(family, u64::MAX)).take(asked);
-        let (client, plain) = queue.find_map(|(&(_, its_turn), client)| {
-            *turn = its_turn;
-            let command = &table.waiters.get(client)?.command;
-            Some((*client, command.wake(view, &name.key).transpose()?))
+    /// Removes the next client that the key can serve.
+    fn take_next(&self, step: &Step<'_>, name: &Name, from: &mut Place) -> Option<(Waiter, Ending)> {
+        let (mut table, view) = (self.lock(), step.view(name.database));
+        let (client, plain) = first_ready(table.queues[name.database].get(&name.key)?, from, |client| {
+            let command = &table.waiters.get(&client)?.command;
+            Some((client, command.wake(view, &name.key).transpose()?))
         })?;
         Some((self.remove(&mut table, client)?, plain))
     }
@@ -207,7 +185,7 @@ impl Waiters {
             let queues = &mut table.queues[waiter.database];
             for key in &waiter.command.keys {
                 if let Some(queue) = queues.get_mut(key) {
-                    queue.remove(&(waiter.command.family, turn));
+                    queue.remove(&(waiter.command.family.clone(), turn));
                     if queue.is_empty() {
                         queues.remove(key);
                     }
@@ -226,7 +204,7 @@ impl Waiters {
 
 impl Waiter {
     /// Carries out what serves the client, unless it has gone.
-    fn take(&self, step: &mut Step<'_>, plain: Result<Plain, CommandError>) -> Option<Outcome> {
+    fn take(&self, step: &mut Step<'_>, plain: Ending) -> Option<Outcome> {
         (!self.presence.has_gone()).then(|| plain?.run(step, self.database))
     }
 }
@@ -242,5 +220,37 @@ impl Table {
 impl Drop for Wait {
     fn drop(&mut self) {
         self.waiters.cancel(self.client);
+    }
+}
+
+/// Asks the clients from a place on until one is ready, and moves the place behind the others.
+fn first_ready<T>(queue: &Queue, from: &mut Place, mut ask: impl FnMut(u64) -> Option<T>) -> Option<T> {
+    loop {
+        let ((family, turn), client) = queue.range(from.clone()..).next()?;
+        *from = match (ask(*client), family) {
+            (Some(ready), _) => return Some(ready),
+            (None, Family::Stream(None)) => (family.clone(), turn + 1),
+            // The later clients of this family wait for the same.
+            (None, _) => (family.clone(), u64::MAX),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reader_is_asked_but_only_the_first_consumer_of_a_group() {
+        let [one, other] = [b"g", b"h"].map(|name| Family::Stream(Some(name[..].into())));
+        let families = [Family::List, Family::Stream(None), one, other]
+            .into_iter()
+            .cycle();
+        let (queue, mut asked) = (families.zip(0..12).zip(0..).collect(), Vec::new());
+        first_ready(&queue, &mut (Family::List, 0), |client| {
+            asked.push(client);
+            None::<()>
+        });
+        assert_eq!(asked, [0, 1, 5, 9, 2, 3]);
     }
 }

@@ -2,18 +2,19 @@
 
 use std::ops::Range;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cow::{Blob, Inline, Item, Packable, Position, Runs, Table};
-use crate::items::collect_seq;
 
 /// A sorted set. Scores are never NaN or -0. A packed one has no index by score, and is sorted when
 /// a range is read.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct ZSet {
     scores: Table<f64>,
 }
 
+/// A member and its score.
+pub(crate) type Scored<'a> = (Item<'a>, f64);
 type Order = Runs<(f64, Blob)>;
 
 impl ZSet {
@@ -43,9 +44,14 @@ impl ZSet {
 
     /// Adds a member, or changes its score.
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) {
-        debug_assert!(!score.is_nan(), "callers refuse NaN");
+        self.extend([(member, score)]);
+    }
+
+    /// Sets these scores, none of which is NaN. Returns how many members are new.
+    pub(crate) fn extend(&mut self, members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>) -> usize {
         // Redis stores whole scores as integers, which have no -0.
-        self.scores.insert(member, score + 0.0);
+        let members = members.into_iter().map(|(member, score)| (member, score + 0.0));
+        self.scores.extend(members)
     }
 
     /// Removes a member. Returns whether it existed.
@@ -65,22 +71,26 @@ impl ZSet {
     /// Number of members before this one.
     pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
         let own = (self.score(member)?, member);
-        Some(self.partition_point(|other| other < own))
+        Some(self.count_before(|other| other < own))
     }
 
     /// Members and scores in order.
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (Item<'_>, f64)> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Scored<'_>> {
         self.range(0..self.len())
     }
 
     /// Members and scores of these ranks, in order.
-    pub(crate) fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (Item<'_>, f64)> {
+    pub(crate) fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Scored<'_>> {
         let indexed = self.scores.order().map(|order| order.range(ranks.clone()));
-        let mut packed = Vec::new();
-        if indexed.is_none() && !ranks.is_empty() {
-            packed.extend(self.scores.iter());
-            packed.sort_unstable_by(|one, other| one.1.total_cmp(&other.1).then_with(|| one.0.cmp(&other.0)));
-        }
+        let by_rank = |one: &Scored<'_>, other: &Scored<'_>| {
+            one.1.total_cmp(&other.1).then_with(|| one.0.cmp(&other.0))
+        };
+        let mut packed = match ranks.end {
+            _ if indexed.is_some() || ranks.is_empty() => Vec::new(),
+            1 => Vec::from_iter(self.scores.iter().min_by(by_rank)),
+            _ => self.scores.iter().collect(),
+        };
+        packed.sort_unstable_by(by_rank);
         let indexed = indexed
             .into_iter()
             .flatten()
@@ -88,13 +98,9 @@ impl ZSet {
         indexed.chain(packed.into_iter().take(ranks.end).skip(ranks.start))
     }
 
-    /// Number of members whose scores come before a bound. `comes_before` is true for these, and
-    /// false for all later ones.
-    pub(crate) fn count_before(&self, comes_before: impl Fn(f64) -> bool) -> usize {
-        self.partition_point(|(score, _)| comes_before(score))
-    }
-
-    fn partition_point(&self, comes_before: impl Fn((f64, &[u8])) -> bool) -> usize {
+    /// Number of members that come before a bound. `comes_before` must be true for these, and false
+    /// for all later ones.
+    pub(crate) fn count_before(&self, comes_before: impl Fn((f64, &[u8])) -> bool) -> usize {
         match self.scores.order() {
             Some(order) => order.index(order.find(|(score, member)| comes_before((*score, member)))),
             None => self
@@ -140,33 +146,21 @@ fn place(order: &Order, score: f64, member: &Blob) -> Position {
     order.find(|(there, other)| (*there, other) < (score, member))
 }
 
-impl<'a> FromIterator<(Item<'a>, f64)> for ZSet {
-    fn from_iter<T: IntoIterator<Item = (Item<'a>, f64)>>(members: T) -> Self {
+impl<M: AsRef<[u8]>> FromIterator<(M, f64)> for ZSet {
+    fn from_iter<T: IntoIterator<Item = (M, f64)>>(members: T) -> Self {
         let mut zset = Self::default();
-        for (member, score) in members {
-            zset.insert(&member, score);
-        }
+        zset.extend(members);
         zset
-    }
-}
-
-impl Serialize for ZSet {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        collect_seq(serializer, self.len(), self.scores.iter())
     }
 }
 
 impl<'de> Deserialize<'de> for ZSet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let pairs = Vec::<(&[u8], f64)>::deserialize(deserializer)?;
-        let mut zset = Self::default();
-        for (member, score) in pairs {
-            if score.is_nan() {
-                return Err(serde::de::Error::custom("a score is not a number"));
-            }
-            zset.insert(member, score);
+        let members = Vec::<(&[u8], f64)>::deserialize(deserializer)?;
+        if members.iter().any(|(_, score)| score.is_nan()) {
+            return Err(serde::de::Error::custom("a score is not a number"));
         }
-        Ok(zset)
+        Ok(Self::from_iter(members))
     }
 }
 
@@ -229,7 +223,7 @@ mod tests {
                 (
                     popped,
                     zset.rank(&member),
-                    zset.count_before(|other| other < score),
+                    zset.count_before(|(other, _)| other < score),
                 )
             });
             assert_eq!((one, &packed), (other, &indexed));

@@ -206,7 +206,7 @@ fn commands() -> impl Strategy<Value = Vec<Vec<String>>> {
         ("ZRANGE", "[yz]", lex, lex, "BYLEX", "~|REV|WITHSCORES|LIMIT 0 2")
             .prop_map(move |(c, k, a, b, o, p)| join(vec![c, k, a, b, o, p])),
         ("ZRANGEBYSCORE|ZREVRANGEBYSCORE", key, border, border, "~|WITHSCORES|LIMIT 0 2|FOO").prop_map(move |(c, k, a, b, o)| join(vec![c, k, a, b, o])),
-        ("ZREVRANGE", key, int, int, "~|WITHSCORES|FOO").prop_map(move |(c, k, a, b, o)| join(vec![c, k, a, b, o])),
+        ("ZREVRANGE", key, int, int, "~|WITHSCORES|LIMIT 0 1|REV|FOO").prop_map(move |(c, k, a, b, o)| join(vec![c, k, a, b, o])),
         ("ZCOUNT", key, border, border).prop_map(|(c, k, a, b)| vec![c, k, a, b]),
         ("EXPIRE", key, seconds, "~|NX|XX|GT|LT|NX XX|GT LT|FOO").prop_map(move |(c, k, n, o)| join(vec![c, k, n, o])),
         ("PEXPIRE", key, "900000|-5|x").prop_map(|(c, k, n)| vec![c, k, n]),

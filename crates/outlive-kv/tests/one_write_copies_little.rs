@@ -132,7 +132,9 @@ fn cost(kv: &mut Kv, lines: &str) -> Option<(usize, usize)> {
         (region.change().allocations, region.change().bytes_allocated)
     };
     // The test harness may allocate meanwhile.
-    (0..20).filter_map(|_| lines.split(';').map(&mut run).reduce(|_, last| last)).min()
+    (0..20)
+        .filter_map(|_| lines.split(';').map(&mut run).reduce(|_, last| last))
+        .min()
 }
 
 #[test]

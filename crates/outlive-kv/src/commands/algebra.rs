@@ -83,7 +83,7 @@ fn read<'a>(view: View<'a>, keys: Args<'_>) -> Result<Vec<Option<&'a Members>>, 
 }
 
 fn intersection(sets: &[Option<&Members>]) -> Members {
-    collect(common(sets))
+    Members::of(common(sets))
 }
 
 /// The members that all sets have.
@@ -96,19 +96,13 @@ fn common<'a>(sets: &[Option<&'a Members>]) -> impl Iterator<Item = Member<'a>> 
 }
 
 fn union(sets: &[Option<&Members>]) -> Members {
-    collect(sets.iter().flatten().flat_map(|set| set.iter()))
+    Members::of(sets.iter().flatten().flat_map(|set| set.iter()))
 }
 
 fn difference(sets: &[Option<&Members>]) -> Members {
     let (first, others) = sets.split_first().unwrap_or((&None, &[]));
     let candidates = first.iter().flat_map(|set| set.iter());
-    collect(candidates.filter(|(member, ())| !others.iter().flatten().any(|set| set.contains_key(member))))
-}
-
-fn collect<'a>(found: impl Iterator<Item = Member<'a>>) -> Members {
-    let mut members = Members::default();
-    found.for_each(|(member, ())| {
-        members.insert(&member, ());
-    });
-    members
+    Members::of(
+        candidates.filter(|(member, ())| !others.iter().flatten().any(|set| set.contains_key(member))),
+    )
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::streams::Read;
 use super::{Args, Call, Command, Handler, Manner, NO_KEYS, Outcome, step};
+use crate::cow::Blob;
 use crate::error::CommandError;
 use crate::number::{count, float};
 use crate::reply::Reply;
@@ -53,12 +54,13 @@ pub(crate) struct Blocking {
     form: Form,
 }
 
-/// The type of value that a command waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What a command waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Family {
     List,
     SortedSet,
-    Stream,
+    /// Entries for this consumer group, or else those after an id of the client's own.
+    Stream(Option<Blob>),
 }
 
 #[derive(Debug)]
@@ -98,7 +100,10 @@ impl Blocking {
             "blmpop" => (Family::List, Form::Counted),
             "bzpopmin" | "bzpopmax" => (Family::SortedSet, Form::Pop),
             "bzmpop" => (Family::SortedSet, Form::Counted),
-            "xread" | "xreadgroup" => (Family::Stream, Form::Read(Read::parse(call.words)?)),
+            "xread" | "xreadgroup" => {
+                let read = Read::parse(call.words)?;
+                (Family::Stream(read.group_name().cloned()), Form::Read(read))
+            }
             _ => return Ok(None),
         };
         Self::in_form(call, family, form)

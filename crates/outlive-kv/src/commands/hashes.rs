@@ -24,13 +24,13 @@ pub(super) const COMMANDS: &[Command] = &[
     read("hget", 3, ONE_KEY, hget),
     read("hmget", -3, ONE_KEY, hmget),
     read("hgetall", 2, ONE_KEY, |view, args| {
-        fields(view, args, |field, value| vec![field, value])
+        fields(view, args, |field, value| [field, value])
     }),
     read("hkeys", 2, ONE_KEY, |view, args| {
-        fields(view, args, |field, _| vec![field])
+        fields(view, args, |field, _| [field])
     }),
     read("hvals", 2, ONE_KEY, |view, args| {
-        fields(view, args, |_, value| vec![value])
+        fields(view, args, |_, value| [value])
     }),
     read("hlen", 2, ONE_KEY, |view, args| {
         Ok(Reply::count(read_fields(view, args)?.map_or(0, Table::len)))
@@ -55,20 +55,13 @@ fn put_fields(store: &mut Store, args: Args<'_>, command: &str) -> Result<usize,
         return Err(CommandError::Arity(command.to_owned()));
     };
     let Hash(hash) = store.change_or_make(args[0])?;
-    let before = hash.len();
-    for [field, value] in pairs {
-        hash.insert(field, (*value).into());
-    }
-    Ok(hash.len() - before)
+    Ok(hash.extend(pairs.iter().map(|&[field, value]| (field, Item::from(value)))))
 }
 
 fn hsetnx(store: &mut Store, args: Args<'_>) -> Outcome {
     let Hash(hash) = store.change_or_make(args[0])?;
-    let missing = !hash.contains_key(args[1]);
-    if missing {
-        hash.insert(args[1], args[2].into());
-    }
-    Ok(Reply::flag(missing))
+    let is_set = !hash.contains_key(args[1]) && hash.insert(args[1], args[2].into());
+    Ok(Reply::flag(is_set))
 }
 
 fn hdel(store: &mut Store, args: Args<'_>) -> Outcome {
@@ -82,12 +75,11 @@ fn hdel(store: &mut Store, args: Args<'_>) -> Outcome {
 
 fn hincrby(store: &mut Store, args: Args<'_>) -> Outcome {
     let by = integer(args[2])?;
-    let old = read_fields(store.view(), args)?.and_then(|hash| hash.get(args[1]));
-    let old = old
-        .map_or(Ok(0), |value| integer(&value))
-        .map_err(|_| CommandError::HashNotAnInteger)?;
-    let new = old.checked_add(by).ok_or(CommandError::Overflow)?;
+    // Nothing below fails for a new hash, so no empty one is left behind.
     let Hash(hash) = store.change_or_make(args[0])?;
+    let old = hash.get(args[1]).map_or(Ok(0), |value| integer(&value));
+    let old = old.or(Err(CommandError::HashNotAnInteger))?;
+    let new = old.checked_add(by).ok_or(CommandError::Overflow)?;
     hash.insert(args[1], new.to_string().as_bytes().into());
     Ok(Reply::Int(new))
 }
@@ -119,7 +111,11 @@ fn hmget(view: View<'_>, args: Args<'_>) -> Outcome {
     Ok(Reply::Array(values.collect()))
 }
 
-fn fields<'a>(view: View<'a>, args: Args<'_>, part: fn(Item<'a>, Item<'a>) -> Vec<Item<'a>>) -> Outcome {
+fn fields<'a, const N: usize>(
+    view: View<'a>,
+    args: Args<'_>,
+    part: fn(Item<'a>, Item<'a>) -> [Item<'a>; N],
+) -> Outcome {
     let entries = read_fields(view, args)?.into_iter().flat_map(Table::iter);
     Ok(Reply::bulks(
         entries.flat_map(|(field, value)| part(field, value)),

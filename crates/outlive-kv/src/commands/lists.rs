@@ -1,7 +1,9 @@
 //! Lists.
 
+use bytes::Bytes;
+
 use super::{Args, Command, Manner, ONE_KEY, Outcome, is_word, read, shrink, write};
-use crate::cow::{Blob, Strings};
+use crate::cow::Strings;
 use crate::error::CommandError;
 use crate::number::{count, index_range, integer};
 use crate::reply::Reply;
@@ -61,17 +63,20 @@ impl End {
         }
     }
 
-    fn take(self, list: &mut Strings) -> Option<Blob> {
-        match self {
-            Self::Left => list.pop_front(),
-            Self::Right => list.pop_back(),
-        }
+    fn take(self, list: &mut Strings) -> Option<Bytes> {
+        let index = match self {
+            Self::Left => 0,
+            Self::Right => list.len().checked_sub(1)?,
+        };
+        let element = Bytes::copy_from_slice(&list.get(index)?);
+        list.remove(index..index + 1);
+        Some(element)
     }
 
     fn add(self, list: &mut Strings, element: &[u8]) {
         match self {
-            Self::Left => list.push_front(element),
-            Self::Right => list.push_back(element),
+            Self::Left => list.insert(0, element),
+            Self::Right => list.insert(list.len(), element),
         }
     }
 }
@@ -104,15 +109,10 @@ pub(super) fn pop(store: &mut Store, args: Args<'_>, end: End, command: &'static
             Reply::Nil
         });
     };
-    let mut take = || end.take(list);
+    let mut taken = std::iter::from_fn(|| end.take(list)).map(Reply::Bulk);
     let reply = match wanted {
-        None => take().map_or(Reply::Nil, Reply::bulk),
-        Some(wanted) => Reply::Array(
-            std::iter::from_fn(&mut take)
-                .take(wanted)
-                .map(Reply::bulk)
-                .collect(),
-        ),
+        None => taken.next().unwrap_or(Reply::Nil),
+        Some(wanted) => Reply::Array(taken.take(wanted).collect()),
     };
     store.remove_if_empty(args[0]);
     Ok(reply)
@@ -128,11 +128,10 @@ fn move_one(store: &mut Store, args: Args<'_>, from: End, to: End) -> Outcome {
     let Some(element) = taken else {
         return Ok(Reply::Nil);
     };
-    let reply = Reply::bulk(&element);
     let List(list) = store.change_or_make(args[1])?;
     to.add(list, &element);
     store.remove_if_empty(args[0]);
-    Ok(reply)
+    Ok(Reply::Bulk(element))
 }
 
 fn lset(store: &mut Store, args: Args<'_>) -> Outcome {
@@ -153,22 +152,7 @@ fn lrem(store: &mut Store, args: Args<'_>) -> Outcome {
         .ok()
         .filter(|most| *most > 0);
     let most = most.unwrap_or(usize::MAX);
-    let goes = |(is_equal, index): (bool, usize)| is_equal.then_some(index);
-    let mut going: Vec<usize> = match number {
-        ..0 => list
-            .matches(args[2])
-            .rev()
-            .zip((0..list.len()).rev())
-            .filter_map(goes)
-            .take(most)
-            .collect(),
-        0.. => list
-            .matches(args[2])
-            .zip(0..)
-            .filter_map(goes)
-            .take(most)
-            .collect(),
-    };
+    let mut going: Vec<usize> = list.find(args[2], number < 0, usize::MAX).take(most).collect();
     going.sort_unstable();
     for adjacent in going.chunk_by(|one, next| one + 1 == *next).rev() {
         list.remove(adjacent[0]..adjacent[0] + adjacent.len());
@@ -197,7 +181,7 @@ fn linsert(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(List(list)) = store.change(args[0])? else {
         return Ok(Reply::Int(0));
     };
-    let Some(pivot) = list.matches(args[2]).position(|is_equal| is_equal) else {
+    let Some(pivot) = list.find(args[2], false, usize::MAX).next() else {
         return Ok(Reply::Int(-1));
     };
     list.insert(pivot + usize::from(after), args[3]);
@@ -240,14 +224,7 @@ fn lpos(view: View<'_>, args: Args<'_>) -> Outcome {
     }
     let empty = List::default();
     let List(list) = view.read(args[0])?.unwrap_or(&empty);
-    let mut elements = list.matches(args[1]);
-    let places = (0..list.len().min(compared)).filter_map(|step| {
-        let (is_equal, place) = match rank > 0 {
-            true => (elements.next()?, step),
-            false => (elements.next_back()?, list.len() - 1 - step),
-        };
-        is_equal.then(|| Reply::count(place))
-    });
+    let places = list.find(args[1], rank < 0, compared).map(Reply::count);
     let mut places = places.skip(usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX));
     Ok(match most {
         Some(most) => Reply::Array(places.take(most).collect()),

@@ -20,20 +20,16 @@ fn lmpop(store: &mut Store, args: Args<'_>) -> Outcome {
 }
 
 fn zmpop(store: &mut Store, args: Args<'_>) -> Outcome {
-    pop_first(
-        store,
-        args,
-        [("MIN", false), ("MAX", true)],
-        |store, args, highest| {
-            Ok(match zsets::pop(store, args, highest)? {
-                Reply::Array(popped) => Reply::pairs(popped),
-                other => other,
-            })
-        },
-    )
+    let ends = [("MIN", false), ("MAX", true)];
+    pop_first(store, args, ends, |store, args, highest| {
+        Ok(match zsets::pop(store, args, highest)? {
+            Reply::Array(popped) => Reply::pairs(popped),
+            other => other,
+        })
+    })
 }
 
-/// Carries out `number key … end [COUNT most]`. `pop` gets the key and the count as its arguments.
+/// Carries out `number key … end [COUNT most]`. `pop` gets the key and the count.
 fn pop_first<E>(
     store: &mut Store,
     args: Args<'_>,

@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn sadd(store: &mut Store, args: Args<'_>) -> Outcome {
     let Set(set) = store.change_or_make(args[0])?;
-    let added = args[1..].iter().filter(|member| set.insert(member, ())).count();
+    let added = set.extend(args[1..].iter().map(|member| (member, ())));
     Ok(Reply::count(added))
 }
 

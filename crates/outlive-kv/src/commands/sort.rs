@@ -36,10 +36,7 @@ fn sort(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(key) = sort.destination else {
         return Ok(show(found));
     };
-    let mut list = List::default();
-    for value in found {
-        list.0.push_back(&value.unwrap_or_default());
-    }
+    let list = List(found.into_iter().map(Option::unwrap_or_default).collect());
     Ok(put_result(store, key, list.0.len(), list))
 }
 

@@ -96,7 +96,8 @@ impl SetOptions {
 fn set(store: &mut Store, args: Args<'_>) -> Outcome {
     let key = args[0];
     let options = SetOptions::parse(&args[2..], store.now_ms())?;
-    let entry = store.view().entry(key);
+    let needs_entry = options.only_if.is_some() || options.keep_deadline;
+    let entry = needs_entry.then(|| store.view().entry(key)).flatten();
     let (exists, old_deadline_ms) = (entry.is_some(), entry.and_then(|entry| entry.deadline_ms));
     let old = if options.reply_old {
         Some(text(store.view().read::<Text>(key)?))

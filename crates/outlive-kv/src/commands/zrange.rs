@@ -3,14 +3,13 @@
 use std::ops::Range;
 
 use super::{Args, Outcome, is_word, put_result};
-use crate::cow::{Blob, Item};
+use crate::cow::Blob;
 use crate::error::CommandError;
 use crate::number::{float, float_text, index_range, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
-use crate::zset::ZSet;
+use crate::zset::{Scored, ZSet};
 
-type Scored<'a> = (Item<'a>, f64);
 type Selection<'a> = Box<dyn Iterator<Item = Scored<'a>> + 'a>;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -30,74 +29,33 @@ struct RangeOptions {
 }
 
 pub(super) fn zrange(view: View<'_>, args: Args<'_>) -> Outcome {
-    range(view, args, &zrange_options(args, true)?)
+    range(view, args, None)
 }
 
 pub(super) fn zrangestore(store: &mut Store, args: Args<'_>) -> Outcome {
-    let options = zrange_options(&args[1..], false)?;
+    let options = RangeOptions::parse(&args[4..], None, false)?;
     let found: ZSet = select(store.view(), &args[1..], &options)?.collect();
     Ok(put_result(store, args[0], found.len(), found))
 }
 
-fn zrange_options(args: Args<'_>, may_show_scores: bool) -> Result<RangeOptions, CommandError> {
-    let mut options = RangeOptions {
-        by: By::Index,
-        reversed: false,
-        with_scores: false,
-        limit: None,
-    };
-    let mut rest = &args[3..];
-    while let Some((word, after)) = rest.split_first() {
-        rest = after;
-        match word {
-            word if is_word(word, "BYSCORE") && options.by != By::Bytes => options.by = By::Score,
-            word if is_word(word, "BYLEX") && options.by != By::Score => options.by = By::Bytes,
-            word if is_word(word, "REV") => options.reversed = true,
-            word if is_word(word, "WITHSCORES") && !may_show_scores => return Err(CommandError::Syntax),
-            word => rest = options.take_common(word, rest)?,
-        }
-    }
-    if options.limit.is_some() && options.by == By::Index {
-        return Err(CommandError::LimitByIndex);
-    }
-    if options.with_scores && options.by == By::Bytes {
-        return Err(CommandError::ScoresByLex);
-    }
-    Ok(options)
-}
-
 pub(super) fn zrevrange(view: View<'_>, args: Args<'_>) -> Outcome {
-    let with_scores = match &args[3..] {
-        [] => false,
-        [word] if is_word(word, "WITHSCORES") => true,
-        _ => return Err(CommandError::Syntax),
-    };
-    range(
-        view,
-        args,
-        &RangeOptions {
-            by: By::Index,
-            reversed: true,
-            with_scores,
-            limit: None,
-        },
-    )
+    range(view, args, Some((By::Index, true)))
 }
 
 pub(super) fn zrangebyscore(view: View<'_>, args: Args<'_>) -> Outcome {
-    range_by(view, args, By::Score, false)
+    range(view, args, Some((By::Score, false)))
 }
 
 pub(super) fn zrevrangebyscore(view: View<'_>, args: Args<'_>) -> Outcome {
-    range_by(view, args, By::Score, true)
+    range(view, args, Some((By::Score, true)))
 }
 
 pub(super) fn zrangebylex(view: View<'_>, args: Args<'_>) -> Outcome {
-    range_by(view, args, By::Bytes, false)
+    range(view, args, Some((By::Bytes, false)))
 }
 
 pub(super) fn zrevrangebylex(view: View<'_>, args: Args<'_>) -> Outcome {
-    range_by(view, args, By::Bytes, true)
+    range(view, args, Some((By::Bytes, true)))
 }
 
 pub(super) fn zcount(view: View<'_>, args: Args<'_>) -> Outcome {
@@ -151,36 +109,34 @@ fn remove(store: &mut Store, key: &[u8], choose: impl Fn(&ZSet) -> Vec<Blob>) ->
     Ok(Reply::count(chosen.len()))
 }
 
-fn range_by(view: View<'_>, args: Args<'_>, by: By, reversed: bool) -> Outcome {
-    let mut options = RangeOptions {
-        by,
-        reversed,
-        with_scores: false,
-        limit: None,
-    };
-    let mut rest = &args[3..];
-    while let Some((word, after)) = rest.split_first() {
-        rest = options.take_common(word, after)?;
-    }
-    if options.with_scores && by == By::Bytes {
-        return Err(CommandError::ScoresByLex);
-    }
-    range(view, args, &options)
-}
-
 impl RangeOptions {
-    /// Parses an option that all range commands have. Returns the remaining arguments.
-    fn take_common<'a>(&mut self, word: &[u8], rest: Args<'a>) -> Result<Args<'a>, CommandError> {
-        if is_word(word, "WITHSCORES") {
-            self.with_scores = true;
-            return Ok(rest);
-        }
-        match rest {
-            [skip, take, rest @ ..] if is_word(word, "LIMIT") => {
-                self.limit = Some((integer(skip)?, integer(take)?));
-                Ok(rest)
+    /// `named` is the kind and direction of the range, if the command's name gives them.
+    fn parse(args: Args<'_>, named: Option<(By, bool)>, may_show_scores: bool) -> Result<Self, CommandError> {
+        let (mut by, mut reversed) = named.unwrap_or((By::Index, false));
+        let (mut words, mut with_scores, mut limit) = (args.iter(), false, None);
+        while let Some(word) = words.next() {
+            match word {
+                word if is_word(word, "WITHSCORES") && may_show_scores => with_scores = true,
+                word if is_word(word, "LIMIT") => {
+                    let (skip, take) = words.next().zip(words.next()).ok_or(CommandError::Syntax)?;
+                    limit = Some((integer(skip)?, integer(take)?));
+                }
+                _ if named.is_some() => return Err(CommandError::Syntax),
+                word if is_word(word, "BYSCORE") && by != By::Bytes => by = By::Score,
+                word if is_word(word, "BYLEX") && by != By::Score => by = By::Bytes,
+                word if is_word(word, "REV") => reversed = true,
+                _ => return Err(CommandError::Syntax),
             }
-            _ => Err(CommandError::Syntax),
+        }
+        match by {
+            By::Index if limit.is_some() => Err(CommandError::LimitByIndex),
+            By::Bytes if with_scores => Err(CommandError::ScoresByLex),
+            _ => Ok(Self {
+                by,
+                reversed,
+                with_scores,
+                limit,
+            }),
         }
     }
 
@@ -206,8 +162,9 @@ pub(super) fn show<'a>(found: impl Iterator<Item = Scored<'a>>, with_scores: boo
     Reply::Array(shown.collect())
 }
 
-fn range(view: View<'_>, args: Args<'_>, options: &RangeOptions) -> Outcome {
-    Ok(show(select(view, args, options)?, options.with_scores))
+fn range(view: View<'_>, args: Args<'_>, named: Option<(By, bool)>) -> Outcome {
+    let options = RangeOptions::parse(&args[3..], named, true)?;
+    Ok(show(select(view, args, &options)?, options.with_scores))
 }
 
 fn select<'a>(view: View<'a>, args: Args<'a>, options: &RangeOptions) -> Result<Selection<'a>, CommandError> {
@@ -240,8 +197,8 @@ fn select<'a>(view: View<'a>, args: Args<'a>, options: &RangeOptions) -> Result<
 
 /// The ranks of the members between two scores.
 fn ranks_between(zset: &ZSet, min: ScoreBorder, max: ScoreBorder) -> Range<usize> {
-    let from = zset.count_before(|score| !min.is_at_or_below(score));
-    let to = zset.count_before(|score| max.is_at_or_above(score));
+    let from = zset.count_before(|(score, _)| !min.is_at_or_below(score));
+    let to = zset.count_before(|(score, _)| max.is_at_or_above(score));
     from..to.max(from)
 }
 
@@ -250,7 +207,15 @@ fn bytes_between<'a>(
     min: BytesBorder<'a>,
     max: BytesBorder<'a>,
 ) -> impl DoubleEndedIterator<Item = Scored<'a>> {
-    zset.iter()
+    let (len, lowest) = (zset.len(), zset.range(0..1).next().map(|(_, score)| score));
+    // Members are in the order of their bytes only if all have one score.
+    let ranks = if zset.count_before(|(score, _)| Some(score) == lowest) == len {
+        zset.count_before(|(_, member)| !min.is_at_or_below(member))
+            ..zset.count_before(|(_, member)| max.is_at_or_above(member))
+    } else {
+        0..len
+    };
+    zset.range(ranks)
         .filter(move |(member, _)| min.is_at_or_below(member) && max.is_at_or_above(member))
 }
 

@@ -110,6 +110,12 @@ fn zadd(store: &mut Store, args: Args<'_>) -> Outcome {
         .iter()
         .map(|[score, _]| float(score))
         .collect::<Result<Vec<_>, _>>()?;
+    if used == 0 {
+        let members = pairs.iter().map(|[_, member]| member).zip(scores);
+        return Ok(Reply::count(
+            store.change_or_make::<ZSet>(args[0])?.extend(members),
+        ));
+    }
     let mut zset_score = None;
     let (mut added, mut changed) = (0, 0);
     for ([_, member], given) in pairs.iter().zip(scores) {

@@ -1,11 +1,9 @@
 //! Immutable bytes.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::{Inline, Item, shared};
@@ -61,18 +59,6 @@ impl From<Item<'_>> for Blob {
 
 impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bytes;
-        impl Visitor<'_> for Bytes {
-            type Value = Blob;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Blob, E> {
-                Ok(bytes.into())
-            }
-        }
-        deserializer.deserialize_bytes(Bytes)
+        <&[u8]>::deserialize(deserializer).map(Self::from)
     }
 }

@@ -31,19 +31,21 @@ impl Inline {
         Some(Self { len, bytes })
     }
 
-    pub(super) fn digits(mut number: u64) -> Self {
-        let mut digits = Self::default();
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[..usize::from(self.len)]
+    }
+}
+
+impl Item<'_> {
+    pub(crate) fn digits(mut number: u64) -> Self {
+        let mut digits = Inline::default();
         while number > 0 || digits.len == 0 {
             digits.bytes[usize::from(digits.len)] = b'0' + (number % 10) as u8;
             digits.len += 1;
             number /= 10;
         }
         digits.bytes[..usize::from(digits.len)].reverse();
-        digits
-    }
-
-    pub(super) fn bytes(&self) -> &[u8] {
-        &self.bytes[..usize::from(self.len)]
+        Self::Inline(digits)
     }
 }
 
@@ -86,11 +88,6 @@ macro_rules! as_bytes {
         impl Ord for $type {
             fn cmp(&self, other: &Self) -> Ordering {
                 (**self).cmp(other)
-            }
-        }
-        impl std::hash::Hash for $type {
-            fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
-                (**self).hash(hasher);
             }
         }
         impl Serialize for $type {

@@ -14,15 +14,21 @@ use std::hint::black_box;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Inline, Item, shared};
+use super::{Item, shared};
 
 const SHORT: u8 = 9;
 const LONG: u8 = 255;
 const LONG_HEADER: usize = 5;
 
+/// Most bytes that a thread keeps for its next draft.
+const SPARE_BYTES: usize = 32 << 10;
+
 /// Immutable strings. Each operation takes linear time, so users keep a pack small.
 #[derive(Clone, Debug, Default, Eq)]
 pub(crate) struct Pack(Arc<[u8]>);
+
+/// The cells of a pack that is being built.
+pub(super) struct Draft(Vec<u8>);
 
 impl PartialEq for Pack {
     fn eq(&self, other: &Self) -> bool {
@@ -31,12 +37,12 @@ impl PartialEq for Pack {
 }
 
 impl Pack {
-    pub(crate) fn of(strings: &[&[u8]]) -> Self {
-        Self::default().splice(0..0, strings)
+    pub(crate) fn of(string: &[u8]) -> Self {
+        Self::default().with(string)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.cells().count()
+        cells(&self.0).count()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -52,43 +58,46 @@ impl Pack {
     }
 
     pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = Item<'_>> {
-        self.cells().skip(index).map(|cell| Cell::read(cell).item())
+        items(&self.0[offset(&self.0, index)..])
     }
 
     pub(crate) fn get(&self, index: usize) -> Option<Item<'_>> {
         self.iter_from(index).next()
     }
 
-    /// The position of a string among every `step`th one.
-    pub(super) fn position(&self, string: &[u8], step: usize) -> Option<usize> {
-        self.matches(string, step).position(|is_equal| is_equal)
+    /// The place of a key among entries of `width` strings, and the strings from there on.
+    pub(super) fn find(&self, key: &[u8], width: usize) -> (usize, impl Iterator<Item = Item<'_>> + use<'_>) {
+        let (place, at) = seek(&self.0, key, width);
+        (place, items(&self.0[at..]))
     }
 
-    /// For every `step`th string, whether it equals this one.
-    pub(super) fn matches<'a>(&'a self, string: &'a [u8], step: usize) -> impl Iterator<Item = bool> {
+    /// For each string, whether it equals this one.
+    pub(super) fn matches<'a>(&'a self, string: &'a [u8]) -> impl Iterator<Item = bool> {
         let wanted = Cell::of(string);
-        self.cells()
-            .step_by(step)
-            .map(move |cell| Cell::read(cell) == wanted)
+        cells(&self.0).map(move |cell| Cell::read(cell) == wanted)
+    }
+
+    /// A pack with one more string at its end.
+    pub(crate) fn with(&self, string: &[u8]) -> Self {
+        self.edited(|draft| draft.push(string))
     }
 
     /// A pack in which `strings` replace those with these indices.
-    pub(crate) fn splice(&self, range: Range<usize>, strings: &[impl AsRef<[u8]>]) -> Self {
-        let mut lengths = self.cells().map(<[u8]>::len);
-        let from: usize = lengths.by_ref().take(range.start).sum();
-        let removed: usize = lengths.take(range.len()).sum();
-        let strings = strings.iter().map(AsRef::as_ref);
-        let added: usize = strings.clone().map(|string| LONG_HEADER + string.len()).sum();
-        let mut bytes = Vec::with_capacity(self.0.len() - removed + added);
-        bytes.extend_from_slice(&self.0[..from]);
-        strings.for_each(|string| Cell::of(string).write(&mut bytes));
-        bytes.extend_from_slice(&self.0[from + removed..]);
-        Self(bytes.into())
+    pub(crate) fn splice(&self, range: Range<usize>, strings: &[&[u8]]) -> Self {
+        self.edited(|draft| draft.splice(range, strings))
     }
 
-    /// A pack without the strings with these indices.
-    pub(crate) fn without(&self, range: Range<usize>) -> Self {
-        self.splice(range, &[b""; 0])
+    /// A pack with any number of changes, for the price of one allocation.
+    pub(super) fn edited(&self, edit: impl FnOnce(&mut Draft)) -> Self {
+        thread_local!(static SPARE: std::cell::Cell<Vec<u8>> = const { std::cell::Cell::new(Vec::new()) });
+        let mut draft = Draft(SPARE.take());
+        self.0[..].clone_into(&mut draft.0);
+        edit(&mut draft);
+        let pack = Self(draft.0[..].into());
+        if draft.0.capacity() <= SPARE_BYTES {
+            SPARE.set(draft.0);
+        }
+        pack
     }
 
     /// Brings the first cache lines into the processor's cache.
@@ -96,19 +105,74 @@ impl Pack {
         let byte = |at: usize| self.0.get(at).or(self.0.last()).copied();
         black_box([byte(0), byte(64), byte(128), byte(192)]);
     }
+}
 
-    fn cells(&self) -> impl Iterator<Item = &[u8]> {
-        let mut rest = &self.0[..];
-        std::iter::from_fn(move || {
-            let len = match *rest {
-                [] => return None,
-                [width @ ..SHORT, ..] => 1 + usize::from(width),
-                [LONG, a, b, c, d, ..] => LONG_HEADER + u32::from_le_bytes([a, b, c, d]) as usize,
-                [first, ..] => 1 + usize::from(first - SHORT),
-            };
-            rest.split_off(..len)
-        })
+impl Draft {
+    pub(super) fn heap_bytes(&self) -> usize {
+        shared(self.0.len())
     }
+
+    pub(super) fn push(&mut self, string: &[u8]) {
+        Cell::of(string).write(&mut self.0);
+    }
+
+    pub(super) fn splice(&mut self, range: Range<usize>, strings: &[&[u8]]) {
+        self.replace(offset(&self.0, range.start), range.len(), strings);
+    }
+
+    /// Replaces the entry with the same first string. Otherwise appends it, and returns its place.
+    pub(super) fn put(&mut self, entry: &[&[u8]]) -> Option<usize> {
+        let (place, at) = seek(&self.0, entry[0], entry.len());
+        let is_new = at == self.0.len();
+        self.replace(at, entry.len(), entry);
+        is_new.then_some(place)
+    }
+
+    /// Replaces up to `count` cells from an offset on.
+    fn replace(&mut self, at: usize, count: usize, strings: &[&[u8]]) {
+        self.0.drain(at..at + offset(&self.0[at..], count));
+        let behind = self.0.len() - at;
+        strings.iter().for_each(|string| self.push(string));
+        self.0[at..].rotate_left(behind);
+    }
+}
+
+/// The place and offset of a key among entries of `width` strings, or those of the end.
+fn seek(bytes: &[u8], key: &[u8], width: usize) -> (usize, usize) {
+    let (wanted, mut place, mut at) = (Cell::of(key), 0, 0);
+    while let Some(other) = cells(&bytes[at..])
+        .next()
+        .filter(|cell| Cell::read(cell) != wanted)
+    {
+        at += other.len();
+        at += offset(&bytes[at..], width - 1);
+        place += 1;
+    }
+    (place, at)
+}
+
+/// The offset of the cell with this index, or of the end.
+fn offset(bytes: &[u8], index: usize) -> usize {
+    cells(bytes).take(index).map(<[u8]>::len).sum()
+}
+
+fn items(bytes: &[u8]) -> impl Iterator<Item = Item<'_>> {
+    cells(bytes).map(|cell| match Cell::read(cell) {
+        Cell::Number(number) => Item::digits(number),
+        Cell::Bytes(bytes) => Item::Borrowed(bytes),
+    })
+}
+
+fn cells(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let len = match *rest {
+            [] => return None,
+            [width @ ..SHORT, ..] => 1 + usize::from(width),
+            [LONG, a, b, c, d, ..] => LONG_HEADER + u32::from_le_bytes([a, b, c, d]) as usize,
+            [first, ..] => 1 + usize::from(first - SHORT),
+        };
+        rest.split_off(..len)
+    })
 }
 
 #[derive(PartialEq)]
@@ -160,13 +224,6 @@ impl<'a> Cell<'a> {
             }
         }
     }
-
-    fn item(self) -> Item<'a> {
-        match self {
-            Self::Number(number) => Item::Inline(Inline::digits(number)),
-            Self::Bytes(bytes) => Item::Borrowed(bytes),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -178,10 +235,10 @@ mod tests {
         let numbers = "0 00 01 -0 -1 +1 1 1x 255 256 18446744073709551615 18446744073709551616";
         let mut strings: Vec<Vec<u8>> = numbers.split(' ').map(Vec::from).collect();
         strings.extend([0, 1, 245, 246, 247, 256, 70_000].map(|len| vec![LONG; len]));
-        let pack = Pack::default().splice(0..0, &strings);
+        let pack = Pack::default().edited(|draft| strings.iter().for_each(|string| draft.push(string)));
         assert!(pack.iter().map(|item| item.to_vec()).eq(strings.clone()));
         for (index, string) in strings.iter().enumerate() {
-            assert_eq!(pack.position(string, 1), Some(index));
+            assert_eq!(pack.find(string, 1).0, index);
             assert_eq!(pack.splice(index..index + 1, &[string]), pack);
         }
     }

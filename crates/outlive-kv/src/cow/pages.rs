@@ -13,10 +13,8 @@ const BLOCK: usize = 256;
 
 type Block<T> = Vec<Arc<[T]>>;
 
-/// Full pages, and a tail that is shorter than a page. The length alone determines the pages, so
-/// vectors can be compared page by page. Where both share a page of `Eq` items, its items are not
-/// read.
-#[derive(Clone, Debug, PartialEq)]
+/// Full pages, and a tail that is shorter than a page.
+#[derive(Clone, Debug)]
 pub(crate) struct Pages<T> {
     blocks: Vec<Arc<Block<T>>>,
     /// Items in full pages.
@@ -31,6 +29,15 @@ impl<T> Default for Pages<T> {
             full: 0,
             tail: Vec::new(),
         }
+    }
+}
+
+/// The length alone determines the blocks. Those that both vectors share are not read.
+impl<T: PartialEq> PartialEq for Pages<T> {
+    fn eq(&self, other: &Self) -> bool {
+        let mut blocks = self.blocks.iter().zip(&other.blocks);
+        (self.full, &self.tail) == (other.full, &other.tail)
+            && blocks.all(|(one, other)| Arc::ptr_eq(one, other) || one == other)
     }
 }
 
@@ -74,7 +81,7 @@ impl<T: Clone> Pages<T> {
         if self.tail.len() < PAGE {
             return;
         }
-        let page = std::mem::take(&mut self.tail).into();
+        let page = self.tail.drain(..).collect();
         match self.blocks.last_mut() {
             Some(block) if block.len() < BLOCK => Arc::make_mut(block).push(page),
             _ => self.blocks.push(Arc::new(vec![page])),
@@ -91,7 +98,7 @@ impl<T: Clone> Pages<T> {
             if block.is_empty() {
                 self.blocks.pop();
             }
-            self.tail = page.to_vec();
+            self.tail.extend_from_slice(&page);
             self.full -= PAGE;
         }
         self.tail.pop()

@@ -9,6 +9,8 @@ use super::{allocated, shared};
 
 /// Longest run. A change copies the whole run, and moves items within it.
 const RUN: usize = 256;
+/// Items that a full run passes to a new neighbour when it grows at an end.
+const MARGIN: usize = 16;
 /// Up to this many runs, adding their lengths is faster than keeping their sums.
 const FEW: usize = 8;
 
@@ -50,14 +52,8 @@ pub(crate) struct Position {
     at: usize,
 }
 
-impl<T> Default for Runs<T> {
+impl<T, M> Default for Runs<T, M> {
     fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<T, M: Measure<T>> Runs<T, M> {
-    pub(super) fn new() -> Self {
         Self {
             runs: Vec::new(),
             sums: Sums::default(),
@@ -65,7 +61,9 @@ impl<T, M: Measure<T>> Runs<T, M> {
             measure: PhantomData,
         }
     }
+}
 
+impl<T, M: Measure<T>> Runs<T, M> {
     /// Without what the items point to. Each inner run is taken to have a full run's capacity.
     pub(crate) fn heap_bytes(&self) -> usize {
         let slots = match &self.runs[..] {
@@ -180,12 +178,11 @@ impl<T> Runs<T> {
         let (from, to) = (self.place(range.start), self.place(range.end));
         let last = (to.run + 1).min(self.runs.len());
         let runs = self.runs.get(from.run..last).unwrap_or_default();
-        let parts = runs.iter().zip(from.run..).map(move |(run, number)| {
+        runs.iter().zip(from.run..last).flat_map(move |(run, number)| {
             let begin = if number == from.run { from.at } else { 0 };
             let end = if number == to.run { to.at } else { run.len };
             run.items.get(begin..end).unwrap_or_default()
-        });
-        parts.collect::<Vec<_>>().into_iter().flatten()
+        })
     }
 
     /// The place of an index, or the end if there is no such item.
@@ -217,51 +214,40 @@ impl<T: Clone> Runs<T> {
 impl<T: Clone, M: Measure<T>> Runs<T, M> {
     /// Inserts an item before the one at `place`.
     pub(crate) fn insert(&mut self, mut place: Position, item: T) {
-        let len = M::len(&item);
-        self.len += len;
         if place.run == self.runs.len() && place.run > 0 {
             place.run -= 1;
             place.at = self.runs[place.run].items.len();
         }
-        let Some(run) = self.runs.get_mut(place.run) else {
-            self.runs.push(Run::new::<M>(vec![item]));
-            return self.recount();
-        };
-        if run.items.len() == RUN {
-            // An insertion at either end leaves the full run as it is, so a sequence that grows
-            // there has full runs. Elsewhere the run is split in half, so that both halves have
-            // room.
+        if self.runs.is_empty() {
+            self.runs = vec![Run::with_capacity(1)];
+        }
+        if self.runs[place.run].items.len() == RUN {
+            // A sequence that grows at an end gets nearly full runs. Both parts keep some items and
+            // some room, so that the next changes neither add nor remove a run.
             let kept = match place.at {
-                0 => 0,
-                RUN => RUN,
+                0 => MARGIN,
+                RUN => RUN - MARGIN,
                 _ => RUN / 2,
             };
-            if kept == 0 || kept == RUN {
-                let at = place.run + usize::from(kept == RUN);
-                self.runs.insert(at, Run::new::<M>(vec![item]));
-                return self.recount();
-            }
-            let behind = run.change::<M, _>(|items| items.split_off(kept));
-            self.runs.insert(place.run + 1, Run::new::<M>(behind));
+            self.runs.insert(place.run + 1, Run::with_capacity(RUN));
+            self.pass(place.run, kept, place.run + 1);
             self.recount();
             if place.at > kept {
                 place.run += 1;
                 place.at -= kept;
             }
         }
-        self.resize(place.run, 0, len).insert(place.at, item);
+        self.resize(place.run, 0, M::len(&item)).insert(place.at, item);
     }
 
     /// Replaces an item, which must exist, and returns it.
     pub(super) fn replace(&mut self, place: Position, item: T) -> T {
         let (old, new) = (M::len(&self.runs[place.run].items[place.at]), M::len(&item));
-        self.len = self.len - old + new;
         std::mem::replace(&mut self.resize(place.run, old, new)[place.at], item)
     }
 
     pub(crate) fn remove(&mut self, place: Position) -> Option<T> {
         let len = M::len(self.get(place)?);
-        self.len -= len;
         let item = self.resize(place.run, len, 0).remove(place.at);
         self.tidy(place.run);
         Some(item)
@@ -270,24 +256,34 @@ impl<T: Clone, M: Measure<T>> Runs<T, M> {
     /// The items of a run, for a change that removes and adds so many indices.
     fn resize(&mut self, run: usize, removed: usize, added: usize) -> &mut Vec<T> {
         self.sums.add(run, added.cast_signed() - removed.cast_signed());
+        self.len = self.len - removed + added;
         let run = &mut self.runs[run];
         run.len = run.len - removed + added;
         Arc::make_mut(&mut run.items)
     }
 
-    /// Removes the run if it is empty. Otherwise joins it with the next one if both together are
-    /// short.
+    /// Removes the run if it is empty, or joins it with a neighbour if both together are short.
     fn tidy(&mut self, run: usize) {
+        let is_short =
+            |second: &usize| self.runs[second - 1].items.len() + self.runs[*second].items.len() <= RUN / 2;
         if self.runs[run].len == 0 {
             self.runs.remove(run);
-            return self.recount();
-        }
-        let next = self.runs.get(run + 1).map(|next| next.items.len());
-        if next.is_some_and(|next| self.runs[run].items.len() + next <= RUN / 2) {
-            let next = self.runs.remove(run + 1);
-            self.runs[run].change::<M, _>(|items| items.extend(next.items.iter().cloned()));
             self.recount();
+        } else if let Some(second) = (run.max(1)..self.runs.len().min(run + 2)).find(is_short) {
+            self.pass(second, 0, second - 1);
+            self.tidy(second);
         }
+    }
+
+    /// Moves a run's items behind the first `kept` to the end of another run.
+    fn pass(&mut self, from: usize, kept: usize, to: usize) {
+        let [from, to] = self
+            .runs
+            .get_disjoint_mut([from, to])
+            .expect("they are neighbours");
+        let len: usize = from.items[kept..].iter().map(M::len).sum();
+        (from.len, to.len) = (from.len - len, to.len + len);
+        Arc::make_mut(&mut to.items).extend(Arc::make_mut(&mut from.items).drain(kept..));
     }
 
     /// Adds up the lengths again, because the number of runs has changed. This costs less than the
@@ -301,19 +297,10 @@ impl<T: Clone, M: Measure<T>> Runs<T, M> {
     }
 }
 
-impl<T: Clone> Run<T> {
-    fn new<M: Measure<T>>(items: Vec<T>) -> Self {
-        Self {
-            len: items.iter().map(M::len).sum(),
-            items: Arc::new(items),
-        }
-    }
-
-    fn change<M: Measure<T>, R>(&mut self, change: impl FnOnce(&mut Vec<T>) -> R) -> R {
-        let items = Arc::make_mut(&mut self.items);
-        let result = change(items);
-        self.len = items.iter().map(M::len).sum();
-        result
+impl<T> Run<T> {
+    fn with_capacity(items: usize) -> Self {
+        let items = Arc::new(Vec::with_capacity(items));
+        Self { items, len: 0 }
     }
 }
 
@@ -325,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_queue_leaves_no_tiny_runs() {
-        let mut runs = Runs::default();
+        let mut runs = Runs::<usize>::default();
         // Jobs in the order of their times, before a full run of later ones.
         for time in (10_000..10_000 + RUN).chain(0..10_000) {
             runs.insert(runs.find(|there| *there < time), time);
@@ -344,7 +331,7 @@ mod tests {
             steps in proptest::collection::vec((0_u8..7, any::<prop::sample::Index>()), 1..600),
         ) {
             let mut vector: Vec<usize> = (0..begin).collect();
-            let mut runs = Runs::default();
+            let mut runs = Runs::<usize>::default();
             vector.iter().for_each(|item| runs.push_back(*item));
             let (frozen, before) = (runs.clone(), vector.clone());
             for (step, (what, place)) in steps.into_iter().enumerate() {
@@ -381,7 +368,7 @@ mod tests {
 
         #[test]
         fn what_is_sorted_is_found(items in proptest::collection::btree_set(0_u32..5000, 0..2000), wanted in 0_u32..5000) {
-            let mut runs = Runs::default();
+            let mut runs = Runs::<u32>::default();
             items.iter().rev().for_each(|item| runs.insert(runs.find(|there| there < item), *item));
             let found = runs.get(runs.find(|item| *item < wanted));
             prop_assert_eq!(found, items.range(wanted..).next());

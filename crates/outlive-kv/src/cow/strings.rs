@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::runs::Measure;
-use super::{Blob, Item, Pack, Position, Runs, shared};
+use super::{Item, Pack, Position, Runs, shared};
 
 /// Most strings in a pack. Reaching one steps over those before it.
 const PACK_LEN: usize = 128;
@@ -19,7 +19,7 @@ pub(crate) enum Strings {
 }
 
 /// Packs, each with its length. None is empty.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Long {
     packs: Runs<(Pack, usize), ByStrings>,
     pack_bytes: usize,
@@ -55,6 +55,28 @@ impl PartialEq for Strings {
     }
 }
 
+impl<S: AsRef<[u8]>> FromIterator<S> for Strings {
+    fn from_iter<I: IntoIterator<Item = S>>(strings: I) -> Self {
+        let (mut strings, mut long) = (strings.into_iter().peekable(), Long::default());
+        loop {
+            let pack = Pack::default().edited(|draft| {
+                let mut len = 0;
+                while let Some(string) =
+                    strings.next_if(|next| has_room(draft.heap_bytes(), len, next.as_ref()))
+                {
+                    draft.push(string.as_ref());
+                    len += 1;
+                }
+            });
+            match long.packs.len() {
+                0 if strings.peek().is_none() => return Self::Short(pack),
+                _ if pack.is_empty() => return Self::Long(Arc::new(long)),
+                len => long.add(len, pack),
+            }
+        }
+    }
+}
+
 impl Strings {
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -64,7 +86,7 @@ impl Strings {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.packs(0).0.all(Pack::is_empty)
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -83,53 +105,45 @@ impl Strings {
         self.range(0..self.len())
     }
 
-    /// For each string, whether it equals this one.
-    pub(crate) fn matches<'a>(&'a self, string: &'a [u8]) -> impl DoubleEndedIterator<Item = bool> {
-        self.packs(0).0.flat_map(move |pack| {
+    /// The indices of this string among so many of the first strings, or backwards among the last.
+    pub(crate) fn find<'a>(
+        &'a self,
+        string: &'a [u8],
+        backwards: bool,
+        among: usize,
+    ) -> impl Iterator<Item = usize> {
+        let mut matches = self.packs(0).0.flat_map(move |pack| {
             // A pack can be read only forwards.
             let (mut found, mut len) = ([false; PACK_LEN], 0_usize);
-            for is_equal in pack.matches(string, 1) {
+            for is_equal in pack.matches(string) {
                 found[len] = is_equal;
                 len += 1;
             }
             found.into_iter().take(len)
+        });
+        let len = self.len();
+        (0..len.min(among)).filter_map(move |step| match backwards {
+            false => matches.next()?.then_some(step),
+            true => matches.next_back()?.then_some(len - 1 - step),
         })
     }
 
     /// The strings with these indices.
     pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
-        let (packs, at) = self.packs(range.start);
-        packs.flat_map(Pack::iter).skip(at).take(range.len())
-    }
-
-    pub(crate) fn push_front(&mut self, string: &[u8]) {
-        self.insert(0, string);
-    }
-
-    pub(crate) fn push_back(&mut self, string: &[u8]) {
-        self.insert(self.len(), string);
-    }
-
-    pub(crate) fn pop_front(&mut self) -> Option<Blob> {
-        self.take(0)
-    }
-
-    pub(crate) fn pop_back(&mut self) -> Option<Blob> {
-        self.take(self.len().checked_sub(1)?)
+        let (packs, mut at) = self.packs(range.start);
+        let strings = packs.flat_map(move |pack| pack.iter_from(std::mem::take(&mut at)));
+        strings.take(range.len())
     }
 
     /// Inserts a string so that it has this index, which is at most the length.
     pub(crate) fn insert(&mut self, index: usize, string: &[u8]) {
         match self {
             Self::Long(long) => Arc::make_mut(long).insert(index, string),
-            Self::Short(pack) if pack.is_empty() || has_room(pack, pack.len(), string) => {
+            Self::Short(pack) if has_room(pack.heap_bytes(), pack.len(), string) => {
                 *pack = pack.splice(index..index, &[string]);
             }
             Self::Short(pack) => {
-                let mut long = Long {
-                    packs: Runs::new(),
-                    pack_bytes: 0,
-                };
+                let mut long = Long::default();
                 long.add(0, pack.clone());
                 long.insert(index, string);
                 *self = Self::Long(Arc::new(long));
@@ -141,15 +155,9 @@ impl Strings {
     pub(crate) fn remove(&mut self, range: Range<usize>) {
         match self {
             _ if range.is_empty() => {}
-            Self::Short(pack) => *pack = pack.without(range),
+            Self::Short(pack) => *pack = pack.splice(range, &[]),
             Self::Long(long) => Arc::make_mut(long).remove(range),
         }
-    }
-
-    fn take(&mut self, index: usize) -> Option<Blob> {
-        let taken = self.get(index)?.into();
-        self.remove(index..index + 1);
-        Some(taken)
     }
 
     /// The packs from the one with this index on, and the index within that one.
@@ -172,17 +180,17 @@ impl Long {
         let (place, at) = self.packs.seek(index - is_last);
         let at = at + is_last;
         match self.packs.get(place) {
-            Some((pack, len)) if has_room(pack, *len, string) => {
+            Some((pack, len)) if has_room(pack.heap_bytes(), *len, string) => {
                 return self.replace(place, pack.splice(at..at, &[string]), len + 1);
             }
             Some((pack, len)) if (1..*len).contains(&at) => {
-                let behind = pack.without(0..at);
-                self.replace(place, pack.without(at..*len), at);
+                let behind = pack.splice(0..at, &[]);
+                self.replace(place, pack.splice(at..*len, &[]), at);
                 self.add(index, behind);
             }
             _ => {}
         }
-        self.add(index, Pack::of(&[string]));
+        self.add(index, Pack::of(string));
     }
 
     fn remove(&mut self, mut range: Range<usize>) {
@@ -193,7 +201,7 @@ impl Long {
             let count = range.len().min(len - at);
             range.end -= count;
             if count < *len {
-                self.replace(place, pack.without(at..at + count), len - count);
+                self.replace(place, pack.splice(at..at + count, &[]), len - count);
             } else {
                 self.pack_bytes -= pack.heap_bytes();
                 self.packs.remove(place);
@@ -214,8 +222,8 @@ impl Long {
     }
 }
 
-fn has_room(pack: &Pack, len: usize, string: &[u8]) -> bool {
-    len < PACK_LEN && pack.heap_bytes() + string.len() <= PACK_BYTES
+fn has_room(heap_bytes: usize, len: usize, string: &[u8]) -> bool {
+    len == 0 || (len < PACK_LEN && heap_bytes + string.len() <= PACK_BYTES)
 }
 
 #[cfg(test)]
@@ -223,12 +231,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    fn of(vector: &[Blob]) -> Strings {
-        let mut strings = Strings::default();
-        vector.iter().for_each(|string| strings.push_back(string));
-        strings
-    }
+    use crate::cow::Blob;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
@@ -240,7 +243,7 @@ mod tests {
         ) {
             let string = |n: usize| Blob::from(format!("{n}{}", "x".repeat(n * 37 % width)).as_bytes());
             let mut vector: Vec<Blob> = (0..begin).map(string).collect();
-            let mut strings = of(&vector);
+            let mut strings = Strings::from_iter(&vector);
             let (frozen, before) = (strings.clone(), vector.clone());
             for (step, (what, at)) in steps.into_iter().enumerate() {
                 let at = at.index(vector.len() + 1);
@@ -253,9 +256,9 @@ mod tests {
                         strings.insert(at, &string(step));
                         vector.insert(at, string(step));
                     }
-                    5 => prop_assert_eq!(strings.pop_back(), vector.pop()),
-                    6 => prop_assert_eq!(strings.pop_front(), (!vector.is_empty()).then(|| vector.remove(0))),
                     _ => {
+                        let (first, last) = (0..vector.len().min(1), vector.len().saturating_sub(1)..vector.len());
+                        let range = [first, last, range][usize::from(what - 5)].clone();
                         strings.remove(range.clone());
                         vector.drain(range);
                     }
@@ -264,9 +267,9 @@ mod tests {
             }
             prop_assert!(strings.iter().eq(vector.iter().map(Blob::item)));
             let wanted = string(2);
-            prop_assert!(strings.matches(&wanted).rev().eq(vector.iter().rev().map(|one| *one == wanted)));
+            prop_assert!(strings.find(&wanted, true, usize::MAX).eq((0..vector.len()).rev().filter(|at| vector[*at] == wanted)));
             prop_assert!(frozen.iter().eq(before.iter().map(Blob::item)));
-            prop_assert!(strings == of(&vector));
+            prop_assert!(strings == Strings::from_iter(&vector));
             prop_assert_eq!(strings == frozen, vector == before);
             if let Strings::Long(long) = &strings {
                 prop_assert_eq!(long.pack_bytes, strings.packs(0).0.map(Pack::heap_bytes).sum::<usize>());

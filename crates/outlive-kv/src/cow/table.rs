@@ -4,8 +4,11 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use serde::{Serialize, Serializer};
+
 use super::indexed::Indexed;
 use super::{Blob, Item, Pack};
+use crate::items::collect_seq;
 
 /// Most bytes of a packed table. Each change copies them.
 const PACK_BYTES: usize = 8 << 10;
@@ -22,7 +25,7 @@ pub(crate) enum Table<V: Packable> {
 /// A value in a table.
 pub(crate) trait Packable: Clone + PartialEq {
     /// The value as callers pass and get it.
-    type Ref<'a>: Copy + PartialEq;
+    type Ref<'a>: Copy + PartialEq + Serialize;
     /// A second index of a large table, which `enter` and `leave` maintain.
     type Order: Clone + Debug + Default;
     /// Strings in a pack for each entry.
@@ -93,6 +96,12 @@ impl<V: Packable> PartialEq for Table<V> {
 }
 
 impl<V: Packable> Table<V> {
+    pub(crate) fn of<'a>(entries: impl IntoIterator<Item = (impl AsRef<[u8]>, V::Ref<'a>)>) -> Self {
+        let mut table = Self::default();
+        table.extend(entries);
+        table
+    }
+
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Packed(pack) => pack.len() / V::WIDTH,
@@ -121,7 +130,7 @@ impl<V: Packable> Table<V> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<V::Ref<'_>> {
-        self.get_index(self.find(key)?).map(|(_, value)| value)
+        self.find(key).map(|(_, value)| value)
     }
 
     pub(crate) fn contains_key(&self, key: &[u8]) -> bool {
@@ -150,32 +159,46 @@ impl<V: Packable> Table<V> {
         }
     }
 
-    /// Sets a key and returns whether it is new. An existing key keeps its place.
+    /// Sets a key and returns whether it is new.
     pub(crate) fn insert(&mut self, key: &[u8], value: V::Ref<'_>) -> bool {
-        let found = self.find(key);
+        self.extend([(key, value)]) == 1
+    }
+
+    /// Sets these keys and returns how many are new. An existing key keeps its place.
+    pub(crate) fn extend<'a>(
+        &mut self,
+        entries: impl IntoIterator<Item = (impl AsRef<[u8]>, V::Ref<'a>)>,
+    ) -> usize {
+        let (mut entries, mut added, mut fits) = (entries.into_iter(), 0, true);
         if let Self::Packed(pack) = self {
-            let place = found.unwrap_or_else(|| pack.len() / V::WIDTH);
-            *pack = pack.splice(Self::strings(place), &[key, &V::pack(value)][..V::WIDTH]);
-            if place >= V::PACK_LEN || pack.heap_bytes() > PACK_BYTES {
-                let mut table = Indexed::new();
-                self.iter()
-                    .for_each(|(key, value)| table.push(&key, V::own(value)));
-                *self = Self::Indexed(Arc::new(table));
-            }
-        } else if let Self::Indexed(table) = self {
-            match found {
-                Some(place) => Arc::make_mut(table).set(place, V::own(value)),
-                None => Arc::make_mut(table).push(key, V::own(value)),
-            }
+            *pack = pack.edited(|draft| {
+                while fits && let Some((key, value)) = entries.next() {
+                    let new = draft.put(&[key.as_ref(), &V::pack(value)][..V::WIDTH]);
+                    added += usize::from(new.is_some());
+                    fits = new != Some(V::PACK_LEN) && draft.heap_bytes() <= PACK_BYTES;
+                }
+            });
         }
-        found.is_none()
+        if !fits {
+            let mut table = Indexed::new();
+            for (key, value) in self.iter() {
+                table.insert(&key, V::own(value));
+            }
+            *self = Self::Indexed(Arc::new(table));
+        }
+        if let Self::Indexed(table) = self {
+            let table = Arc::make_mut(table);
+            added += entries
+                .filter(|(key, value)| table.insert(key.as_ref(), V::own(*value)))
+                .count();
+        }
+        added
     }
 
     /// Removes a key and returns whether it existed.
     pub(crate) fn swap_remove(&mut self, key: &[u8]) -> bool {
-        self.find(key)
-            .and_then(|place| self.swap_remove_index(place))
-            .is_some()
+        let place = self.find(key).map(|(place, _)| place);
+        place.and_then(|place| self.swap_remove_index(place)).is_some()
     }
 
     /// Removes the entry at a place and returns its key.
@@ -186,15 +209,23 @@ impl<V: Packable> Table<V> {
         };
         let key = pack.get(place * V::WIDTH)?.into();
         let last = Self::strings(pack.len() / V::WIDTH - 1);
-        let moved: Vec<_> = pack.iter_from(last.start).collect();
-        *pack = pack.splice(Self::strings(place), &moved).without(last);
+        let (moved, value) = Self::unpack(pack.iter_from(last.start))?;
+        let rest = pack.edited(|draft| {
+            draft.splice(Self::strings(place), &[&*moved, &V::pack(value)][..V::WIDTH]);
+            draft.splice(last, &[]);
+        });
+        *pack = rest;
         Some(key)
     }
 
-    fn find(&self, key: &[u8]) -> Option<usize> {
+    /// A key's place and value.
+    fn find(&self, key: &[u8]) -> Option<(usize, V::Ref<'_>)> {
         match self {
-            Self::Packed(pack) => pack.position(key, V::WIDTH),
-            Self::Indexed(table) => table.find(key),
+            Self::Packed(pack) => {
+                let (place, strings) = pack.find(key, V::WIDTH);
+                Self::unpack(strings).map(|(_, value)| (place, value))
+            }
+            Self::Indexed(table) => table.find(key).map(|(place, value)| (place, value.lend())),
         }
     }
 
@@ -207,6 +238,12 @@ impl<V: Packable> Table<V> {
         let key = strings.next()?;
         let value = if V::WIDTH == 1 { key } else { strings.next()? };
         Some((key, V::unpack(value)))
+    }
+}
+
+impl<V: Packable> Serialize for Table<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        collect_seq(serializer, self.len(), self.iter())
     }
 }
 
@@ -235,6 +272,9 @@ mod tests {
                 prop_assert_eq!(table.get(&key), map.get(&key).map(Blob::item));
             }
             prop_assert!(table.iter().eq(map.iter().map(|(key, value)| (key.item(), value.item()))));
+            let mut again = Table::<Blob>::default();
+            prop_assert_eq!(again.extend(map.keys().map(|key| (key.item(), key.item())).chain(table.iter())), map.len());
+            prop_assert_eq!(again, table);
         }
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Blob, shared};
+use crate::items::collect_seq;
 
 /// Longest string that is stored as a single piece. Each change copies such a string.
 const SHORT: usize = 4 << 10;
@@ -179,13 +180,7 @@ impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Short(blob) => blob.serialize(serializer),
-            Self::Long(long) => {
-                let mut bytes = serializer.serialize_seq(Some(long.len))?;
-                for byte in self.parts().flatten() {
-                    serde::ser::SerializeSeq::serialize_element(&mut bytes, byte)?;
-                }
-                serde::ser::SerializeSeq::end(bytes)
-            }
+            Self::Long(long) => collect_seq(serializer, long.len, self.parts().flatten()),
         }
     }
 }

@@ -47,16 +47,22 @@ impl Deadlines {
         self.positions.resize(self.positions.len().max(place + 1), 0);
         self.sum_ms += u128::from(deadline_ms);
         self.heap.push((deadline_ms, place));
-        self.sift(self.len() - 1, names);
+        self.sift(self.len() - 1, names, None);
     }
 
     /// Removes a key that has a deadline.
     pub(super) fn remove(&mut self, place: usize, names: &Names) {
-        let at = self.positions[place] as usize;
-        self.sum_ms -= u128::from(self.heap.swap_remove(at).0);
-        if at < self.len() {
-            self.sift(at, names);
-        }
+        self.remove_at(self.positions[place] as usize, names, None);
+    }
+
+    /// Removes the keys that are due at this time, and returns their places in no certain order.
+    /// The caller must take them all. Sorting many keys is faster than comparing them in the heap.
+    pub(super) fn take_due(&mut self, now_ms: u64, names: &Names) -> impl Iterator<Item = usize> {
+        std::iter::from_fn(move || {
+            let (_, place) = self.first().filter(|(ms, _)| *ms <= now_ms)?;
+            self.remove_at(0, names, Some(now_ms));
+            Some(place)
+        })
     }
 
     /// Notes that a key with a deadline has moved to a lower place.
@@ -72,24 +78,29 @@ impl Deadlines {
         self.heap.shrink_to_fit();
     }
 
-    /// Moves an item up or down to where it belongs.
-    fn sift(&mut self, mut at: usize, names: &Names) {
-        let is_before = |one: (u64, usize), other: (u64, usize)| {
-            one.0 < other.0 || (one.0 == other.0 && names.get(one.1) < names.get(other.1))
+    fn remove_at(&mut self, at: usize, names: &Names, due_ms: Option<u64>) {
+        self.sum_ms -= u128::from(self.heap.swap_remove(at).0);
+        if at < self.len() {
+            self.sift(at, names, due_ms);
+        }
+    }
+
+    /// Moves an item down to a leaf and then up to where it belongs, which takes one comparison for
+    /// each level (Floyd's method). It ignores the bytes of keys that are due at `due_ms`.
+    fn sift(&mut self, mut at: usize, names: &Names, due_ms: Option<u64>) {
+        let is_before = |(ms, place): (u64, usize), (other_ms, other): (u64, usize)| {
+            ms < other_ms || (ms == other_ms && Some(ms) > due_ms && names.get(place) < names.get(other))
         };
         let item = self.heap[at];
-        while at > 0 && is_before(item, self.heap[(at - 1) / 2]) {
-            self.set(at, self.heap[(at - 1) / 2]);
-            at = (at - 1) / 2;
-        }
         while let Some(left) = self.heap.get(2 * at + 1) {
             let right = self.heap.get(2 * at + 2);
             let child = 2 * at + 1 + usize::from(right.is_some_and(|right| is_before(*right, *left)));
-            if !is_before(self.heap[child], item) {
-                break;
-            }
             self.set(at, self.heap[child]);
             at = child;
+        }
+        while at > 0 && is_before(item, self.heap[(at - 1) / 2]) {
+            self.set(at, self.heap[(at - 1) / 2]);
+            at = (at - 1) / 2;
         }
         self.set(at, item);
     }

@@ -6,14 +6,14 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
 
-use hashbrown::HashTable;
-use serde::ser::SerializeMap;
+use hashbrown::hash_table::{HashTable, OccupiedEntry};
 use serde::{Serialize, Serializer};
 
 use super::Entry;
 use super::deadlines::Deadlines;
 use super::names::Names;
-use crate::cow::{Item, Pages};
+use crate::cow::{Blob, Item, Pages};
+use crate::items::collect_seq;
 use crate::value::{Text, Value};
 
 /// The index shrinks when it has room for this many times its keys, and for more than `FEW` keys.
@@ -90,15 +90,16 @@ impl Keys {
         self.table_bytes() / self.len() + Names::share_of(key)
     }
 
-    pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
+    /// A key's place, or else its hash for [`push`](Self::push).
+    pub(super) fn find(&self, key: &[u8]) -> Result<usize, u32> {
         let hash = self.hash(key);
         let is_it = |slot: &Slot| slot.hash == hash && self.is_at(slot.place as usize, key);
-        let slot = self.index.find(Slot::spread(hash), is_it)?;
-        Some(slot.place as usize)
+        let slot = self.index.find(Slot::spread(hash), is_it).ok_or(hash)?;
+        Ok(slot.place as usize)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        self.entry(self.find(key)?)
+        self.entry(self.find(key).ok()?)
     }
 
     pub(super) fn entry(&self, place: usize) -> Option<&Entry> {
@@ -165,10 +166,10 @@ impl Keys {
     }
 
     /// Adds a key that does not exist yet, and returns its place, which is the last.
-    pub(super) fn push(&mut self, key: &[u8], entry: Entry) -> usize {
+    pub(super) fn push(&mut self, key: &[u8], hash: u32, entry: Entry) -> usize {
         let place = self.len();
-        self.names.set(place, key);
-        self.add_slot(self.hash(key), place);
+        self.names.push(place, key);
+        self.add_slot(hash, place);
         if let Some(deadline_ms) = entry.deadline_ms {
             self.deadlines.insert(place, deadline_ms, &self.names);
         }
@@ -180,28 +181,37 @@ impl Keys {
     /// Removes the key at a place and moves the last one there.
     pub(super) fn swap_remove(&mut self, place: usize) -> Option<Entry> {
         self.count_lent();
-        self.remove_slot(self.hash(&self.names.get(place)?), place);
+        let (slot, _) = self.slot(place, place)?.remove();
         let removed = self.entries.swap_remove(place)?;
         self.value_bytes -= removed.value.heap_bytes();
         if removed.deadline_ms.is_some() {
             self.deadlines.remove(place, &self.names);
         }
         let last = self.len();
-        let key = self.names.pop(last)?;
+        self.names.swap_remove(place, last)?;
         if let Some(moved) = self.entries.get(place) {
             if moved.deadline_ms.is_some() {
                 self.deadlines.relocate(last, place);
             }
-            self.names.set(place, &key);
-            let hash = self.hash(&key);
-            self.remove_slot(hash, last);
-            self.add_slot(hash, place);
+            self.slot(place, last)?.get_mut().place = slot.place;
         }
         if self.index.num_buckets() > FEW.max(SPARSE * last) {
             self.index.shrink_to_fit(|slot| Slot::spread(slot.hash));
             self.deadlines.shrink_to(last);
         }
         Some(removed)
+    }
+
+    /// Removes all keys that are due at this time, by deadline and bytes. Returns their number.
+    pub(super) fn remove_expired(&mut self, now_ms: u64) -> usize {
+        let due = self.deadlines.take_due(now_ms, &self.names).filter_map(|place| {
+            let deadline_ms = self.entries.get_mut(place)?.deadline_ms.take()?;
+            Some((deadline_ms, Blob::from(self.names.get(place)?)))
+        });
+        let mut due = Vec::from_iter(due);
+        due.sort_unstable();
+        let remove = |(_, key): (u64, Blob)| self.swap_remove(self.find(&key).ok()?);
+        due.into_iter().filter_map(remove).count()
     }
 
     /// The current state for a snapshot.
@@ -238,11 +248,11 @@ impl Keys {
             .insert_unique(Slot::spread(hash), Slot { hash, place }, rehash);
     }
 
-    fn remove_slot(&mut self, hash: u32, place: usize) {
-        let is_it = |slot: &Slot| slot.place as usize == place;
-        if let Ok(slot) = self.index.find_entry(Slot::spread(hash), is_it) {
-            slot.remove();
-        }
+    /// The slot of the key at `place`, which the index knows at `indexed`.
+    fn slot(&mut self, place: usize, indexed: usize) -> Option<OccupiedEntry<'_, Slot>> {
+        let hash = Slot::spread(self.hash(&self.names.get(place)?));
+        let is_it = |slot: &Slot| slot.place as usize == indexed;
+        self.index.find_entry(hash, is_it).ok()
     }
 
     fn hash(&self, key: &[u8]) -> u32 {
@@ -263,11 +273,8 @@ impl Serialize for Frozen {
         struct Entries<'a>(&'a Frozen);
         impl Serialize for Entries<'_> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let mut map = serializer.serialize_map(Some(self.0.entries.len()))?;
-                for (key, entry) in self.0.names.iter().zip(self.0.entries.iter()) {
-                    map.serialize_entry(&key, entry)?;
-                }
-                map.end()
+                let Frozen { names, entries, .. } = self.0;
+                collect_seq(serializer, entries.len(), names.iter().zip(entries.iter()))
             }
         }
         (self.now_ms, Entries(self)).serialize(serializer)
@@ -282,12 +289,12 @@ mod tests {
     fn a_key_is_not_taken_for_another_with_the_same_hash() {
         let mut keys = Keys::default();
         let [first, second] = [b"1", b"2"].map(|text| Entry::lasting(Text::from(&text[..])));
-        keys.push(b"first", first.clone());
+        keys.push(b"first", keys.hash(b"first"), first.clone());
         // As if both had the hash of the first key.
         for hash in [keys.hash(b"second"), keys.hash(b"missing")] {
             keys.add_slot(hash, 0);
         }
-        keys.push(b"second", second.clone());
+        keys.push(b"second", keys.hash(b"second"), second.clone());
         let asked: [&[u8]; 3] = [b"second", b"missing", b"first"];
         assert_eq!(
             keys.get_each(&asked).collect::<Vec<_>>(),

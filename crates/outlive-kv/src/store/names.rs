@@ -1,6 +1,6 @@
 //! The bytes of the keys, by their places.
 
-use crate::cow::{Blob, Item, Pack, Pages, shared};
+use crate::cow::{Item, Pack, Pages, shared};
 
 /// Keys in a pack. An allocation costs about 48 bytes, which is as much as the rest of a counter.
 /// With more keys, a lookup would read more cache lines.
@@ -33,23 +33,26 @@ impl Names {
         (size_of::<Pack>() + shared(GROUP * (1 + key.len()))) / GROUP
     }
 
-    /// Replaces the key at a place, or adds one behind the last.
-    pub(super) fn set(&mut self, place: usize, key: &[u8]) {
-        let at = place % GROUP;
-        match self.pack(place) {
-            Some(pack) => self.replace(place, pack.splice(at..at + 1, &[key])),
-            None => self.replace(place, Pack::of(&[key])),
-        }
+    /// Adds a key at this place, which is behind the last.
+    pub(super) fn push(&mut self, place: usize, key: &[u8]) {
+        self.replace(
+            place,
+            self.pack(place)
+                .map_or_else(|| Pack::of(key), |pack| pack.with(key)),
+        );
     }
 
-    /// Removes the last key, which has this place.
-    pub(super) fn pop(&mut self, last: usize) -> Option<Blob> {
-        let key = self.get(last)?.into();
+    /// Removes the key at a place, and moves the one at the last place there.
+    pub(super) fn swap_remove(&mut self, place: usize, last: usize) -> Option<()> {
+        if place < last {
+            let at = place % GROUP;
+            self.replace(place, self.pack(place)?.splice(at..at + 1, &[&self.get(last)?]));
+        }
         match last % GROUP {
             0 => self.pack_bytes -= self.packs.pop()?.heap_bytes(),
-            at => self.replace(last, self.pack(last)?.without(at..at + 1)),
+            at => self.replace(last, self.pack(last)?.splice(at..at + 1, &[])),
         }
-        Some(key)
+        Some(())
     }
 
     fn replace(&mut self, place: usize, pack: Pack) {

@@ -217,7 +217,6 @@ impl Serialize for Entries {
 impl<'de> Deserialize<'de> for Entries {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (mut entries, mut last, mut is_valid) = (Self::default(), Record::default(), true);
-        // In postcard, a list is a map without values.
         each_entry(deserializer, |record: Record<'de>, ()| {
             let record = record.complete(last.id.ms, last.names);
             is_valid = is_valid && record.id > last.id && record.is_valid();

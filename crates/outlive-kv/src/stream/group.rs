@@ -66,10 +66,8 @@ impl Group {
     /// Adds a consumer, unless it exists. Returns whether it did.
     pub(crate) fn add_consumer(&mut self, name: &[u8], seen_ms: u64) -> bool {
         let pending = Sorted::default();
-        self.consumers.get(name).is_none()
-            && self
-                .consumers
-                .add(name.into(), Arc::new(Consumer { seen_ms, pending }))
+        let new = || Arc::new(Consumer { seen_ms, pending });
+        self.consumers.get(name).is_none() && self.consumers.add(name.into(), new())
     }
 
     /// Removes a consumer and its pending entries. Returns their number.
@@ -106,7 +104,7 @@ impl Group {
     pub(super) fn heap_bytes(&self) -> usize {
         let consumers = self.consumers.heap_bytes() + self.consumers.len() * shared(size_of::<Consumer>());
         let pending = self.owners.heap_bytes() + self.owners.len() * size_of::<(Id, Delivery)>();
-        shared(size_of::<Self>()) + consumers + pending
+        consumers + pending
     }
 
     fn active(&mut self, name: &[u8], now_ms: u64) -> (Blob, &mut Consumer) {
@@ -123,11 +121,8 @@ impl<'de> Deserialize<'de> for Group {
         let mut group = Self::default();
         (group.last_id, group.entries_read, group.consumers) = Deserialize::deserialize(deserializer)?;
         for (name, consumer) in group.consumers.iter() {
-            if !consumer
-                .pending
-                .iter()
-                .all(|(id, _)| group.owners.add(*id, name.clone()))
-            {
+            let mut pending = consumer.pending.iter();
+            if !pending.all(|(id, _)| group.owners.add(*id, name.clone())) {
                 return Err(D::Error::custom("an entry that is pending twice"));
             }
         }

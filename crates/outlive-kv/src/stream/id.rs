@@ -1,9 +1,8 @@
 //! The id of a stream's entry.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
+use crate::cow::Item;
 use crate::error::CommandError;
 use crate::reply::Reply;
 
@@ -58,6 +57,10 @@ impl Id {
         }
     }
 
+    pub(crate) fn text(self) -> Vec<u8> {
+        [&*Item::digits(self.ms), b"-", &Item::digits(self.seq)].concat()
+    }
+
     pub(crate) fn next(self) -> Option<Self> {
         let (seq, carry) = self.seq.overflowing_add(1);
         Some(Self::new(self.ms.checked_add(carry.into())?, seq))
@@ -81,14 +84,8 @@ impl Id {
     }
 }
 
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.ms, self.seq)
-    }
-}
-
 impl From<Id> for Reply {
     fn from(id: Id) -> Self {
-        Self::Bulk(id.to_string().into())
+        Self::Bulk(id.text().into())
     }
 }

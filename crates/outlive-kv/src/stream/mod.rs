@@ -26,10 +26,16 @@ use crate::cow::{Blob, shared};
 const STEP_ENTRIES: usize = 100;
 const STEP_BYTES: usize = 4096;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Stream {
     pub log: Log,
     pub groups: Sorted<Blob, Arc<Group>>,
+    /// What the groups point to, except `lent`. A new group points to nothing.
+    #[serde(skip)]
+    group_bytes: usize,
+    /// The group that was last lent for a change. The next change counts it again.
+    #[serde(skip)]
+    lent: Option<Blob>,
 }
 
 /// The entries, and what is known of those that are gone.
@@ -52,13 +58,32 @@ pub(crate) enum Keep {
 
 impl Stream {
     pub(crate) fn heap_bytes(&self) -> usize {
-        let groups: usize = self.groups.iter().map(|(_, group)| group.heap_bytes()).sum();
-        shared(size_of::<Self>()) + self.log.entries.heap_bytes() + self.groups.heap_bytes() + groups
+        let groups = self.groups.heap_bytes() + self.groups.len() * shared(size_of::<Group>());
+        shared(size_of::<Self>()) + self.log.entries.heap_bytes() + groups + self.group_bytes()
     }
 
     /// A group for a change, with the log that it reads.
     pub(crate) fn group_mut(&mut self, name: &[u8]) -> Option<(&Log, &mut Group)> {
-        Some((&self.log, Arc::make_mut(self.groups.get_mut(name)?.1)))
+        let bytes = self.group_bytes();
+        let (name, group) = self.groups.get_mut(name)?;
+        (self.group_bytes, self.lent) = (bytes - group.heap_bytes(), Some(name.clone()));
+        Some((&self.log, Arc::make_mut(group)))
+    }
+
+    /// Returns whether the group existed. Lending it takes it out of the count.
+    pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
+        self.group_mut(name).is_some() && self.groups.remove(name).is_some()
+    }
+
+    fn group_bytes(&self) -> usize {
+        let lent = self.lent.as_ref().and_then(|name| self.groups.get(name));
+        self.group_bytes + lent.map_or(0, |group| group.heap_bytes())
+    }
+}
+
+impl PartialEq for Stream {
+    fn eq(&self, other: &Self) -> bool {
+        self.log == other.log && self.groups == other.groups
     }
 }
 
@@ -146,10 +171,15 @@ impl Log {
 
 impl<'de> Deserialize<'de> for Stream {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (log, groups): (Log, _) = Deserialize::deserialize(deserializer)?;
+        let (log, groups): (Log, Sorted<Blob, Arc<Group>>) = Deserialize::deserialize(deserializer)?;
         if log.entries.last_id() > log.last_id {
             return Err(D::Error::custom("an entry after the last id"));
         }
-        Ok(Self { log, groups })
+        Ok(Self {
+            group_bytes: groups.iter().map(|(_, group)| group.heap_bytes()).sum(),
+            lent: None,
+            log,
+            groups,
+        })
     }
 }

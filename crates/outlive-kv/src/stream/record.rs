@@ -3,11 +3,10 @@
 //! Its names, and its values, are *packed*: each word is the varint `2n + 1` if it is the decimal
 //! number `n`, and otherwise the varint of twice its length, followed by its bytes.
 
-use std::borrow::Cow;
-
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Id;
+use crate::cow::Item;
 use crate::number::count;
 use crate::reply::Reply;
 
@@ -88,12 +87,14 @@ pub(super) fn append(value: &impl Serialize, to: &mut Vec<u8>) {
     postcard::to_io(value, to).expect("a vector takes any number of bytes");
 }
 
-fn take_word<'a>(packed: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
+fn take_word<'a>(packed: &mut &'a [u8]) -> Option<Item<'a>> {
     let head: u64;
     (head, *packed) = postcard::take_from_bytes(packed).ok()?;
     match head % 2 {
-        0 => packed.split_off(..usize::try_from(head / 2).ok()?).map(Cow::from),
-        _ => Some((head / 2).to_string().into_bytes().into()),
+        0 => packed
+            .split_off(..usize::try_from(head / 2).ok()?)
+            .map(Item::from),
+        _ => Some(Item::digits(head / 2)),
     }
 }
 

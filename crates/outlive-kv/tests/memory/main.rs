@@ -35,6 +35,13 @@ const LARGE: &[(Shape, Command)] = &[
         ("stream", 150, |n| format!("XADD key 1-{n} data {n:0100}")),
         |n| format!("XTRIM key MINID 1-{}", n * 9 / 10),
     ),
+    (
+        ("groups", 400, |n| match n % 2 {
+            0 => format!("XGROUP CREATE key {} 0 MKSTREAM", n / 2),
+            _ => format!("XGROUP CREATECONSUMER key {} worker", n / 2),
+        }),
+        |n| format!("XGROUP DESTROY key {n}"),
+    ),
 ];
 
 fn ask(kv: &mut Kv, line: &str) -> String {

@@ -78,6 +78,32 @@ fn the_first_to_wait_is_served_first_and_after_the_whole_transaction() {
 }
 
 #[test]
+fn an_entry_serves_its_readers_and_one_consumer_of_each_group() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let mut other = Wire::to(&member);
+    other.ask("XGROUP CREATE s g $ MKSTREAM;XGROUP CREATE s h $");
+    let read = |id| Wire::blocked(&member, &format!("XREAD BLOCK 0 STREAMS s {id}"));
+    let consume = |group| {
+        Wire::blocked(
+            &member,
+            &format!("XREADGROUP GROUP {group} c BLOCK 0 STREAMS s >"),
+        )
+    };
+    let (_ahead, served) = (read("9"), [consume("h"), consume("g"), read("$")]);
+    let later = ["g", "g"].map(consume);
+    other.ask("XADD s 1 f v");
+    for mut waiter in served {
+        waiter.gets(&["*1 *2 s *1 *2 1-0 *2 f v"]);
+    }
+    other.ask("XGROUP DESTROY s g");
+    for mut waiter in later {
+        waiter.gets(&["-NOGROUP the consumer group this client was blocked on no longer exists"]);
+    }
+    assert_eq!(other.info("blocked_clients"), 1);
+}
+
+#[test]
 fn errors_and_replies_without_a_wait_are_those_of_redis() {
     let Some(redis) = Redis::start() else { return };
     let lab = Lab::start();

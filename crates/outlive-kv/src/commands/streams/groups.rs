@@ -50,8 +50,8 @@ pub(super) fn xgroup(store: &mut Store, args: Args<'_>) -> Outcome {
     )?;
     let last = last_id(stream);
     if action == "destroy" {
-        let groups = &mut store.change_or_make::<Stream>(key)?.groups;
-        return Ok(Reply::flag(groups.remove(name).is_some()));
+        let stream = store.change_or_make::<Stream>(key)?;
+        return Ok(Reply::flag(stream.remove_group(name)));
     }
     if action == "create" {
         if args[3] != b"$" {

@@ -62,7 +62,7 @@ pub(super) fn xinfo(view: View<'_>, args: Args<'_>) -> Outcome {
     }
 }
 
-fn full(Stream { log, groups }: &Stream, count: usize) -> Reply {
+fn full(Stream { log, groups, .. }: &Stream, count: usize) -> Reply {
     let groups = groups.iter().map(|(name, group)| {
         let pending = group.pending(Id::ZERO).take(count).map(|(id, name, last)| {
             array([

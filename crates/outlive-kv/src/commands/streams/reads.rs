@@ -84,6 +84,10 @@ impl Read {
         self.block_ms
     }
 
+    pub(crate) fn group_name(&self) -> Option<&Blob> {
+        self.member.as_ref().map(|[name, _]| name)
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.streams.iter().map(|[key, _]| &key[..])
     }
@@ -96,7 +100,7 @@ impl Read {
     /// Replaces each `$` by the id that it stands for now.
     pub(crate) fn pin(&mut self, view: View<'_>) {
         for [key, id] in self.streams.iter_mut().filter(|[_, id]| &id[..] == b"$") {
-            *id = last_id(stream_at(view, key)).to_string().as_bytes().into();
+            *id = last_id(stream_at(view, key)).text()[..].into();
         }
     }
 
@@ -219,8 +223,7 @@ impl Read {
     }
 
     fn group<'s>(&self, stream: &'s Stream) -> Option<&'s Group> {
-        let [name, _] = self.member.as_ref()?;
-        stream.groups.get(name).map(|group| &**group)
+        stream.groups.get(self.group_name()?).map(|group| &**group)
     }
 
     fn deliver(&self, log: &Log, group: &mut Group, consumer: &[u8], now_ms: u64) -> Reply {
