@@ -160,15 +160,13 @@ impl Mailbox {
     pub(crate) fn open(client: u64, kill: Arc<Notify>) -> (Arc<Self>, mpsc::UnboundedReceiver<Mail>) {
         let (queue, receiver) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(MAX_BACKLOG_BYTES));
-        (
-            Arc::new(Self {
-                client,
-                queue,
-                room,
-                kill,
-            }),
-            receiver,
-        )
+        let mailbox = Self {
+            client,
+            queue,
+            room,
+            kill,
+        };
+        (Arc::new(mailbox), receiver)
     }
 
     fn deliver(&self, message: &Arc<Message>, pattern: Option<Bytes>) {

@@ -242,7 +242,8 @@ impl<'a> Step<'a> {
             return Ok(());
         }
         let error = CommandError::formatted(format!(
-            "TOOLARGE the writes and messages of one request may take {limit} bytes; this one has changed nothing"
+            "TOOLARGE the writes and messages of one request may take {limit} bytes; this one has changed \
+             nothing: send smaller batches"
         ));
         self.abort(error.clone());
         Err(error)

@@ -3,7 +3,7 @@
 use super::{Args, Outcome, is_word, put_result};
 use crate::cow::{Item, Table};
 use crate::error::CommandError;
-use crate::number::{count, integer};
+use crate::number::count;
 use crate::reply::Reply;
 use crate::store::{Store, View};
 use crate::value::Set;
@@ -49,10 +49,7 @@ pub(super) fn sintercard(view: View<'_>, args: Args<'_>) -> Outcome {
         let ([most, rest @ ..], true) = (rest, is_word(word, "LIMIT")) else {
             return Err(CommandError::Syntax);
         };
-        limit = integer(most)
-            .ok()
-            .and_then(|most| usize::try_from(most).ok())
-            .ok_or(CommandError::NegativeLimit)?;
+        limit = count(most).or(Err(CommandError::NegativeLimit))?;
         options = rest;
     }
     let sets = read(view, keys)?;
@@ -64,17 +61,13 @@ pub(super) fn sintercard(view: View<'_>, args: Args<'_>) -> Outcome {
 }
 
 fn members(view: View<'_>, keys: Args<'_>, how: Combine) -> Outcome {
-    let found = combine(view, keys, how)?;
+    let found = how(&read(view, keys)?);
     Ok(Reply::bulks(found.iter().map(|(member, ())| member)))
 }
 
 fn put(store: &mut Store, args: Args<'_>, how: Combine) -> Outcome {
-    let found = combine(store.view(), &args[1..], how)?;
+    let found = how(&read(store.view(), &args[1..])?);
     Ok(put_result(store, args[0], found.len(), Set(found)))
-}
-
-fn combine(view: View<'_>, keys: Args<'_>, how: Combine) -> Result<Members, CommandError> {
-    Ok(how(&read(view, keys)?))
 }
 
 fn read<'a>(view: View<'a>, keys: Args<'_>) -> Result<Vec<Option<&'a Members>>, CommandError> {

@@ -56,11 +56,8 @@ fn bitfield(store: &mut Store, args: Args<'_>) -> Outcome {
             return Ok(Reply::Nil);
         };
         field.set(store.change_or_make(key)?, new);
-        Ok(Reply::Int(if matches!(change, Change::Set(_)) {
-            old
-        } else {
-            new
-        }))
+        let is_set = matches!(change, Change::Set(_));
+        Ok(Reply::Int(if is_set { old } else { new }))
     });
     replies.collect::<Result<_, _>>().map(Reply::Array)
 }

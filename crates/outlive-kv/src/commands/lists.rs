@@ -103,11 +103,7 @@ pub(super) fn pop(store: &mut Store, args: Args<'_>, end: End, command: &'static
         _ => return Err(CommandError::Arity(command.to_owned())),
     };
     let Some(List(list)) = store.change(args[0])? else {
-        return Ok(if wanted.is_some() {
-            Reply::NilArray
-        } else {
-            Reply::Nil
-        });
+        return Ok(wanted.map_or(Reply::Nil, |_| Reply::NilArray));
     };
     let mut taken = std::iter::from_fn(|| end.take(list)).map(Reply::Bulk);
     let reply = match wanted {

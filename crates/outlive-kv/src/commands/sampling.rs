@@ -45,10 +45,8 @@ fn zrandmember(view: View<'_>, args: Args<'_>) -> Outcome {
     let zset = view.read::<ZSet>(args[0])?;
     sample(view, wanted, zset.map_or(0, ZSet::len), |place| {
         let (member, score) = zset?.scores().get_index(place)?;
-        Some((
-            Reply::bulk(member),
-            with_scores.then(|| Reply::bulk(float_text(score))),
-        ))
+        let score = with_scores.then(|| Reply::bulk(float_text(score)));
+        Some((Reply::bulk(member), score))
     })
 }
 

@@ -62,24 +62,16 @@ fn spop(store: &mut Store, args: Args<'_>) -> Outcome {
     };
     let now_ms = store.now_ms();
     let Some(Set(set)) = store.change(args[0])? else {
-        return Ok(if wanted.is_some() {
-            Reply::Array(vec![])
-        } else {
-            Reply::Nil
-        });
+        return Ok(wanted.map_or(Reply::Nil, |_| Reply::Array(vec![])));
     };
-    let mut take = || match set.len() as u64 {
+    let take = || match set.len() as u64 {
         0 => None,
         len => set.swap_remove_index(usize::try_from(mix(now_ms ^ (len << 42)) % len).unwrap_or(0)),
     };
+    let mut taken = std::iter::from_fn(take);
     let reply = match wanted {
-        None => take().map_or(Reply::Nil, Reply::bulk),
-        Some(wanted) => Reply::Array(
-            std::iter::from_fn(&mut take)
-                .take(wanted)
-                .map(Reply::bulk)
-                .collect(),
-        ),
+        None => Reply::maybe(taken.next()),
+        Some(wanted) => Reply::bulks(taken.take(wanted)),
     };
     store.remove_if_empty(args[0]);
     Ok(reply)

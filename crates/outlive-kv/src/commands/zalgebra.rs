@@ -3,13 +3,12 @@
 use super::{
     Args, Command, NO_KEYS, ONE_KEY, Outcome, counted_keys, is_word, put_result, read, write, zrange,
 };
-use crate::cow::Item;
 use crate::error::CommandError;
 use crate::number::{count, float, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
 use crate::value::Set;
-use crate::zset::ZSet;
+use crate::zset::{Scored, ZSet};
 
 pub(super) const COMMANDS: &[Command] = &[
     read("zunion", -3, NO_KEYS, |view, args| show(view, args, UNION)).keys_by(counted_keys),
@@ -58,7 +57,7 @@ fn union(query: &Query<'_>) -> ZSet {
 }
 
 /// The members that all inputs have.
-fn common<'a>(query: &Query<'a>) -> impl Iterator<Item = (Item<'a>, f64)> {
+fn common<'a>(query: &Query<'a>) -> impl Iterator<Item = Scored<'a>> {
     query.inputs[0].iter().filter_map(|(member, score)| {
         let add = |sum, input: &Input<'_>| Some((query.aggregate)(sum, input.score(&member)?));
         Some((member, query.inputs[1..].iter().try_fold(score, add)?))
@@ -66,15 +65,9 @@ fn common<'a>(query: &Query<'a>) -> impl Iterator<Item = (Item<'a>, f64)> {
 }
 
 fn difference(query: &Query<'_>) -> ZSet {
-    let is_left = |member: &[u8]| {
-        query.inputs[1..]
-            .iter()
-            .all(|input| input.score(member).is_none())
-    };
-    query.inputs[0]
-        .iter()
-        .filter(|(member, _)| is_left(member))
-        .collect()
+    let (first, others) = (query.inputs[0], &query.inputs[1..]);
+    let is_left = |member: &[u8]| others.iter().all(|input| input.score(member).is_none());
+    first.iter().filter(|(member, _)| is_left(member)).collect()
 }
 
 /// The arguments of a command, with the values of its keys.
@@ -166,7 +159,7 @@ impl<'a> Input<'a> {
     }
 
     /// The members with their weighted scores.
-    fn iter(self) -> impl Iterator<Item = (Item<'a>, f64)> {
+    fn iter(self) -> impl Iterator<Item = Scored<'a>> {
         let plain = self.set.into_iter().flat_map(|set| set.0.iter());
         let scored = self.zset.into_iter().flat_map(ZSet::iter);
         let all = scored.chain(plain.map(|(member, ())| (member, 1.0)));

@@ -59,7 +59,7 @@ pub(super) fn zrevrangebylex(view: View<'_>, args: Args<'_>) -> Outcome {
 }
 
 pub(super) fn zcount(view: View<'_>, args: Args<'_>) -> Outcome {
-    let (min, max) = (ScoreBorder::parse(args[1])?, ScoreBorder::parse(args[2])?);
+    let (min, max) = (score_border(args[1])?, score_border(args[2])?);
     let Some(zset) = view.read::<ZSet>(args[0])? else {
         return Ok(Reply::Int(0));
     };
@@ -67,7 +67,7 @@ pub(super) fn zcount(view: View<'_>, args: Args<'_>) -> Outcome {
 }
 
 pub(super) fn zlexcount(view: View<'_>, args: Args<'_>) -> Outcome {
-    let (min, max) = (BytesBorder::parse(args[1])?, BytesBorder::parse(args[2])?);
+    let (min, max) = (bytes_border(args[1])?, bytes_border(args[2])?);
     let zset = view.read::<ZSet>(args[0])?;
     Ok(Reply::count(
         zset.map_or(0, |zset| bytes_between(zset, min, max).count()),
@@ -82,14 +82,14 @@ pub(super) fn zremrangebyrank(store: &mut Store, args: Args<'_>) -> Outcome {
 }
 
 pub(super) fn zremrangebyscore(store: &mut Store, args: Args<'_>) -> Outcome {
-    let (min, max) = (ScoreBorder::parse(args[1])?, ScoreBorder::parse(args[2])?);
+    let (min, max) = (score_border(args[1])?, score_border(args[2])?);
     remove(store, args[0], |zset| {
         members(zset.range(ranks_between(zset, min, max)))
     })
 }
 
 pub(super) fn zremrangebylex(store: &mut Store, args: Args<'_>) -> Outcome {
-    let (min, max) = (BytesBorder::parse(args[1])?, BytesBorder::parse(args[2])?);
+    let (min, max) = (bytes_border(args[1])?, bytes_border(args[2])?);
     remove(store, args[0], |zset| members(bytes_between(zset, min, max)))
 }
 
@@ -184,11 +184,11 @@ fn select<'a>(view: View<'a>, args: Args<'a>, options: &RangeOptions) -> Result<
             })
         }
         By::Score => {
-            let (min, max) = (ScoreBorder::parse(low)?, ScoreBorder::parse(high)?);
+            let (min, max) = (score_border(low)?, score_border(high)?);
             zset?.map(|zset| options.limited(zset.range(ranks_between(zset, min, max))))
         }
         By::Bytes => {
-            let (min, max) = (BytesBorder::parse(low)?, BytesBorder::parse(high)?);
+            let (min, max) = (bytes_border(low)?, bytes_border(high)?);
             zset?.map(|zset| options.limited(bytes_between(zset, min, max)))
         }
     };
@@ -196,7 +196,7 @@ fn select<'a>(view: View<'a>, args: Args<'a>, options: &RangeOptions) -> Result<
 }
 
 /// The ranks of the members between two scores.
-fn ranks_between(zset: &ZSet, min: ScoreBorder, max: ScoreBorder) -> Range<usize> {
+fn ranks_between(zset: &ZSet, min: Border<f64>, max: Border<f64>) -> Range<usize> {
     let from = zset.count_before(|(score, _)| !min.is_at_or_below(score));
     let to = zset.count_before(|(score, _)| max.is_at_or_above(score));
     from..to.max(from)
@@ -204,8 +204,8 @@ fn ranks_between(zset: &ZSet, min: ScoreBorder, max: ScoreBorder) -> Range<usize
 
 fn bytes_between<'a>(
     zset: &'a ZSet,
-    min: BytesBorder<'a>,
-    max: BytesBorder<'a>,
+    min: Border<&'a [u8]>,
+    max: Border<&'a [u8]>,
 ) -> impl DoubleEndedIterator<Item = Scored<'a>> {
     let (len, lowest) = (zset.len(), zset.range(0..1).next().map(|(_, score)| score));
     // Members are in the order of their bytes only if all have one score.
@@ -219,67 +219,50 @@ fn bytes_between<'a>(
         .filter(move |(member, _)| min.is_at_or_below(member) && max.is_at_or_above(member))
 }
 
-/// A bound by score: `1`, `(1`, `-inf`.
+/// An end of a range of scores or of bytes.
 #[derive(Clone, Copy)]
-struct ScoreBorder {
-    score: f64,
-    excluded: bool,
-}
-
-impl ScoreBorder {
-    fn parse(text: &[u8]) -> Result<Self, CommandError> {
-        let (text, excluded) = text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
-        let score = float(text).map_err(|_| CommandError::RangeNotAFloat)?;
-        Ok(Self { score, excluded })
-    }
-
-    fn is_at_or_below(self, score: f64) -> bool {
-        self.score < score || (!self.excluded && self.score == score)
-    }
-
-    fn is_at_or_above(self, score: f64) -> bool {
-        self.score > score || (!self.excluded && self.score == score)
-    }
-}
-
-/// A bound by bytes: `[a`, `(a`, `-`, `+`.
-#[derive(Clone, Copy)]
-enum BytesBorder<'a> {
+enum Border<T> {
     Lowest,
     Highest,
-    At { bytes: &'a [u8], excluded: bool },
+    Included(T),
+    Excluded(T),
 }
 
-impl<'a> BytesBorder<'a> {
-    fn parse(text: &'a [u8]) -> Result<Self, CommandError> {
-        match text {
-            b"-" => Ok(Self::Lowest),
-            b"+" => Ok(Self::Highest),
-            [b'[', bytes @ ..] => Ok(Self::At {
-                bytes,
-                excluded: false,
-            }),
-            [b'(', bytes @ ..] => Ok(Self::At {
-                bytes,
-                excluded: true,
-            }),
-            _ => Err(CommandError::RangeNotAString),
-        }
-    }
-
-    fn is_at_or_below(&self, member: &[u8]) -> bool {
+impl<T: PartialOrd> Border<T> {
+    fn is_at_or_below(self, value: T) -> bool {
         match self {
             Self::Lowest => true,
             Self::Highest => false,
-            Self::At { bytes, excluded } => *bytes < member || (!excluded && *bytes == member),
+            Self::Included(own) => own <= value,
+            Self::Excluded(own) => own < value,
         }
     }
 
-    fn is_at_or_above(&self, member: &[u8]) -> bool {
+    fn is_at_or_above(self, value: T) -> bool {
         match self {
             Self::Lowest => false,
             Self::Highest => true,
-            Self::At { bytes, excluded } => *bytes > member || (!excluded && *bytes == member),
+            Self::Included(own) => own >= value,
+            Self::Excluded(own) => own > value,
         }
+    }
+}
+
+/// Parses `1`, `(1` or `-inf`.
+fn score_border(text: &[u8]) -> Result<Border<f64>, CommandError> {
+    let border = match text {
+        [b'(', score @ ..] => float(score).map(Border::Excluded),
+        score => float(score).map(Border::Included),
+    };
+    border.or(Err(CommandError::RangeNotAFloat))
+}
+
+fn bytes_border(text: &[u8]) -> Result<Border<&[u8]>, CommandError> {
+    match text {
+        b"-" => Ok(Border::Lowest),
+        b"+" => Ok(Border::Highest),
+        [b'[', bytes @ ..] => Ok(Border::Included(bytes)),
+        [b'(', bytes @ ..] => Ok(Border::Excluded(bytes)),
+        _ => Err(CommandError::RangeNotAString),
     }
 }

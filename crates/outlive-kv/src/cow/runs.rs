@@ -93,9 +93,9 @@ impl<T, M: Measure<T>> Runs<T, M> {
 
     /// The place of the item that has this index, and the index within that item.
     pub(super) fn seek(&self, index: usize) -> (Position, usize) {
-        let Position { run, at: index } = self.locate(index);
+        let Position { run, at: index } = self.place(index);
         let Some(Run { items, len }) = self.runs.get(run) else {
-            return (self.end(), 0);
+            return (Position { run, at: 0 }, 0);
         };
         // A queue changes at its ends, so the search begins at the nearer one.
         let (mut at, mut begin) = if index < len / 2 {
@@ -114,24 +114,14 @@ impl<T, M: Measure<T>> Runs<T, M> {
         (Position { run, at }, index - begin)
     }
 
-    /// The run that has this index, and the index within it.
-    fn locate(&self, index: usize) -> Position {
-        if self.runs.len() > FEW {
-            let (run, at) = self.sums.find(index);
-            return if run < self.runs.len() {
-                Position { run, at }
-            } else {
-                self.end()
-            };
+    /// The run that has this index and the index within it, or else the end. That is an item's
+    /// place if each takes one index.
+    pub(crate) fn place(&self, index: usize) -> Position {
+        let (mut run, mut at) = self.sums.find(index.min(self.len));
+        while let Some(rest) = self.runs.get(run).and_then(|run| at.checked_sub(run.len)) {
+            (run, at) = (run + 1, rest);
         }
-        let mut at = index;
-        for (run, Run { len, .. }) in self.runs.iter().enumerate() {
-            if at < *len {
-                return Position { run, at };
-            }
-            at -= len;
-        }
-        self.end()
+        Position { run, at }
     }
 
     /// The place of the first item for which `comes_before` is false. The items for which it is
@@ -149,13 +139,6 @@ impl<T, M: Measure<T>> Runs<T, M> {
 
     pub(crate) fn get(&self, place: Position) -> Option<&T> {
         self.runs.get(place.run)?.items.get(place.at)
-    }
-
-    fn end(&self) -> Position {
-        Position {
-            run: self.runs.len(),
-            at: 0,
-        }
     }
 }
 
@@ -185,11 +168,6 @@ impl<T> Runs<T> {
         })
     }
 
-    /// The place of an index, or the end if there is no such item.
-    pub(crate) fn place(&self, index: usize) -> Position {
-        self.locate(index)
-    }
-
     /// The index of a place.
     pub(crate) fn index(&self, place: Position) -> usize {
         let before = if self.runs.len() > FEW {
@@ -207,7 +185,7 @@ impl<T: Clone> Runs<T> {
     }
 
     pub(crate) fn push_back(&mut self, item: T) {
-        self.insert(self.end(), item);
+        self.insert(self.place(self.len), item);
     }
 }
 

@@ -142,20 +142,14 @@ impl<V: Packable> Table<V> {
             Self::Packed(pack) => (Some(pack.iter()), None),
             Self::Indexed(table) => (None, Some(table.entries.iter())),
         };
-        let entries = entries
-            .into_iter()
-            .flatten()
-            .map(|(key, value)| (key.item(), value.lend()));
+        let entries = entries.into_iter().flatten().map(Self::lend);
         std::iter::from_fn(move || Self::unpack(packed.as_mut()?)).chain(entries)
     }
 
     pub(crate) fn get_index(&self, place: usize) -> Option<(Item<'_>, V::Ref<'_>)> {
         match self {
             Self::Packed(pack) => Self::unpack(pack.iter_from(place * V::WIDTH)),
-            Self::Indexed(table) => table
-                .entries
-                .get(place)
-                .map(|(key, value)| (key.item(), value.lend())),
+            Self::Indexed(table) => table.entries.get(place).map(Self::lend),
         }
     }
 
@@ -234,6 +228,10 @@ impl<V: Packable> Table<V> {
         place * V::WIDTH..(place + 1) * V::WIDTH
     }
 
+    fn lend((key, value): &(Blob, V)) -> (Item<'_>, V::Ref<'_>) {
+        (key.item(), value.lend())
+    }
+
     fn unpack<'a>(mut strings: impl Iterator<Item = Item<'a>>) -> Option<(Item<'a>, V::Ref<'a>)> {
         let key = strings.next()?;
         let value = if V::WIDTH == 1 { key } else { strings.next()? };
@@ -262,18 +260,18 @@ mod tests {
         ) {
             let (mut table, mut map) = (Table::<Blob>::default(), IndexMap::new());
             for (step, (what, place)) in steps.into_iter().enumerate() {
-                let key = Blob::from(format!("{place:02}").as_bytes());
+                let key = format!("{place:02}").into_bytes();
                 let value = Blob::from(format!("{step}{}", "x".repeat(step % 3 * width)).as_bytes());
                 match what {
                     0..3 => prop_assert_eq!(table.insert(&key, value.item()), map.insert(key.clone(), value).is_none()),
                     3 => prop_assert_eq!(table.swap_remove(&key), map.swap_remove(&key).is_some()),
-                    _ => prop_assert_eq!(table.swap_remove_index(place), map.swap_remove_index(place).map(|(key, _)| key)),
+                    _ => prop_assert_eq!(table.swap_remove_index(place), map.swap_remove_index(place).map(|(key, _)| Blob::from(&key[..]))),
                 }
                 prop_assert_eq!(table.get(&key), map.get(&key).map(Blob::item));
             }
-            prop_assert!(table.iter().eq(map.iter().map(|(key, value)| (key.item(), value.item()))));
+            prop_assert!(table.iter().eq(map.iter().map(|(key, value)| (Item::Borrowed(key), value.item()))));
             let mut again = Table::<Blob>::default();
-            prop_assert_eq!(again.extend(map.keys().map(|key| (key.item(), key.item())).chain(table.iter())), map.len());
+            prop_assert_eq!(again.extend(map.keys().map(|key| (Item::Borrowed(key), Item::Borrowed(key))).chain(table.iter())), map.len());
             prop_assert_eq!(again, table);
         }
     }

@@ -59,10 +59,8 @@ impl Entries {
 
     /// The id of the last entry, or 0-0.
     pub(crate) fn last_id(&self) -> Id {
-        self.chunks
-            .iter()
-            .next_back()
-            .map_or(Id::ZERO, |chunk| chunk.last)
+        let last = self.chunks.iter().next_back();
+        last.map_or(Id::ZERO, |chunk| chunk.last)
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<Record<'_>> {
@@ -199,8 +197,6 @@ impl PartialEq for Entries {
         self.len == other.len && (self.chunks.has_items_of(&other.chunks) || self.iter().eq(other.iter()))
     }
 }
-
-impl Eq for Entries {}
 
 /// In a snapshot, each record is shortened by the one before it.
 impl Serialize for Entries {

@@ -39,7 +39,7 @@ pub(crate) struct Stream {
 }
 
 /// The entries, and what is known of those that are gone.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Log {
     /// A new entry needs a greater id. No entry has one.
     pub last_id: Id,

@@ -108,14 +108,13 @@ pub(super) fn range(view: View<'_>, args: Args<'_>, backwards: bool) -> Outcome 
             _ => return Err(CommandError::Syntax),
         }
     }
-    Ok(
-        match view.read::<Stream>(args[0])?.map(|stream| &stream.log.entries) {
-            None => Reply::Array(vec![]),
-            Some(_) if count == 0 => Reply::NilArray,
-            Some(all) if backwards => array(all.back_from(end).take_while(|one| one.id >= start).take(count)),
-            Some(all) => array(all.from(start).take_while(|one| one.id <= end).take(count)),
-        },
-    )
+    let stream = view.read::<Stream>(args[0])?;
+    Ok(match stream.map(|stream| &stream.log.entries) {
+        None => Reply::Array(vec![]),
+        Some(_) if count == 0 => Reply::NilArray,
+        Some(all) if backwards => array(all.back_from(end).take_while(|one| one.id >= start).take(count)),
+        Some(all) => array(all.from(start).take_while(|one| one.id <= end).take(count)),
+    })
 }
 
 /// The id argument of `XADD`: `*`, `MS-*` or an id.

@@ -120,9 +120,6 @@ fn progress(log: &Log, group: &Group) -> [Field; 3] {
 }
 
 fn map(fields: impl IntoIterator<Item = Field>) -> Reply {
-    array(
-        fields
-            .into_iter()
-            .flat_map(|(name, value)| [Reply::bulk(name), value]),
-    )
+    let pair = |(name, value): Field| [Reply::bulk(name), value];
+    array(fields.into_iter().flat_map(pair))
 }

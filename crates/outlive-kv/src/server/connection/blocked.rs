@@ -19,7 +19,7 @@ use crate::server::replies::{Doubt, Owed, Unanswered};
 impl Reader {
     /// Returns the command's reply once it is known, and whether the connection continues.
     pub(super) async fn block(&mut self, command: Box<Blocking>, buffer: &mut BytesMut) -> (Owed, bool) {
-        let is_stream = command.family == Family::Stream;
+        let is_stream = matches!(command.family, Family::Stream(_));
         let ended = self.wait(command, buffer).await;
         // The service counts the plain command that serves a client. A stream's has the same name.
         let is_served = matches!(&ended.0, Owed::Now(reply) if matches!(reply[..], [b'*', b'1'..=b'9', ..]));
