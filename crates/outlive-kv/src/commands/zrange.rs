@@ -228,7 +228,7 @@ enum Border<T> {
     Excluded(T),
 }
 
-impl<T: PartialOrd> Border<T> {
+impl<T: Copy + PartialOrd> Border<T> {
     fn is_at_or_below(self, value: T) -> bool {
         match self {
             Self::Lowest => true,
