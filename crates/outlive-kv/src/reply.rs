@@ -96,7 +96,7 @@ impl Reply {
 
     /// Encodes the reply.
     pub(crate) fn to_vec(&self) -> Vec<u8> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(self.size() + ITEM_BYTES);
         self.write(&mut out);
         out
     }

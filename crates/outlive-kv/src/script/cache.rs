@@ -84,15 +84,13 @@ impl Cache {
             self.code_bytes -= script.code.len();
             self.scripts.remove(&oldest);
         }
-        self.scripts.insert(
-            digest,
-            Script {
-                code: code.into(),
-                access,
-                origin,
-                last_use: self.uses,
-            },
-        );
+        let script = Script {
+            code: code.into(),
+            access,
+            origin,
+            last_use: self.uses,
+        };
+        self.scripts.insert(digest, script);
         Ok(digest)
     }
 

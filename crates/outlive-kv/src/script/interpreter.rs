@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 
 use mlua::chunk::ChunkMode;
 use mlua::{
@@ -73,17 +72,12 @@ impl Interpreter {
 
     /// Does nothing if the script is compiled already.
     pub(super) fn compile(&mut self, digest: &Digest, code: &[u8]) -> std::result::Result<(), CommandError> {
-        if let Entry::Vacant(entry) = self.compiled.entry(*digest) {
+        if !self.compiled.contains_key(digest) {
             let chunk = self.lua.load(code).set_name(SOURCE).set_mode(ChunkMode::Text);
-            let key = chunk
-                .into_function()
-                .and_then(|function| self.lua.create_registry_value(function));
-            entry.insert(key.map_err(|error| {
-                CommandError::formatted(format!(
-                    "ERR Error compiling script (new function): {}",
-                    message(&error)
-                ))
-            })?);
+            let key = chunk.into_function().and_then(|it| self.lua.convert(it));
+            let why = |error| format!("ERR Error compiling script (new function): {}", message(&error));
+            let key = key.map_err(why).map_err(CommandError::formatted)?;
+            self.compiled.insert(*digest, key);
         }
         Ok(())
     }

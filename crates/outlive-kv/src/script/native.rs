@@ -52,10 +52,8 @@ pub(super) fn define<R: IntoLuaMulti>(
     name: &'static str,
     body: impl Fn(&Native<'_>) -> Result<R> + 'static,
 ) -> Result<()> {
-    library.raw_set(
-        name,
-        lua.create_function(move |lua, args| enter(lua, name, args, &body))?,
-    )
+    let function = lua.create_function(move |lua, args| enter(lua, name, args, &body))?;
+    library.raw_set(name, function)
 }
 
 /// Runs the body of a function. Lua's allocator has no limit meanwhile: with one, `mlua` makes a

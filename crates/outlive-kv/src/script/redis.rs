@@ -28,10 +28,8 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     let redis = lua.create_table_from(CONSTANTS)?;
     let parts = REDIS_VERSION.split('.').flat_map(str::parse::<u32>);
     redis.set("REDIS_VERSION", REDIS_VERSION)?;
-    redis.set(
-        "REDIS_VERSION_NUM",
-        parts.fold(0, |number, part| number << 8 | part),
-    )?;
+    let version = parts.fold(0, |number, part| number << 8 | part);
+    redis.set("REDIS_VERSION_NUM", version)?;
     define(lua, &redis, "log", log)?;
     define(lua, &redis, "status_reply", |call| {
         reply(call, "ok", <[u8]>::to_vec)

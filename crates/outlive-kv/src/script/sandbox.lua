@@ -98,7 +98,7 @@ local function index(number)
 end
 
 function visible.unpack(list, first, last)
-  if not (first or last) then return unpack(list) end
+  if first == nil and last == nil then return unpack(list) end
   index(first)
   index(last or #list)
   return unpack(list, first, last)
@@ -123,17 +123,16 @@ end
 
 -- These loops call a function in Lua for each item, even if the script passes one in C.
 local function hooked(callback)
-  return function(a, b) return callback(a, b) end
+  return type(callback) == "function" and function(a, b) return callback(a, b) end or callback
 end
 
 function table.sort(list, is_less)
-  sort(list, is_less and hooked(is_less) or function(a, b) return a < b end)
+  sort(list, is_less == nil and function(a, b) return a < b end or hooked(is_less))
 end
 
-for _, name in ipairs { "foreach", "foreachi" } do
-  local each = table[name]
-  table[name] = function(list, callback) return each(list, hooked(callback)) end
-end
+local foreach, foreachi = table.foreach, table.foreachi
+function table.foreach(list, callback) return foreach(list, hooked(callback)) end
+function table.foreachi(list, callback) return foreachi(list, hooked(callback)) end
 
 -- Returns a function that passes the next match to `visit`: its two ends, then its captures.
 local function matches(text, pattern, visit)
