@@ -60,7 +60,8 @@ proptest! {
             let followed = match &led.journalled {
                 Journalled::Request => follower.follow(&request, turn.at).ok(),
                 Journalled::Instead(entry) => follower.follow(entry, turn.at).ok(),
-                Journalled::Nothing | Journalled::Read => None,
+                Journalled::Read => Some(follower.query(&request, turn.at)),
+                Journalled::Nothing => None,
             };
             prop_assert!(!is_numbered || followed == Some(led.reply), "{:?}", words);
             prop_assert!(follower.snapshot() == primary.snapshot(), "{:?}", words);
