@@ -142,7 +142,8 @@ pub enum RunError {
     },
     /// The region must grow for the directory, and cannot now.
     #[error(
-        "region {region} must grow to take this directory beside its present files, and grows only while all its mirrors are reachable: start their units, replace them, or choose another --name"
+        "region {region} must grow to take this directory beside its present files, but {}, or choose another --name",
+        outlive::Obstacle::Mirror
     )]
     LacksMirror {
         /// The region's name.

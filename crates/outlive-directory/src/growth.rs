@@ -270,9 +270,13 @@ impl Grower {
     }
 }
 
-/// Whether the region cannot grow now.
+/// Whether a mirror is unreachable, and the region cannot grow without it.
 pub fn lacks_mirror(session: &Session, name: &str) -> bool {
-    session.describe(name).is_ok_and(|region| region.lacks_mirror())
+    match session.ceiling(name, u64::MAX) {
+        Ok(ceiling) => matches!(ceiling.obstacle, Obstacle::Mirror),
+        Err(Error::NoAccess { .. }) => session.describe(name).is_ok_and(|region| region.lacks_mirror()),
+        Err(_) => false,
+    }
 }
 
 #[cfg(test)]

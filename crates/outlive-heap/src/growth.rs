@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{Extender, Obstacle};
+use outlive::Obstacle;
 
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAX_HEAP_BYTES};
 use crate::image::Image;
@@ -122,13 +122,11 @@ impl Grower {
     }
 }
 
-/// A growth of the region, for an allocation or ahead of one.
+/// A growth of the region.
 pub(crate) struct Plan {
     heap_bytes: usize,
     region_bytes: u64,
     rescue: Rescue,
-    /// Set for a mirrored region, which grows ahead because it cannot once a mirror is lost.
-    ahead: Option<Extender>,
 }
 
 impl Plan {
@@ -139,34 +137,19 @@ impl Plan {
             heap_bytes,
             region_bytes: growth.size,
             rescue: rescue.clone(),
-            ahead: (primary.copies() > 1).then(|| primary.extender()),
         })
-    }
-
-    /// Checks for room, and lets mirrors prepare it. Returns whether the region should grow now.
-    pub(crate) fn prepare_ahead(&self) -> Result<bool, Obstacle> {
-        self.check_room()?;
-        if let Some(extender) = &self.ahead {
-            extender.extend(self.region_bytes)?;
-        }
-        Ok(self.ahead.is_some())
-    }
-
-    /// Grows the region, unless that has happened meanwhile.
-    pub(crate) fn finish(&self, recorder: &mut Recorder) -> Result<(), Obstacle> {
-        recorder.end_fold();
-        let found = self.rescue.session.describe(&self.rescue.name)?;
-        Ok(region::make_room(&recorder.primary, &found, self.heap_bytes)?)
     }
 
     fn carry_out(&self, recorder: &mut Recorder) -> Result<(), Obstacle> {
         // This waits for an absent unit, which would seem to have no room.
         recorder.primary.confirm()?.wait()?;
         self.check_room()?;
-        self.finish(recorder)
+        recorder.end_fold();
+        let found = self.rescue.session.describe(&self.rescue.name)?;
+        Ok(region::make_room(&recorder.primary, &found, self.heap_bytes)?)
     }
 
-    fn check_room(&self) -> Result<(), Obstacle> {
+    pub(crate) fn check_room(&self) -> Result<(), Obstacle> {
         let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX)?;
         match self.region_bytes > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
             true => Err(ceiling.obstacle),

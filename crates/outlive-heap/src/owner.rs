@@ -178,19 +178,16 @@ impl Owner {
     }
 }
 
-/// Provides for the next growth of a heap that is half full. The program goes on while the manager
-/// answers. `None` if the manager was not needed.
+/// Finds out whether a heap that is half full has room to grow. The program goes on while the
+/// manager answers. `None` if the manager was not needed.
 fn look_ahead(weak: &Weak<Mutex<Owner>>) -> Option<()> {
     let (plan, board) = {
         let owner = weak.upgrade()?;
         let Owner { recorder, board, .. } = &*lock(&owner);
         (Plan::new(recorder, board.next_size()?)?, Arc::clone(board))
     };
-    let provided = plan.prepare_ahead().and_then(|is_prepared| match weak.upgrade() {
-        Some(owner) if is_prepared => plan.finish(&mut lock(&owner).recorder),
-        _ => Ok(()),
-    });
-    board.notes().has_room = provided.is_ok();
+    let has_room = plan.check_room().is_ok();
+    board.notes().has_room = has_room;
     Some(())
 }
 

@@ -67,21 +67,23 @@ impl Inspector {
     ) -> Result<Region, ControlError> {
         self.units.ready().await?;
         let region = self.units.authorised(caller, &Want::See(&request.name))?;
-        let room = match request.room {
+        let (room, has_mirrors_to_grow) = match request.room {
             true => self.room_of(caller, &region).await?,
-            false => 0,
+            false => (0, false),
         };
         let described = self.region_of(&region);
         Ok(Region {
             room,
+            has_mirrors_to_grow,
             // An owner that is about to close cannot await the verdict.
             is_damaged: described.is_damaged || self.damages.is_suspected(&region),
             ..described
         })
     }
 
-    /// Bytes by which a region can grow: what the fullest unit with a mirror has left.
-    async fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<u64, ControlError> {
+    /// Bytes by which a region can grow, which is what the fullest unit that takes part has left,
+    /// and whether enough mirrors take part.
+    async fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<(u64, bool), ControlError> {
         if !self.units.is_administrator(caller) {
             if !self.units.lets_owners_grow() {
                 let message = format!(
@@ -92,16 +94,14 @@ impl Inspector {
             }
             self.units.authorise(caller, &Want::Own(&region.name))?;
         }
-        let copies = region
-            .units
-            .iter()
-            .filter(|unit| region.role_of(unit.id()) != Some(MemberRole::Witness));
-        let copies: Vec<_> = copies.collect();
+        let level = self.units.highest_format_level();
+        let mirrors = self.surveys.mirrors_to_grow(region, level).await;
+        let are_enough = mirrors.is_ok();
         let mut rooms = Vec::new();
-        for unit in copies {
-            rooms.push(unit.room().await);
+        for unit in mirrors.unwrap_or_else(|_| region.mirrors().cloned().collect()) {
+            rooms.push(unit.room().await.saturating_sub(region.missing_bytes(&unit)));
         }
-        Ok(rooms.into_iter().min().unwrap_or(0))
+        Ok((rooms.into_iter().min().unwrap_or(0), are_enough))
     }
 
     /// Which ranges of a region are mapped, and which connections it has, with their rights.
@@ -343,6 +343,7 @@ impl Inspector {
                     MemberRole::Witness => v1::MemberRole::Witness.into(),
                 },
                 host: unit.as_ref().map(|unit| host_of(unit)).unwrap_or_default(),
+                missing_bytes: unit.as_ref().map_or(0, |unit| region.missing_bytes(unit)),
                 reachable: unit.is_some_and(|unit| unit.present().is_some()),
                 state: state.into(),
                 percent,

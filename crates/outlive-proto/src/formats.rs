@@ -22,6 +22,9 @@ use crate::v1::{Build, ErrorCode};
 pub const FIRST: u32 = 1;
 /// The level from which regions have a declared purpose.
 pub const PURPOSES: u32 = 2;
+/// The level from which a region grows without all its mirrors. Owners and standbys of release
+/// 0.1.0 would keep their short connections to a mirror that is grown later.
+pub const SHORT_MIRRORS: u32 = 2;
 /// The highest level that this build supports.
 pub const NEWEST: u32 = 2;
 

@@ -215,7 +215,7 @@ impl Session {
         self.described(name, true).map(|region| region.size + region.room)
     }
 
-    fn described(&self, name: &str, room: bool) -> Result<v1::Region> {
+    pub(crate) fn described(&self, name: &str, room: bool) -> Result<v1::Region> {
         let name = name.to_owned();
         let request = v1::DescribeRegionRequest {
             name: name.clone(),

@@ -111,7 +111,7 @@ pub struct RegionView {
 }
 
 impl RegionView {
-    /// Whether one of its mirrors is unreachable, so that it cannot grow.
+    /// Whether one of its mirrors is unreachable.
     #[must_use]
     pub fn lacks_mirror(&self) -> bool {
         self.members.iter().any(|it| !it.witness && !it.reachable)

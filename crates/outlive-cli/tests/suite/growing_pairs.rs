@@ -2,6 +2,8 @@
 
 use redis::cmd;
 
+use crate::joined_hosts::{self, ask, await_safe};
+use crate::support::host::Host;
 use crate::support::site::{Site, eventually};
 use crate::support::{Process, World, noise};
 
@@ -21,6 +23,12 @@ fn set(client: &mut redis::Connection, key: u64) -> redis::RedisResult<()> {
     cmd("SET").arg(key).arg(noise(key, VALUE_BYTES)).query(client)
 }
 
+fn assert_has(client: &mut redis::Connection, keys: u64) {
+    for key in 0..keys {
+        assert!(cmd("GET").arg(key).query::<Vec<u8>>(client).unwrap() == noise(key, VALUE_BYTES));
+    }
+}
+
 fn status(world: &World) -> String {
     world.run(&["status"]).text()
 }
@@ -38,9 +46,63 @@ fn a_mirrored_pair_takes_ten_times_its_first_limit_and_its_backup_and_a_copy_hav
     units.remove(site.host_of("cache", false)).kill();
     first.kill();
     second.await_role("primary");
-    for key in 0..260 {
-        assert!(cmd("GET").arg(key).query::<Vec<u8>>(&mut other).unwrap() == noise(key, VALUE_BYTES));
+    assert_has(&mut other, 260);
+}
+
+#[test]
+fn a_pair_grows_without_a_host_whose_mirror_later_has_every_key() {
+    let mut hosts = [1, 2, 3].map(Host::new);
+    // The smallest unit gets the witness.
+    hosts[0].set_size("16MiB");
+    hosts[1].set_size("128MiB");
+    hosts[2].set_size("8MiB");
+    let [lost, other, _witness] = joined_hosts::site(&hosts);
+    let [small, _, Host { world, .. }] = &mut hosts;
+    let patient = ["--retry-for", "50s"];
+    let (first, mut client) = member(world, &patient, "primary");
+    let (second, mut successor) = member(world, &patient, "backup");
+    await_safe(world);
+    lost.kill();
+    eventually(|| status(world).contains("ONE COPY"));
+    (0..260).for_each(|key| set(&mut client, key).unwrap());
+
+    let (without_room, _) = small.start(&[]);
+    eventually(|| status(world).contains("its unit lacks"));
+    first.kill();
+    second.await_role("primary");
+    (260..520).for_each(|key| set(&mut successor, key).unwrap());
+    without_room.kill();
+    small.set_size("128MiB");
+    let _returned = small.start(&[]);
+    let (third, _) = member(world, &patient, "backup");
+    await_safe(world);
+    ask(world, &["scrub"]);
+
+    // Only the mirror that has returned is left, and no member's memory.
+    for process in [other, third, second] {
+        process.kill();
     }
+    let (_last, mut client) = member(world, &patient, "primary");
+    assert_has(&mut client, 520);
+}
+
+#[test]
+fn a_primary_uses_the_space_that_an_earlier_one_has_added() {
+    let world = World::with_media("64MiB");
+    let _serve = world.serve();
+    member(&world, &[], "primary").0.kill();
+    let context = outlive::Context::load(&world.path("context.json")).unwrap();
+    let session = outlive::Session::connect(&context).unwrap();
+    let session = session.declaring(outlive::Declaration::maintenance());
+    let options = outlive::OpenOptions {
+        take_over: true,
+        ..Default::default()
+    };
+    let earlier = session.primary("cache", &options).unwrap();
+    earlier.extender().extend(32 << 20).unwrap();
+    earlier.close().unwrap();
+    let (_member, mut client) = member(&world, &[], "primary");
+    (0..100).for_each(|key| set(&mut client, key).unwrap());
 }
 
 #[test]

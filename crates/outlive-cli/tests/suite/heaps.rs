@@ -8,7 +8,7 @@ use outlive_server::health::Kind;
 
 use crate::health::{await_ok, await_problem, kinds};
 use crate::support::World;
-use crate::support::site::{Site, eventually};
+use crate::support::site::Site;
 
 /// A change of all of it is too large for an update.
 const DATA: usize = 3 << 20;
@@ -150,7 +150,7 @@ fn a_job_that_has_finished_leaves_no_alarm_also_for_the_next_manager() {
 }
 
 #[test]
-fn a_heap_that_was_half_full_grows_while_a_mirror_is_lost() {
+fn a_heap_grows_while_a_mirror_is_lost() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
     let session = Session::connect(&Context::load(&site.world.path("context.json")).unwrap()).unwrap();
@@ -158,8 +158,6 @@ fn a_heap_that_was_half_full_grows_while_a_mirror_is_lost() {
     options.owner = "a".to_owned();
     let mut heap = Heap::open(&session, "h", &options).unwrap().own().unwrap();
     heap.slice("first", 600_000).unwrap().fill(1_u8);
-    heap.commit().unwrap().wait().unwrap();
-    eventually(|| session.backup("h").unwrap().max_snapshot().unwrap() > 2 << 20);
     heap.commit().unwrap().wait().unwrap();
     site.await_whole("h");
 

@@ -32,6 +32,11 @@ impl Host {
         }
     }
 
+    /// The size of its medium from the next start on.
+    pub(crate) fn set_size(&mut self, size: &str) {
+        self.media = format!("file:{},size={size}", self.world.medium().display());
+    }
+
     pub(crate) fn line<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
         [&["--retry-for", "50s", "serve", "--media", &self.media], more].concat()
     }

@@ -119,6 +119,7 @@ impl RegionRecord {
             owner: self.owner_label().to_owned(),
             owner_alive: false,
             rival_owner: String::new(),
+            has_mirrors_to_grow: false,
             extents: u32::try_from(self.entry.extents.len()).unwrap_or(u32::MAX),
             readers: 0,
             created_unix_ms: self.entry.created_ms,

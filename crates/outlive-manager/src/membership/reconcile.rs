@@ -220,7 +220,7 @@ impl Membership {
             (Some(Work::Grow), Some(part), Some(region)) => {
                 let growth = Growth::prepare(&part, region.size).await?;
                 let _lock = self.units.regions.lock_region(id, LockFor::Change).await;
-                growth.commit_if_unchanged().await
+                growth.commit().await
             }
             (Some(Work::Remove), Some(part), None) => {
                 self.reports.forget(id);

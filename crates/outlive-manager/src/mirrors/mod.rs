@@ -3,6 +3,7 @@
 
 pub(crate) mod damage;
 mod findings;
+pub(crate) mod growing;
 pub(crate) mod replacement;
 pub(crate) mod reports;
 pub(crate) mod scrubs;

@@ -7,7 +7,6 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use outlive_layout::MemberRole;
 use outlive_proto::v1::{CopyState, MemberState, MemberStatus};
 
 use crate::mirrors::damage::Damages;
@@ -133,7 +132,9 @@ impl UnusedRegions {
 
     fn is_behind(&self, region: &KnownRegion) -> bool {
         let present = region.units.iter().filter(|unit| unit.present().is_some());
-        let mut states = present.map(|unit| self.surveys.copy_state(region, unit).0);
+        // No owner can resync a mirror before it has grown.
+        let grown = present.filter(|unit| region.missing_bytes(unit) == 0);
+        let mut states = grown.map(|unit| self.surveys.copy_state(region, unit).0);
         states.any(|state| matches!(state, CopyState::Mending | CopyState::Away))
     }
 
@@ -159,8 +160,7 @@ impl KnownRegion {
     }
 
     fn copies_are_present(&self) -> bool {
-        let is_copy = |unit: &&Arc<ManagedUnit>| self.role_of(unit.id()) == Some(MemberRole::Mirror);
-        let copies: Vec<_> = self.units.iter().filter(is_copy).collect();
+        let copies: Vec<_> = self.mirrors().collect();
         copies.len() > 1 && copies.iter().all(|unit| unit.present().is_some())
     }
 }

@@ -39,7 +39,8 @@ impl Grants {
         let is_reached = |part: &&Arc<Part>| {
             let mut reports = request.members.iter();
             reports.any(|report| {
-                let is_here = matches!(report.state(), CopyState::InSync | CopyState::Mending);
+                let is_here = matches!(report.state(), CopyState::InSync | CopyState::Mending)
+                    || region.only_votes(&part.unit);
                 is_here && report.unit == part.unit.id()
             })
         };

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use outlive_audit::Act;
 use outlive_identity::Caller;
-use outlive_layout::MemberRole;
 use outlive_layout::catalog::Record;
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
@@ -16,7 +15,7 @@ use crate::access::call_audit;
 use crate::catalog::{RegionRecord, Reservation};
 use crate::error::invalid;
 use crate::ownership::locking::lock_and_refresh;
-use crate::site::majority::every;
+use crate::site::majority::{every, too_few};
 use crate::site::new_part::PAGE_BYTES;
 use crate::site::owner::{check_generation, check_meant};
 use crate::site::parts::{Part, ReachedRegion};
@@ -28,7 +27,8 @@ impl Regions {
     /// Grows a region, for its owner.
     ///
     /// # Errors
-    /// `FENCED` if the generation is not the current one; `INVALID` for a smaller size; `NO_SPACE`.
+    /// `FENCED` if the generation is not the current one; `INVALID` for a smaller size; `NO_SPACE`;
+    /// `UNIT_UNREACHABLE` if too few mirrors can take part.
     pub(crate) async fn resize(
         &self,
         caller: &Caller,
@@ -48,10 +48,10 @@ impl Regions {
             );
             return Err(ControlError::new(ErrorCode::Invalid, message));
         }
-        if size == region.size {
+        let parts = self.parts_to_grow(&region, size).await?;
+        if parts.is_empty() {
             return Ok(self.inspector.region_of(&region));
         }
-        let parts = region.copies()?;
         let growths = every(parts.iter().map(|part| Growth::prepare(part, size)).collect()).await;
         let failed = growths.iter().find_map(|growth| growth.as_ref().err().cloned());
         let growths: Vec<_> = growths.into_iter().flatten().collect();
@@ -64,7 +64,6 @@ impl Regions {
         let unchanged = async {
             let (lock, now) = lock_and_refresh(&self.units, caller, &request.want()).await?;
             check_unchanged(&region, &now)?;
-            growths.iter().try_for_each(Growth::check)?;
             Ok(lock)
         };
         let _lock = match unchanged.await {
@@ -75,6 +74,7 @@ impl Regions {
             }
         };
         let grown = every(growths.into_iter().map(Growth::commit).collect()).await;
+        self.reconcile.notify_one();
         grown.into_iter().collect::<Result<(), _>>()?;
         self.units.regions.notify(region.id, Kind::Resized);
         let (name, id) = (&region.name, region.id);
@@ -86,31 +86,25 @@ impl Regions {
         let region = self.units.refreshed(region)?;
         Ok(self.inspector.region_of(&region))
     }
-}
 
-impl ReachedRegion {
-    /// The parts that hold all of the region.
-    ///
-    /// # Errors
-    /// `UNIT_UNREACHABLE` if one of them cannot be reached.
-    fn copies(&self) -> Result<Vec<Arc<Part>>, ControlError> {
-        let Some(members) = &self.members else {
-            return Ok(vec![Arc::clone(self.only_part()?)]);
-        };
-        let is_copy = |part: &&Arc<Part>| part.role == Some(MemberRole::Mirror);
-        let copies: Vec<_> = self.parts.iter().filter(is_copy).cloned().collect();
-        let all = members
-            .units
-            .iter()
-            .filter(|(_, role)| *role == MemberRole::Mirror);
-        if copies.len() == all.count() {
-            return Ok(copies);
+    /// The parts that must grow before the owner uses `size` bytes. That can be the region's present
+    /// size, if a mirror that has missed a growth is still in sync.
+    async fn parts_to_grow(&self, region: &ReachedRegion, size: u64) -> Result<Vec<Arc<Part>>, ControlError> {
+        let is_short = |part: &Arc<Part>| region.missing_bytes(&part.unit) > 0;
+        if size == region.size && !region.parts.iter().any(is_short) {
+            return Ok(Vec::new());
         }
-        let message = format!(
-            "a copy of region {:?} cannot be reached: it can grow when all can",
-            self.name
-        );
-        Err(ControlError::new(ErrorCode::UnitUnreachable, message))
+        if region.members.is_none() {
+            return Ok(vec![Arc::clone(region.only_part()?)]);
+        }
+        let level = self.units.highest_format_level();
+        let mut parts = Vec::new();
+        for unit in self.inspector.surveys.mirrors_to_grow(region, level).await? {
+            let part = region.parts.iter().find(|part| Arc::ptr_eq(&part.unit, &unit));
+            parts.push(Arc::clone(part.ok_or_else(too_few)?));
+        }
+        parts.retain(|part| part.record.size < size);
+        Ok(parts)
     }
 }
 
@@ -143,30 +137,19 @@ impl Growth {
         })
     }
 
-    /// Checks that the part has not grown since.
-    fn check(&self) -> Result<(), ControlError> {
+    /// Names the space in the catalog, and gives clients access to it. The caller holds the
+    /// region's lock.
+    ///
+    /// # Errors
+    /// `LOST_RACE` if the part has grown since, but by less; errors of the unit.
+    pub(crate) async fn commit(self) -> Result<(), ControlError> {
         let before = &self.part.record;
         let now = self.part.unit.catalog.identified(before.id);
-        match now {
-            Some(now) if now.extents == before.extents => Ok(()),
-            _ => Err(changed_meanwhile(before)),
+        if now.as_ref().is_none_or(|now| now.extents != before.extents) {
+            self.reservation.give_back();
+            let is_grown = now.is_some_and(|now| now.size >= self.size);
+            return is_grown.then_some(()).ok_or_else(|| changed_meanwhile(before));
         }
-    }
-
-    /// As [`commit`](Self::commit), unless the part has grown since. The caller holds the region's
-    /// lock.
-    pub(crate) async fn commit_if_unchanged(self) -> Result<(), ControlError> {
-        match self.check() {
-            Ok(()) => self.commit().await,
-            Err(error) => {
-                self.end(&error);
-                Err(error)
-            }
-        }
-    }
-
-    /// Names the space in the catalog, and gives clients access to it.
-    pub(crate) async fn commit(self) -> Result<(), ControlError> {
         let change = Record::Resized {
             region: self.part.record.region,
             size: self.size,
@@ -190,7 +173,7 @@ impl Growth {
 /// Checks that a region has not changed since space was reserved for it.
 fn check_unchanged(before: &RegionRecord, now: &RegionRecord) -> Result<(), ControlError> {
     check_generation(now, before.generation)?;
-    if now.id == before.id && now.extents == before.extents {
+    if now.id == before.id && now.size == before.size {
         return Ok(());
     }
     Err(changed_meanwhile(before))

@@ -74,6 +74,19 @@ impl KnownRegion {
             .find_map(|(member, role)| (member == unit).then_some(role))
     }
 
+    /// The units with a full copy, as far as this manager has them.
+    pub(crate) fn mirrors(&self) -> impl Iterator<Item = &Arc<ManagedUnit>> {
+        let units = self.units.iter();
+        units.filter(|unit| self.role_of(unit.id()) != Some(MemberRole::Witness))
+    }
+
+    /// Bytes by which a unit's mirror is smaller than the region, because it has missed a growth.
+    pub(crate) fn missing_bytes(&self, unit: &ManagedUnit) -> u64 {
+        let part = unit.catalog.identified(self.id);
+        let mirror = part.filter(|_| self.role_of(unit.id()) == Some(MemberRole::Mirror));
+        mirror.map_or(0, |mirror| self.size.saturating_sub(mirror.size))
+    }
+
     /// A change of what all members know about the region: its name, access lists or rule.
     pub(crate) fn with_revision(&self, change: Record) -> Vec<Record> {
         let revised = self.members.clone().map(|members| Record::MembersSet {

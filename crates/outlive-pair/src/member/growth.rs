@@ -10,14 +10,16 @@ use tracing::{error, info};
 use super::shared::{Shared, lock};
 use crate::PairConfig;
 
-/// A growth that failed is tried again after this time. It may have waited for the manager.
-const REST: Duration = Duration::from_secs(10);
+/// A growth for which there was no room is tried again after this time.
+const REST: Duration = Duration::from_secs(1);
+/// The same after a call has failed. Requests may have waited for the manager meanwhile.
+const REST_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 /// Decides when the region grows, and runs the slow part on another thread.
 pub(super) struct Grower {
     limits: Limits,
-    /// Extends the region, and returns the sizes that the new space allows.
-    extending: Option<JoinHandle<Option<Growth>>>,
+    /// Extends the region, and returns the sizes that the new space allows, or when to try again.
+    extending: Option<JoinHandle<Result<Growth, Instant>>>,
     rests_until: Instant,
 }
 
@@ -86,9 +88,11 @@ impl Grower {
                 extender.extend(growth.size)?;
                 Ok(growth)
             });
-            extended
-                .inspect_err(|why| limits.warn(now, state_bytes, why))
-                .ok()
+            extended.map_err(|why| {
+                limits.warn(now, state_bytes, &why);
+                let has_failed = matches!(why, Obstacle::Failed(_));
+                Instant::now() + if has_failed { REST_AFTER_FAILURE } else { REST }
+            })
         };
         // Without a thread, the next snapshot tries again.
         self.extending = thread::Builder::new().name("pair-grow".into()).spawn(extend).ok();
@@ -99,25 +103,24 @@ impl Grower {
             return;
         };
         let now = primary.room();
-        match extending
+        let extended = extending
             .join()
-            .ok()
-            .flatten()
-            .map(|growth| primary.try_grow(&growth))
-        {
-            Some(Ok(())) => {
+            .unwrap_or_else(|_| Err(Instant::now() + REST_AFTER_FAILURE));
+        match extended.map(|growth| primary.try_grow(&growth)) {
+            Ok(Ok(())) => {
                 info!(
                     pair = self.limits.pair,
                     size = primary.room().size,
                     "the region has grown"
                 );
                 lock(&self.limits.shared.warning).clear();
-                return;
             }
-            Some(Err(error)) => self.limits.warn(now, now.max_snapshot, &error.into()),
-            None => {}
+            Ok(Err(error)) => {
+                self.limits.warn(now, now.max_snapshot, &error.into());
+                self.rests_until = Instant::now() + REST_AFTER_FAILURE;
+            }
+            Err(due) => self.rests_until = due,
         }
-        self.rests_until = Instant::now() + REST;
     }
 }
 
@@ -126,7 +129,12 @@ impl Limits {
         // Requests may wait for this, and the limit needs no manager.
         grown(now, slots, state_bytes, self.max_size).ok_or(Obstacle::MaxSize)?;
         let ceiling = self.session.ceiling(&self.pair, self.max_size)?;
-        grown(now, slots, state_bytes, ceiling.size).ok_or(ceiling.obstacle)
+        let has_mirrors = !matches!(ceiling.obstacle, Obstacle::Mirror);
+        let growth = grown(now, slots, state_bytes, ceiling.size).filter(|_| has_mirrors);
+        let mut growth = growth.ok_or(ceiling.obstacle)?;
+        // An earlier primary may have extended the region further, and a region cannot shrink.
+        growth.size = growth.size.max(self.session.describe(&self.pair)?.size);
+        Ok(growth)
     }
 
     fn warn(&self, now: Growth, state_bytes: u64, why: &Obstacle) {

@@ -984,6 +984,10 @@ pub struct Region {
     /// Absent if nothing is declared.
     #[prost(message, optional, tag = "40")]
     pub purpose: ::core::option::Option<RegionPurpose>,
+    /// Only together with `room`: enough mirrors take part for the region to grow. Managers of release
+    /// 0.1.0 never set it, and need all mirrors.
+    #[prost(bool, tag = "41")]
+    pub has_mirrors_to_grow: bool,
 }
 /// What a region is for. Zero or empty means that a fact is not declared. The codes of `content` and
 /// `duty` are those of the catalog (docs/internals/media-format.md).
@@ -1063,6 +1067,9 @@ pub struct RegionMember {
     /// How often this copy was repaired since the manager started.
     #[prost(uint32, tag = "8")]
     pub repairs: u32,
+    /// Bytes by which this mirror is smaller than the region, because it has missed a growth.
+    #[prost(uint64, tag = "9")]
+    pub missing_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteRegionRequest {

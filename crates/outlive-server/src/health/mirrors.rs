@@ -20,7 +20,7 @@ enum Part {
     InSync,
     /// Gets new sets, and does not have all earlier ones yet.
     Resyncing,
-    /// Lacks sets. No resync runs, because the region has no owner.
+    /// Lacks sets. No resync runs, because the region has no owner or the mirror must grow first.
     Behind,
     /// The manager reaches it, and the region's owner does not.
     CutOff,
@@ -107,6 +107,7 @@ impl<'a> Mirrored<'a> {
     fn part(&self, member: &RegionMember) -> Part {
         match member.state {
             _ if !member.reachable => Part::Unreachable,
+            Some(CopyState::Away) if member.missing_bytes > 0 => Part::Behind,
             Some(CopyState::Away) if self.region.owner_alive => Part::CutOff,
             Some(CopyState::Mending) if self.region.owner_alive || member.witness => Part::Resyncing,
             Some(CopyState::Away | CopyState::Mending) if !member.witness => Part::Behind,

@@ -207,6 +207,7 @@ pub(super) fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choi
             !is_in_doubt(view, member, found),
             member.progress,
             member.has_both_views(),
+            member.data.len,
             Some(member.unit) == followed,
         )
     };

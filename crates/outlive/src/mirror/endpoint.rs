@@ -1,5 +1,5 @@
 //! One endpoint for all mirrors of a region: each operation goes to every mirror, and completes
-//! when every awaited mirror has completed it. R1 to R12 are the rules in
+//! when every awaited mirror has completed it. R1 to R13 are the rules in
 //! `docs/internals/mirroring.md`.
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*, which the rules
@@ -98,6 +98,8 @@ struct Member {
     connection: Option<Connection>,
     /// Whether it gets the owner's operations.
     gets_operations: bool,
+    /// R13: a mirror whose connection reaches less than the lead's. It only votes.
+    is_short: bool,
     /// When it took too long for an operation. It then gets operations, but no view names it.
     late_since: Option<Instant>,
     /// The number of that operation.
@@ -209,6 +211,12 @@ impl Mirrors {
                 &Loss::Silent("a new connection replaces a silent one".to_owned()),
             );
         }
+        if self.members[index].is_short {
+            self.lose(
+                index,
+                &Loss::Other("a new connection replaces a short one".to_owned()),
+            );
+        }
         if self.members[index].connection.is_some() {
             return;
         }
@@ -235,6 +243,7 @@ impl Mirrors {
         self.members[index] = Member {
             address: arrival.address,
             connection: Some(connection),
+            is_short: self.quorum.is_mirror(index) && arrival.data.len < self.len,
             ..Member::default()
         };
         if let Err(error) = begun {

@@ -104,6 +104,7 @@ impl Inspection {
         let mirror = |index: &usize| Mirror {
             source: InBand {
                 index: *index,
+                in_sync: in_sync.contains(*index),
                 most: most.min(READ_BYTES),
                 line: line.clone(),
             },
@@ -225,6 +226,7 @@ impl Line {
 /// One mirror, as the thread reads it.
 struct InBand {
     index: usize,
+    in_sync: bool,
     most: u32,
     line: Line,
 }
@@ -233,6 +235,9 @@ struct InBand {
 enum Unanswered {
     #[error("the unit does not answer")]
     Silent,
+    /// R13: a stale mirror lacks this piece, but may supply others.
+    #[error("the mirror has not grown yet")]
+    Short,
     #[error(transparent)]
     Refused(Refusal),
 }
@@ -244,7 +249,10 @@ impl InBand {
         answered
             .recv()
             .map_err(|_| Unanswered::Silent)?
-            .map_err(Unanswered::Refused)
+            .map_err(|refusal| match refusal {
+                Refusal::OutOfRange { .. } if !self.in_sync => Unanswered::Short,
+                refusal => Unanswered::Refused(refusal),
+            })
     }
 }
 
@@ -275,6 +283,9 @@ impl Source for InBand {
     }
 
     fn is_unreadable(error: &Unanswered) -> bool {
-        matches!(error, Unanswered::Refused(Refusal::Unreadable(_)))
+        matches!(
+            error,
+            Unanswered::Short | Unanswered::Refused(Refusal::Unreadable(_))
+        )
     }
 }

@@ -11,7 +11,7 @@ use outlive_layout::bugs::is_made;
 use super::arrival::{Arrival, MemberEvent, dial_all};
 use super::timeouts::LONG_SILENCE;
 use crate::link::FirstReads;
-use crate::{RegionId, Result, Session};
+use crate::{RegionId, RegionMember, Result, Session};
 
 /// How long one member is waited for before the others are polled again.
 const TURN: Duration = Duration::from_millis(1);
@@ -96,22 +96,24 @@ impl MemberLinks {
         heard.map(|member| member.unit)
     }
 
-    /// Has a thread connect to those of `wanted` that are missing, as soon as the manager reaches
-    /// them. Otherwise the death of the next host would leave this reader without a majority.
-    pub(super) fn seek(&mut self, wanted: &[UnitId], session: &Session, (name, id): (&str, RegionId)) {
+    /// Whether a member answers and, if it is a mirror, its connection reaches `len` bytes.
+    pub(super) fn has(&self, unit: UnitId, len: u64) -> bool {
+        let mut heard = self.members.iter().filter(|member| !is_gone(member));
+        heard.any(|member| member.unit == unit && (!member.is_mirror() || member.data.len >= len))
+    }
+
+    /// Has a thread connect to the `missing` members, as soon as the manager reaches them.
+    /// Otherwise the death of the next host would leave this reader without a majority or a mirror.
+    pub(super) fn seek(&mut self, missing: Vec<UnitId>, session: &Session, (name, id): (&str, RegionId)) {
         let is_seeking = self.seeker.as_ref().is_some_and(|seeker| !seeker.is_finished());
-        if is_seeking || self.sought.elapsed() < SEEK_EVERY {
-            return;
-        }
-        let is_here = |unit: &UnitId| self.answering().any(|heard| heard == *unit);
-        let missing: Vec<_> = wanted.iter().copied().filter(|unit| !is_here(unit)).collect();
-        if missing.is_empty() {
+        if missing.is_empty() || is_seeking || self.sought.elapsed() < SEEK_EVERY {
             return;
         }
         self.sought = Instant::now();
         let (session, name, sender) = (session.clone(), name.to_owned(), self.sender.clone());
+        let voters: Vec<_> = self.answering().collect();
         let seek = move || {
-            if let Err(error) = dial_missing(&session, (&name, id), &missing, &sender) {
+            if let Err(error) = dial_missing(&session, (&name, id), (&missing, &voters), &sender) {
                 tracing::debug!(region = name, %error, "cannot connect to the missing members now");
             }
         };
@@ -125,19 +127,21 @@ fn is_gone(member: &Arrival) -> bool {
     member.endpoint.silent_for() >= LONG_SILENCE
 }
 
+/// A missing member that is among the `voters` is a short mirror, and is dialled when it has grown.
 fn dial_missing(
     session: &Session,
     (name, id): (&str, RegionId),
-    missing: &[UnitId],
+    (missing, voters): (&[UnitId], &[UnitId]),
     to: &Sender<MemberEvent>,
 ) -> Result<()> {
     let is_missing = |unit: &[u8]| missing.iter().any(|missing| missing == unit);
     // A grant costs tickets and a line of the audit log, and a host may be unreachable for days.
     let members = session.describe(name)?.members;
-    if !members
-        .iter()
-        .any(|member| member.reachable && is_missing(&member.unit))
-    {
+    let is_of_use = |member: &RegionMember| {
+        let stays_short = member.missing_bytes > 0 && voters.iter().any(|unit| *unit == *member.unit);
+        member.reachable && is_missing(&member.unit) && !stays_short
+    };
+    if !members.iter().any(is_of_use) {
         return Ok(());
     }
     let mut opened = session.reader_grant(name, Duration::ZERO)?;

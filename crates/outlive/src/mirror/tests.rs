@@ -1,6 +1,7 @@
 //! Mirrored connections to three units over TCP.
 
 mod deafness;
+mod growing;
 mod joining;
 mod keeping;
 mod lending;

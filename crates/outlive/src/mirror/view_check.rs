@@ -18,6 +18,8 @@ pub(crate) struct ViewCheck {
     /// The unit that is read, and how long its answers take at best.
     unit: UnitId,
     round_trip: Duration,
+    /// Bytes that the connection to it reaches.
+    len: u64,
     /// The view by which it was chosen.
     pub(super) view: View,
     pub(super) others: MemberLinks,
@@ -57,6 +59,7 @@ impl ViewCheck {
             region: RegionId(read.data.region.0),
             unit: read.unit,
             round_trip: read.round_trip,
+            len: read.data.len,
             view,
             others,
         }
@@ -106,9 +109,14 @@ impl ViewCheck {
         order <= self.view.order()
     }
 
-    /// Whether a member of the region is not connected, or has long been silent.
+    /// Whether a member of the region is not connected, has long been silent, or is short (R13).
     pub(crate) fn misses_member(&self) -> bool {
-        self.answering().count() < self.view.members.len()
+        self.missing().next().is_some()
+    }
+
+    fn missing(&self) -> impl Iterator<Item = UnitId> {
+        let units = self.view.members.iter().map(|member| member.unit);
+        units.filter(|unit| *unit != self.unit && !self.others.has(*unit, self.len))
     }
 
     /// Asks the other members for their views, since an owner that has dropped the unit which is
@@ -136,8 +144,7 @@ impl ViewCheck {
 
     /// Connects in the background to members that are missing; see [`MemberLinks::seek`].
     pub(crate) fn seek_members(&mut self, session: &Session, region: (&str, crate::RegionId)) {
-        let units = self.view.members.iter().map(|member| member.unit);
-        let others: Vec<_> = units.filter(|unit| *unit != self.unit).collect();
-        self.others.seek(&others, session, region);
+        let missing = self.missing().collect();
+        self.others.seek(missing, session, region);
     }
 }

@@ -11,7 +11,7 @@ use outlive_layout::geometry::{BLOCK_BYTES, ring_start};
 
 use super::shared::PrimaryShared;
 use super::{Primary, resize};
-use crate::{Error, Result, Session};
+use crate::{Error, RegionView, Result, Session};
 
 /// Long enough for a second attempt after a broken connection.
 const BRIEFLY: Duration = Duration::from_millis(500);
@@ -85,8 +85,10 @@ pub enum Obstacle {
     /// The owner's own limit.
     #[error("start the members with a larger --max-size, one after the other")]
     MaxSize,
-    /// A mirror is unreachable. Any growth fails until it is back.
-    #[error("it grows only while all its mirrors are reachable: start their units, or replace them")]
+    /// A mirror is unreachable, and either a commit needs it or the site's upgrade is not finished.
+    #[error(
+        "it needs a mirror that is unreachable, for its commits or because the site awaits `outlive upgrade finish`: start that unit, or replace it"
+    )]
     Mirror,
     /// A unit is too small.
     #[error(
@@ -104,8 +106,9 @@ impl Session {
     /// # Errors
     /// As for [`describe`](Self::describe).
     pub fn ceiling(&self, name: &str, max_size: u64) -> Result<Ceiling> {
-        let largest = self.largest_size(name)?;
-        let obstacle = match self.describe(name)?.lacks_mirror() {
+        let region = self.described(name, true)?;
+        let largest = region.size + region.room;
+        let obstacle = match !region.has_mirrors_to_grow && RegionView::from(region).lacks_mirror() {
             true => Obstacle::Mirror,
             false if largest > max_size => Obstacle::MaxSize,
             false => Obstacle::Units,
@@ -123,7 +126,7 @@ impl Extender {
     ///
     /// # Errors
     /// [`Error::NoSpace`]; [`Error::NoAccess`];
-    /// [`Error::Unreachable`], also while one of the region's copies is.
+    /// [`Error::Unreachable`], also for [`Obstacle::Mirror`].
     pub fn extend(&self, size: u64) -> Result<()> {
         // Not for as long as the primary would: it can go on without the space.
         self.extend_within(size, self.0.session.options().retry_for)

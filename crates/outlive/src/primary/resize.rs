@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use outlive_layout::{Copied, CopyRange, ResizeError, ResizePlan, Seal, Wanted, Writer};
 
+use super::engine::Engine;
 use super::reconnect::in_flight;
 use super::shared::PrimaryShared;
 use crate::link::{CHUNK_BYTES, Link, LinkError};
@@ -23,7 +24,7 @@ pub(super) fn resize(shared: &Arc<PrimaryShared>, size: u64) -> Result<()> {
         shared
             .session
             .resize_region(&shared.name, shared.id, size, shared.generation, shared.retry_for)?;
-        change(shared, |writer, len| writer.plan_resize(len))
+        change(shared, size, |writer, len| writer.plan_resize(len))
     })
 }
 
@@ -36,14 +37,14 @@ pub(super) fn rearrange(shared: &Arc<PrimaryShared>, wanted: &Wanted) -> Result<
             let Some(plan) = planned.map_err(|error| refused(&error))? else {
                 break;
             };
-            change(shared, |_, _| Ok(plan.clone()))?;
+            change(shared, wanted.size, |_, _| Ok(plan.clone()))?;
             has_moved = true;
         }
         let geometry = shared.lock().writer.geometry().clone();
         if has_moved && (geometry.has_raw_part || geometry.size == wanted.size) {
             return Ok(());
         }
-        change(shared, |writer, len| writer.plan_resize(len))
+        change(shared, wanted.size, |writer, len| writer.plan_resize(len))
     })
 }
 
@@ -51,7 +52,7 @@ pub(super) fn rearrange(shared: &Arc<PrimaryShared>, wanted: &Wanted) -> Result<
 pub(super) fn keep_for(shared: &Arc<PrimaryShared>, seconds: u32) -> Result<()> {
     while_quiet(shared, || {
         check(&shared.lock().writer.plan_retention(seconds))?;
-        change(shared, |writer, _| writer.plan_retention(seconds))
+        change(shared, 0, |writer, _| writer.plan_retention(seconds))
     })
 }
 
@@ -90,12 +91,12 @@ fn pause(shared: &PrimaryShared) -> Result<()> {
 /// A writer's plan for a change, or why the change is not possible.
 type Planned = std::result::Result<ResizePlan, ResizeError>;
 
-fn change(shared: &PrimaryShared, plan: impl Fn(&Writer, u64) -> Planned) -> Result<()> {
+fn change(shared: &PrimaryShared, least_len: u64, plan: impl Fn(&Writer, u64) -> Planned) -> Result<()> {
     // Keep the old connection open until the new one replaces it, though nothing more is sent over
     // it. If it closed earlier, every backup would conclude that this primary has died.
     let before = shared.lock().part_link();
     let mut begun = false;
-    let changed = move_and_seal(shared, plan, &mut begun);
+    let changed = move_and_seal(shared, least_len, plan, &mut begun);
     drop(before);
     changed.inspect_err(|error| {
         // It is not known which of the two geometries is sealed now, and sets written with the
@@ -106,10 +107,11 @@ fn change(shared: &PrimaryShared, plan: impl Fn(&Writer, u64) -> Planned) -> Res
     })
 }
 
-/// Carries out the change on a new connection. `plan` gets the length that the connection reaches.
-/// `begun` tells whether a control block may have been written.
+/// Carries out the change on a new connection, if that reaches `least_len` bytes. `plan` gets its
+/// length. `begun` tells whether a control block may have been written.
 fn move_and_seal(
     shared: &PrimaryShared,
+    least_len: u64,
     plan: impl Fn(&Writer, u64) -> Planned,
     begun: &mut bool,
 ) -> Result<()> {
@@ -123,20 +125,30 @@ fn move_and_seal(
         let plan = {
             let engine = shared.lock();
             PrimaryShared::check(&engine)?;
-            let planned = plan(&engine.writer, link.len());
+            let planned = plan(&engine.writer, link.len().max(least_len));
             planned.map_err(|error| refused(&error))?
         };
         let level = shared.lock().level;
         link.keep_mirrors(|| in_flight(shared));
         link.own(level, false).map_err(|error| link.error(error))?;
+        // R13: the mirror that has grown may be lost, and another one still in sync.
+        if link.len() < least_len {
+            let error = Error::Unreachable {
+                what: "the unit",
+                address: link.address.clone(),
+                tried: began.elapsed(),
+                reason: "its mirror has not grown yet".to_owned(),
+            };
+            resume(&mut shared.lock(), link);
+            return Err(error);
+        }
         // On a slow disk, one flush can outlast a backup's patience.
         link.heartbeat = shared.heartbeat;
         let carried_out = carry_out(&mut link, &plan, begun);
         link.heartbeat = Duration::ZERO;
         match carried_out {
             Ok(false) => {
-                let next = shared.lock().window.committed() + 1;
-                shared.lock().resume(link, next);
+                resume(&mut shared.lock(), link);
                 let reason = "what would have to move does not verify: try again after the next two snapshots, and run `outlive scrub`";
                 shared
                     .session
@@ -148,8 +160,7 @@ fn move_and_seal(
             Ok(true) => {
                 let mut engine = shared.lock();
                 engine.writer.resized(&plan);
-                let next = engine.window.committed() + 1;
-                engine.resume(link, next);
+                resume(&mut engine, link);
                 return Ok(());
             }
             // Safe to repeat: the phases write the same bytes at the same places.
@@ -157,6 +168,11 @@ fn move_and_seal(
             Err(error) => return Err(link.error(error)),
         }
     }
+}
+
+/// Goes on over a new connection. Nothing is in flight, so no set is sent again.
+fn resume(engine: &mut Engine, link: Link) {
+    engine.resume(link, engine.window.committed() + 1);
 }
 
 /// Makes each phase as durable as the medium can before the next one begins, whatever the region's

@@ -31,6 +31,9 @@ pub struct RegionMember {
     /// How often this mirror was repaired since the manager started.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub repairs: u32,
+    /// Bytes by which this mirror is smaller than the region, because it has missed a growth.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub missing_bytes: u64,
 }
 
 /// Damage of one mirror of a region.
@@ -83,6 +86,7 @@ impl From<v1::RegionMember> for RegionMember {
                 v1::Damage::BeyondRepair => Some(CopyDamage::BeyondRepair),
             },
             repairs: member.repairs,
+            missing_bytes: member.missing_bytes,
             unit: member.unit,
             host: member.host,
             reachable: member.reachable,

@@ -48,6 +48,13 @@ fn after_a_unit_came_back_blank_ok_means_that_another_host_may_be_lost() {
 }
 
 #[test]
+fn a_region_grows_without_a_mirror_that_later_has_everything() {
+    for absence in ["dead", "blank", "for-managers", "for-owner"] {
+        assert_survives(&[(json!({ "growth": absence }), 0)]);
+    }
+}
+
+#[test]
 fn a_verdict_that_is_ok_too_early_is_caught() {
     let drills = [(json!({ "blank-medium": 0 }), 1)];
     let report = |seed| text(&run(seed, &drills, &["--bug", "verdict-is-ok-too-early"]));

@@ -310,7 +310,7 @@ fn a_host_that_waits_for_a_lost_mirror_shows_no_copy_and_can_be_ended() {
 }
 
 #[test]
-fn an_adoption_that_needs_growth_is_refused_while_a_mirror_is_lost() {
+fn an_adoption_grows_the_region_while_a_mirror_is_lost() {
     if !can_run_programs() {
         return;
     }
@@ -331,9 +331,7 @@ fn an_adoption_that_needs_growth_is_refused_while_a_mirror_is_lost() {
     units.remove(site.hosts_of("lost", false)[0]).kill();
     eventually(|| site.status().contains("ONE COPY"));
     std::fs::write(site.world.path("a").join("large"), vec![1; 14 << 20]).unwrap();
-    let mut adopting = run(&["--adopt"]);
-    adopting.await_words("all its mirrors are reachable");
-    assert_eq!(adopting.process.wait(), 1);
+    assert_eq!(run(&["--adopt"]).process.wait(), 0);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::support::{Calls, Client, Data, Watch, create};
 mod copies;
 mod creating;
 mod damaged;
+mod growing;
 mod leaving;
 mod members;
 mod mirroring;

@@ -90,7 +90,7 @@ async fn connections_that_lost_their_right_meanwhile_are_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_cannot_grow_without_one_of_its_copies() {
+async fn a_region_cannot_grow_without_one_of_its_copies_before_the_upgrade_is_finished() {
     let mut site = Site::new().await;
     site.create("r").await.unwrap();
     site.open("r", "p").await.unwrap();
@@ -98,7 +98,7 @@ async fn a_region_cannot_grow_without_one_of_its_copies() {
     let refused = site.client.resize("r", 2 * MIB, 1).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::UnitUnreachable);
     assert!(
-        refused.message.contains("it can grow when all can"),
+        refused.message.contains("`outlive upgrade finish`"),
         "{}",
         refused.message
     );

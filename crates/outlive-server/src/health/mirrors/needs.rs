@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
+use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView, UnitView};
 
 use super::{Mirrored, Part, host, is_given_up, place};
 use crate::health::pairs::only_host;
@@ -53,6 +53,7 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
                 .after_lost_media(kind)
                 .or_else(|| it.without_room(kind, status))
                 .filter(|_| are_named);
+            let lost = lost.or_else(|| it.short_mirror(kind, status));
             Some(lost.unwrap_or_else(|| it.explain(kind)))
         });
         let of_bytes = mirrored.and_then(|it| it.damage());
@@ -85,6 +86,10 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
         problem.with_remedy(need.advice.unwrap_or(need.kind.advice()), need.command.as_deref())
     };
     grouped(needs).into_iter().map(problem).collect()
+}
+
+fn room_of(unit: &UnitView) -> u64 {
+    unit.free_bytes.saturating_add(unit.growable_bytes.unwrap_or(0))
 }
 
 /// Whether a shell takes a host's name for one word.
@@ -317,13 +322,7 @@ impl Mirrored<'_> {
                 && !unit.draining
                 && members.iter().all(|it| it.host != unit.host)
         });
-        let rooms = spare.map(|unit| {
-            (
-                unit.free_bytes.saturating_add(unit.growable_bytes.unwrap_or(0)),
-                &unit.host,
-            )
-        });
-        let (room, largest) = rooms.max()?;
+        let (room, largest) = spare.map(|unit| (room_of(unit), &unit.host)).max()?;
         (room < needed && matches!(kind, Kind::OneMirror | Kind::TwoMirrors)).then(|| {
             let text = format!(
                 "a lost mirror cannot be replaced: {} lacks {} of room",
@@ -332,6 +331,34 @@ impl Mirrored<'_> {
             );
             Need::new(kind, text, Some("Start that unit with a larger size in --media"))
         })
+    }
+
+    /// A mirror has missed a growth of its region, and cannot be resynced before it has grown too.
+    fn short_mirror(&self, kind: Kind, status: &StatusView) -> Option<Need> {
+        let mut members = self.region.members.iter();
+        let short = members.find(|it| it.missing_bytes > 0 && self.part(it) == Part::Behind)?;
+        // Only administrators see units.
+        let unit = status
+            .units
+            .iter()
+            .find(|unit| unit.id == short.unit && unit.media_bytes > 0);
+        let lacking = unit.map_or(0, |unit| short.missing_bytes.saturating_sub(room_of(unit)));
+        let text = format!(
+            "the mirror on {} must grow by {}",
+            place(short),
+            size(short.missing_bytes)
+        );
+        let (text, advice) = match lacking {
+            0 => (
+                text,
+                "Wait: the manager grows it. If it stays, give its unit more room",
+            ),
+            _ => (
+                format!("{text}, and its unit lacks {} of room", size(lacking)),
+                "Start that unit with a larger size in --media, or delete other regions there",
+            ),
+        };
+        matches!(kind, Kind::OneMirror | Kind::TwoMirrors).then(|| Need::new(kind, text, Some(advice)))
     }
 
     fn below_minimum(&self) -> Need {
@@ -348,6 +375,12 @@ impl Mirrored<'_> {
 
     /// Why not all mirrors have everything, and the advice if starting a unit does not help.
     fn lacking_mirror(&self) -> (String, Option<&'static str>) {
+        let is_short = self.region.members.iter().any(|it| it.missing_bytes > 0);
+        let behind = if is_short {
+            "needs room to grow"
+        } else {
+            "is behind"
+        };
         let cases = [
             (Part::Unreachable, "is unreachable", None),
             (
@@ -357,7 +390,7 @@ impl Mirrored<'_> {
             ),
             (
                 Part::Behind,
-                "is behind",
+                behind,
                 Some("Wait: the manager or the next owner resyncs it"),
             ),
             (Part::Resyncing, "is being resynced", Some(WAIT)),

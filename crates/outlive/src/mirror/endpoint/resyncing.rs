@@ -20,6 +20,7 @@ impl Mirrors {
             let can_resync = |index: &usize| {
                 let connection = self.members[*index].connection.as_ref();
                 connection.is_some_and(|connection| connection.is_ready)
+                    && !self.members[*index].is_short
                     && self.quorum.may_resync(*index)
                     && !self.late().contains(*index)
             };
@@ -103,7 +104,9 @@ impl Mirrors {
         let percent = self.resync.as_ref().map_or(0, |resync| resync.percent() + 1);
         // Its host may have been restarted. Then the manager gives a ticket for it.
         let gone = self.silent(LONG_SILENCE).without(in_sync);
-        let connected = self.connected(|_| true).without(gone);
+        // A connection keeps its length, so a short mirror needs a ticket too, once it has grown.
+        let short = (0..self.members.len()).filter(|index| self.members[*index].is_short);
+        let connected = self.connected(|_| true).without(gone).without(short.collect());
         let votes: Members = (0..self.members.len())
             .filter(|index| self.quorum.has_vote(*index))
             .collect();

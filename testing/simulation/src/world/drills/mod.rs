@@ -8,8 +8,10 @@
 //! - The history of the pair's clients is linearizable.
 //! - Each owner of the heap finds exactly the bytes of one commit, and no commit is lost.
 //! - The backup verifies, and restores the heap as it was during each outage.
+//! - A region grows without one mirror, and later loses nothing with the other one.
 
 mod backup;
+mod growth;
 mod heap;
 mod script;
 
@@ -23,6 +25,8 @@ use crate::machine;
 
 /// Drills in a run. Each begins while the site still recovers from the one before.
 const DRILLS: usize = 3;
+/// Seeds that are multiples of this have only [`Disturbance::Growth`].
+const GROWTH_EVERY: u64 = 8;
 const ALWAYS_OK: &str = "verdict-is-ok-too-early";
 const BUGS: &[Bug] = &[
     Bug {
@@ -61,6 +65,8 @@ enum Disturbance {
     BlankMedium(u8),
     /// The heap's owner is paused until a standby has taken over, and then runs again.
     PausedOwner,
+    /// Another region grows while one of its mirrors is absent.
+    Growth(growth::Absence),
 }
 
 impl Subject for Drills {
@@ -75,6 +81,9 @@ impl Subject for Drills {
         let mut below = |bound: u8| u8::try_from(chance.below(bound.into())).expect("it is below the bound");
         let drill = |_| Drill {
             after: match below(4) {
+                kind if seed.is_multiple_of(GROWTH_EVERY) => {
+                    Disturbance::Growth(growth::ABSENCES[usize::from(kind)])
+                }
                 0 => Disturbance::Nothing,
                 1 => Disturbance::Switchover,
                 2 => Disturbance::BlankMedium(below(UNITS)),

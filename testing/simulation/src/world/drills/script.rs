@@ -9,7 +9,7 @@ use outlive_server::health::{Health, Kind};
 
 use super::backup::{Moment, StoredBackup};
 use super::heap::{HEAP, HeapProcesses, Ledger};
-use super::{Disturbance, Drill};
+use super::{Disturbance, Drill, growth};
 use crate::machine;
 use crate::world::actor::{Actor, UNITS};
 use crate::world::client::Clients;
@@ -131,6 +131,12 @@ impl Script {
                 self.await_alarm();
                 self.site.units[unit].replace(&Left::default());
                 self.site.units[unit].start();
+            }
+            Disturbance::Growth(absence) => {
+                self.await_ok();
+                if let Err(error) = growth::play(&mut self.site, &self.session, absence) {
+                    violation("growth-fails", error.to_string());
+                }
             }
             Disturbance::PausedOwner => {
                 let owner = self.heap.owner();
