@@ -28,9 +28,9 @@ pub trait Service: Send + 'static {
     /// goes back, not even after a takeover by a host whose clock is behind.
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8>;
 
-    /// Carries out any request as primary, also a read-only one, and says what backups apply for it.
-    /// It need not be deterministic if it journals its effects in place of the request. It can also
-    /// leave work for the time after the commit, such as a message to another client.
+    /// Carries out any request as primary, also a read-only one, and says what backups apply for
+    /// it. It need not be deterministic if it journals its effects in place of the request. It can
+    /// also leave work for the time after the commit, such as a message to another client.
     ///
     /// Where [`Turn::may_wait`] allows it, it may change nothing and return `None`. It is then
     /// called again when the journal has more room, and later requests wait behind it.

@@ -25,8 +25,8 @@ pub(super) struct Move {
     pub(super) to: String,
 }
 
-/// Follows the member's role until it ends, and calls `announce` for each move. `dismissals` changes
-/// when clients have to look for the primary again.
+/// Follows the member's role until it ends, and calls `announce` for each move. `dismissals`
+/// changes when clients have to look for the primary again.
 pub(super) async fn follow(
     dismissals: &watch::Sender<()>,
     mut changes: watch::Receiver<RoleView>,

@@ -87,8 +87,8 @@ impl Regions {
         Ok(self.inspector.region_of(&region))
     }
 
-    /// The parts that must grow before the owner uses `size` bytes. That can be the region's present
-    /// size, if a mirror that has missed a growth is still in sync.
+    /// The parts that must grow before the owner uses `size` bytes. That can be the region's
+    /// present size, if a mirror that has missed a growth is still in sync.
     async fn parts_to_grow(&self, region: &ReachedRegion, size: u64) -> Result<Vec<Arc<Part>>, ControlError> {
         let is_short = |part: &Arc<Part>| region.missing_bytes(&part.unit) > 0;
         if size == region.size && !region.parts.iter().any(is_short) {

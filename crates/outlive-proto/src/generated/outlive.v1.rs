@@ -984,8 +984,8 @@ pub struct Region {
     /// Absent if nothing is declared.
     #[prost(message, optional, tag = "40")]
     pub purpose: ::core::option::Option<RegionPurpose>,
-    /// Only together with `room`: enough mirrors take part for the region to grow. Managers of release
-    /// 0.1.0 never set it, and need all mirrors.
+    /// Only together with `room`: enough mirrors take part for the region to grow. Managers of
+    /// release 0.1.0 never set it, and need all mirrors.
     #[prost(bool, tag = "41")]
     pub has_mirrors_to_grow: bool,
 }
