@@ -65,6 +65,12 @@ impl Pack {
         self.iter_from(index).next()
     }
 
+    /// Whether the string with this index equals `string`. It is faster than [`get`](Self::get).
+    #[inline]
+    pub(crate) fn has_at(&self, index: usize, string: &[u8]) -> bool {
+        cells(&self.0).nth(index).map(Cell::read) == Some(Cell::of(string))
+    }
+
     /// The place of a key among entries of `width` strings, and the strings from there on.
     pub(super) fn find(&self, key: &[u8], width: usize) -> (usize, impl Iterator<Item = Item<'_>> + use<'_>) {
         let (place, at) = seek(&self.0, key, width);
@@ -239,6 +245,7 @@ mod tests {
         assert!(pack.iter().map(|item| item.to_vec()).eq(strings.clone()));
         for (index, string) in strings.iter().enumerate() {
             assert_eq!(pack.find(string, 1).0, index);
+            assert!(pack.has_at(index, string) && !pack.has_at(index + 1, string));
             assert_eq!(pack.splice(index..index + 1, &[string]), pack);
         }
     }

@@ -93,7 +93,11 @@ impl Keys {
     /// A key's place, or else its hash for [`push`](Self::push).
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, u32> {
         let hash = self.hash(key);
-        let is_it = |slot: &Slot| slot.hash == hash && self.is_at(slot.place as usize, key);
+        let is_at = |place: usize| {
+            self.prefetch(place);
+            self.names.has_at(place, key)
+        };
+        let is_it = |slot: &Slot| slot.hash == hash && is_at(slot.place as usize);
         let slot = self.index.find(Slot::spread(hash), is_it).ok_or(hash)?;
         Ok(slot.place as usize)
     }
@@ -113,24 +117,30 @@ impl Keys {
         let candidate = |hash: u32| {
             let slot = self.index.find(Slot::spread(hash), |slot| slot.hash == hash)?;
             let place = slot.place as usize;
-            Some((place, self.names.pack(place)?, self.entries.get(place)?))
+            self.prefetch(place);
+            Some((place, self.entries.get(place)?))
         };
         let candidates: Vec<_> = hashes.into_iter().map(candidate).collect();
-        for (_, names, entry) in candidates.iter().flatten() {
-            names.prefetch();
+        for (_, entry) in candidates.iter().flatten() {
             if let Value::Text(Text::Short(value)) = &entry.value {
                 prefetch(value);
             }
         }
         candidates.into_iter().zip(keys).map(|(candidate, key)| {
-            let (place, _, entry) = candidate?;
+            let (place, entry) = candidate?;
             // Another key may have the same hash.
-            if self.is_at(place, key) {
+            if self.names.has_at(place, key) {
                 Some(entry)
             } else {
                 self.get(key)
             }
         })
+    }
+
+    /// Begins to load a key and its entry, so that the waits for their memory overlap.
+    fn prefetch(&self, place: usize) {
+        self.names.pack(place).inspect(|names| names.prefetch());
+        black_box(self.entries.get(place).map(|entry| entry.deadline_ms));
     }
 
     pub(super) fn get_index(&self, place: usize) -> Option<(Item<'_>, &Entry)> {
@@ -221,10 +231,6 @@ impl Keys {
             names: self.names.clone(),
             entries: self.entries.clone(),
         }
-    }
-
-    fn is_at(&self, place: usize, key: &[u8]) -> bool {
-        self.names.get(place).is_some_and(|there| *there == *key)
     }
 
     fn table_bytes(&self) -> usize {

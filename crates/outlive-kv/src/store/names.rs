@@ -17,6 +17,12 @@ impl Names {
         self.pack(place)?.get(place % GROUP)
     }
 
+    #[inline]
+    pub(super) fn has_at(&self, place: usize, key: &[u8]) -> bool {
+        self.pack(place)
+            .is_some_and(|pack| pack.has_at(place % GROUP, key))
+    }
+
     pub(super) fn pack(&self, place: usize) -> Option<&Pack> {
         self.packs.get(place / GROUP)
     }
