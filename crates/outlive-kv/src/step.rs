@@ -162,6 +162,10 @@ impl<'a> Step<'a> {
         }
     }
 
+    pub(crate) fn effect_bytes(&self) -> usize {
+        self.effects.len()
+    }
+
     pub(crate) fn is_aborted(&self) -> bool {
         matches!(self.phase, Phase::Aborted(_))
     }

@@ -20,7 +20,9 @@ const CHECK_WORK: usize = 16 << 10;
 /// What one run may use.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// All other clients wait for this long. Redis calls a script busy after the same time.
+    /// All other clients wait for this long. Redis calls a script busy after the same time. Each
+    /// MiB of writes earns it again: such a script gets on with its work, and its writes are
+    /// bounded.
     pub time: Duration,
     /// Includes garbage that Lua has not collected yet.
     pub memory_bytes: usize,
@@ -40,6 +42,8 @@ impl Default for Bounds {
 pub(super) struct Budget {
     bounds: Bounds,
     began: Instant,
+    /// The time that the script may take, with what it has written so far.
+    time: Cell<Duration>,
     /// The size that Lua's heap may reach.
     pub heap_bytes: usize,
     unchecked_work: Cell<usize>,
@@ -52,6 +56,7 @@ impl Budget {
         Self {
             bounds,
             began: Instant::now(),
+            time: Cell::new(bounds.time),
             heap_bytes: lua.used_memory() + bounds.memory_bytes,
             unchecked_work: Cell::new(0),
             stopped: OnceCell::new(),
@@ -60,10 +65,16 @@ impl Budget {
 
     /// Fails if the script has been stopped, or its time is over.
     pub(super) fn check(&self) -> Result<()> {
-        if self.stopped.get().is_none() && self.began.elapsed() < self.bounds.time {
+        if self.stopped.get().is_none() && self.began.elapsed() < self.time.get() {
             return Ok(());
         }
-        Err(self.exceeded(&format!("ran for more than {:?}", self.bounds.time)))
+        Err(self.exceeded(&format!("ran for more than {:?}", self.time.get())))
+    }
+
+    /// Notes the size of all writes of the script's request so far.
+    pub(super) fn has_written(&self, bytes: usize) {
+        let times = u32::try_from(1 + (bytes >> 20)).unwrap_or(u32::MAX);
+        self.time.set(self.bounds.time.saturating_mul(times));
     }
 
     /// Counts work in Rust, where neither Lua's hook nor its allocator enforces the bounds.

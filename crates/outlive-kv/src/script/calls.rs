@@ -58,7 +58,9 @@ impl Caller<'_, '_> {
         // One long string can be many arguments, and the command may copy each.
         call.budget
             .reserve(call.lua, words.iter().map(|word| word.len()).sum())?;
-        match self.carry_out(&words) {
+        let outcome = self.carry_out(&words);
+        call.budget.has_written(self.step.effect_bytes());
+        match outcome {
             Err(reason) if self.step.is_aborted() => Err(call.budget.stop(reason)),
             Err(error) => Ok(error.into()),
             Ok(reply) if call.choices.resp3.get() => Ok(Shape::of(&words).typed(reply)),

@@ -76,6 +76,16 @@ fn no_script_outlasts_its_time() {
 }
 
 #[test]
+fn a_script_that_writes_much_gets_more_time() {
+    let (script, value) = (
+        "redis.call('set', 'key', ARGV[1]) while true do end",
+        "x".repeat(1 << 20),
+    );
+    let reply = ask(&mut bounded(1000, 16 << 20), &["EVAL", script, "0", &value]);
+    assert!(reply.contains("ran for more than 2s"), "{reply}");
+}
+
+#[test]
 fn no_script_exceeds_its_memory() {
     let mut kv = bounded(600_000, 1 << 20);
     ask(&mut kv, &["SET", "long", &"x".repeat(2 << 20)]);
