@@ -18,7 +18,7 @@ use crate::step::{Local, Step};
 use crate::transaction::Transaction;
 use crate::watches::Watches;
 
-const NOT_UPGRADED: CommandError = CommandError::text(
+pub(crate) const NOT_UPGRADED: CommandError = CommandError::text(
     "ERR this command needs format level 2, and the site's upgrade is not finished: run `outlive upgrade finish`",
 );
 

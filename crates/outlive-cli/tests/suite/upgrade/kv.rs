@@ -14,8 +14,15 @@ fn new_commands_work_once_the_upgrade_is_finished() {
     let _server = world.serve();
     let (_member, mut client) = member(&world, env!("CARGO_BIN_EXE_outlive"), "primary");
     assert_refuses_new_commands(&mut client);
+    let primary = cmd("SENTINEL")
+        .arg(&["GET-MASTER-ADDR-BY-NAME", "shelf"])
+        .query(&mut client);
+    let (host, port): (String, u16) = primary.unwrap();
+    let [from, to] = [0, 1].map(|database| format!("redis://{host}:{port}/{database}"));
+    world.fails(&["kv-copy", &from, &to], 2, "outlive upgrade finish");
     world.ok(&FINISH);
     eventually(|| ask(&mut client, "XADD s * a 1").is_ok());
+    world.ok(&["kv-copy", &from, &to]);
 }
 
 /// Has the member refuse each kind of new request, and then add 1 to the key `n`.
