@@ -10,14 +10,14 @@ use std::collections::{HashSet, VecDeque};
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
-use crate::commands::{Call, Handler, Manner, NEWEST, Outcome};
+use crate::commands::{Call, Handler, Manner, NEWEST, Outcome, address};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::reply::Reply;
 use crate::script::Scripts;
 use crate::store::View;
-use crate::transaction::{Effects, End, Transaction};
+use crate::transaction::{Encoded, End, Transaction};
 use crate::waiters::Waiters;
 use crate::watches::Name;
 
@@ -73,7 +73,7 @@ pub(crate) struct Step<'a> {
     databases: &'a mut Databases,
     turn: Turn,
     phase: Phase,
-    effects: Effects,
+    effects: Encoded,
     /// Bytes that are held beside the effects, and count for their bound.
     charged_bytes: usize,
     /// A write command was admitted, even if it has found nothing to change.
@@ -97,7 +97,7 @@ impl<'a> Step<'a> {
             databases,
             turn,
             phase: Phase::Running,
-            effects: Effects::default(),
+            effects: Encoded::default(),
             charged_bytes: 0,
             has_written: false,
             ready: Default::default(),
@@ -226,7 +226,7 @@ impl<'a> Step<'a> {
             call
         };
         let before = self.effects.end();
-        self.effects.push(&call);
+        self.effects.push(&address(call.database, call.seed), call.words);
         self.check_room(0)
             .inspect_err(|_| self.effects.truncate(before))?;
         if before == End::default() {
@@ -242,7 +242,7 @@ impl<'a> Step<'a> {
 
     fn check_room(&mut self, bytes: usize) -> Result<(), CommandError> {
         let limit = self.turn.room_bytes.min(MAX_EFFECT_BYTES);
-        if Effects::HEAD_BYTES + self.effects.len() + self.charged_bytes + bytes <= limit {
+        if Encoded::HEAD_BYTES + self.effects.len() + self.charged_bytes + bytes <= limit {
             return Ok(());
         }
         let error = CommandError::formatted(format!(

@@ -29,12 +29,14 @@
 
 use std::io::{self, BufWriter, Write};
 
+use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 
-use crate::commands::{Args, Call, Handler, address};
+use crate::commands::{Args, Call, Handler};
 use crate::error::CommandError;
 use crate::number::count;
 use crate::reply::write_bulk;
+use crate::request::prefixed;
 use crate::store::Entry;
 
 /// Bytes of a stamp. Two different values never have the same stamp in practice.
@@ -78,35 +80,35 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// The commands of a transaction for the journal, encoded.
+/// The commands of a transaction, as they follow its first two words.
 #[derive(Default)]
-pub(crate) struct Effects {
+pub(crate) struct Encoded {
     bytes: Vec<u8>,
     words: usize,
 }
 
-/// Where [`Effects`] ended at some time.
+/// Where [`Encoded`] ended at some time.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) struct End {
     bytes: usize,
     words: usize,
 }
 
-impl Effects {
+impl Encoded {
     /// Upper bound on the bytes of an entry beside its commands and its reply.
     pub(crate) const HEAD_BYTES: usize = 64;
 
     /// Initial capacity, enough for the effects of most scripts.
     const USUAL_BYTES: usize = 1000;
 
-    pub(crate) fn push(&mut self, call: &Call<'_>) {
+    /// Adds a command behind its `address`.
+    pub(crate) fn push(&mut self, address: &[Bytes], words: Args<'_>) {
         if self.is_empty() {
             self.bytes.reserve(Self::USUAL_BYTES);
         }
-        let address = address(call.database, call.seed);
-        self.push_word((address.len() + call.words.len()).to_string().as_bytes());
+        self.push_word((address.len() + words.len()).to_string().as_bytes());
         address.iter().for_each(|word| self.push_word(word));
-        call.words.iter().for_each(|word| self.push_word(word));
+        words.iter().for_each(|word| self.push_word(word));
     }
 
     pub(crate) fn end(&self) -> End {
@@ -138,13 +140,11 @@ impl Effects {
             None if self.is_empty() => return None,
             None => [b"outlive.exec", b"0"],
         };
-        let mut entry = Vec::with_capacity(Self::HEAD_BYTES + head[1].len() + self.len());
-        write!(entry, "*{}\r\n", head.len() + self.words).expect("a vector takes any bytes");
-        for word in head {
-            write_bulk(&mut entry, word.len(), [word]);
-        }
-        entry.extend(self.bytes);
-        Some(entry)
+        Some(self.request(head))
+    }
+
+    pub(crate) fn request(&self, head: [&[u8]; 2]) -> Vec<u8> {
+        prefixed(&head, self.words, &self.bytes)
     }
 
     fn push_word(&mut self, word: &[u8]) {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use super::resp3::Shape;
 use crate::commands::{Args, address};
 use crate::error::CommandError;
-use crate::reply::write_bulk;
 use crate::request;
+use crate::transaction::Encoded;
 use crate::watches::{Watch, Watches};
 
 /// Bytes that each watched key counts for, beside the key.
@@ -27,9 +27,7 @@ pub(super) struct Transaction {
 /// The commands since `MULTI`.
 #[derive(Default)]
 struct Queue {
-    /// Each command after the number of its words, as bulk strings.
-    encoded: Vec<u8>,
-    words: usize,
+    encoded: Encoded,
     commands: usize,
     /// Empty in RESP2.
     shapes: Vec<Shape>,
@@ -89,12 +87,7 @@ impl Transaction {
         let Some(queue) = self.queue.as_mut().filter(|queue| queue.refusal.is_none()) else {
             return 0;
         };
-        let count = (address.len() + words.len()).to_string();
-        let command = address.iter().map(|word| &word[..]).chain(words.iter().copied());
-        for word in std::iter::once(count.as_bytes()).chain(command) {
-            write_bulk(&mut queue.encoded, word.len(), [word]);
-            queue.words += 1;
-        }
+        queue.encoded.push(address, words);
         queue.commands += 1;
         queue.shapes.extend(resp3.then(|| Shape::of(words)));
         queue.encoded.len() + self.watched.as_ref().map_or(0, |watched| watched.bytes)
@@ -152,7 +145,9 @@ impl Transaction {
             None => ("outlive.exec", 0),
         };
         Ok(Some(Exec {
-            request: request::prefixed(&[name, &number.to_string()], queue.words, &queue.encoded),
+            request: queue
+                .encoded
+                .request([name.as_bytes(), number.to_string().as_bytes()]),
             shape: Shape::Each(queue.shapes),
             watch,
         }))
