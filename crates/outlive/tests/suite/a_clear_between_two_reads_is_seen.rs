@@ -30,7 +30,7 @@ fn append(primary: &Primary, bytes: &[u8]) {
 
 #[test]
 fn whichever_two_reads_they_are() {
-    let server = Server::in_memory("16MiB");
+    let server = Server::in_memory("32MiB");
     let (follower, interruption) = Interrupted::session(&server);
     let mut reached = 0;
     for read in 1..20 {
