@@ -2300,6 +2300,8 @@ pub enum Condition {
     Full = 8,
     /// Its room will grow when the state needs more.
     CanGrow = 9,
+    /// It follows a primary, but cannot compare its state with that primary's.
+    NotCompared = 10,
 }
 impl Condition {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2318,6 +2320,7 @@ impl Condition {
             Self::Finished => "CONDITION_FINISHED",
             Self::Full => "CONDITION_FULL",
             Self::CanGrow => "CONDITION_CAN_GROW",
+            Self::NotCompared => "CONDITION_NOT_COMPARED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2333,6 +2336,7 @@ impl Condition {
             "CONDITION_FINISHED" => Some(Self::Finished),
             "CONDITION_FULL" => Some(Self::Full),
             "CONDITION_CAN_GROW" => Some(Self::CanGrow),
+            "CONDITION_NOT_COMPARED" => Some(Self::NotCompared),
             _ => None,
         }
     }

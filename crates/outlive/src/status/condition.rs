@@ -26,6 +26,8 @@ pub enum Condition {
     Full,
     /// Its room will grow when the state needs more.
     CanGrow,
+    /// It follows a primary, but cannot compare its state with that primary's.
+    NotCompared,
 }
 
 impl Condition {
@@ -43,6 +45,7 @@ impl Condition {
             Self::Finished => "it has finished",
             Self::Full => "it is full",
             Self::CanGrow => "it can grow",
+            Self::NotCompared => "its state is not compared",
         }
     }
 
@@ -58,6 +61,7 @@ impl Condition {
             v1::Condition::Finished => Self::Finished,
             v1::Condition::Full => Self::Full,
             v1::Condition::CanGrow => Self::CanGrow,
+            v1::Condition::NotCompared => Self::NotCompared,
         })
     }
 
@@ -72,6 +76,7 @@ impl Condition {
             Self::Finished => v1::Condition::Finished,
             Self::Full => v1::Condition::Full,
             Self::CanGrow => v1::Condition::CanGrow,
+            Self::NotCompared => v1::Condition::NotCompared,
         }
     }
 }
