@@ -2,6 +2,8 @@
 //!
 //! Public only for the command and the fuzzer.
 
+pub(crate) use outlive_loops::words::WORD_BYTES;
+use outlive_loops::words::each_changed_run;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
@@ -15,10 +17,6 @@ pub const GRAIN_BYTES: usize = 64 << 10;
 pub(crate) const MAX_HEAP_BYTES: usize = 1 << 44;
 /// The unit of finding and folding. Sets do not depend on it.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// The unit of runs.
-pub(crate) const WORD_BYTES: usize = 8;
-/// Most of a changed page is unchanged. `memcmp` skips it in strides of this size.
-const STRIDE_BYTES: usize = 256;
 const VERSION: u8 = 1;
 
 type Usize = zerocopy::Usize<zerocopy::LittleEndian>;
@@ -199,22 +197,9 @@ impl Changes {
         if old == new {
             return false;
         }
-        let (old, new) = (old.as_chunks::<WORD_BYTES>().0, new.as_chunks::<WORD_BYTES>().0);
-        let mut at = 0;
-        while at < new.len() {
-            let end = new.len().min(at + STRIDE_BYTES / WORD_BYTES);
-            if old[at..end].as_flattened() == new[at..end].as_flattened() {
-                at = end;
-            }
-            while at < end {
-                let pairs = old[at..].iter().zip(&new[at..]);
-                let words = pairs.take_while(|(old, new)| old != new).count();
-                if words > 0 {
-                    self.push(offset / WORD_BYTES + at, &new[at..at + words]);
-                }
-                at += words + 1;
-            }
-        }
+        each_changed_run(old.as_chunks().0, new.as_chunks().0, &mut |at, words| {
+            self.push(offset / WORD_BYTES + at, words);
+        });
         true
     }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use outlive_layout::checksum::Checksum;
+use outlive_loops::blocks;
 use serde::{Deserialize, Serialize};
 
 use super::{Id, Set};
@@ -37,10 +38,10 @@ pub(crate) enum Kind {
 }
 
 pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
-    let mut frame = vec![0; HEADER_BYTES + lz4_flex::block::get_maximum_output_size(plain.len())];
+    let mut frame = vec![0; HEADER_BYTES + blocks::max_compressed_bytes(plain.len())];
     let packed = match kind {
         Kind::Sums => None,
-        _ => lz4_flex::block::compress_into(plain, &mut frame[HEADER_BYTES..]).ok(),
+        _ => blocks::compress(plain, &mut frame[HEADER_BYTES..]),
     };
     let packed = packed.filter(|length| *length < plain.len());
     frame.truncate(HEADER_BYTES + packed.unwrap_or(0));
@@ -118,9 +119,7 @@ pub(crate) fn open(id: Id, kind: Kind, frame: &Bytes) -> Result<Bytes> {
     let plain = match header[15] {
         _ if header[14] != kind as u8 => None,
         0 => Some(frame.slice(HEADER_BYTES..)),
-        1 if length / MOST_EXPANSION <= body.len() => {
-            lz4_flex::block::decompress(body, length).ok().map(Bytes::from)
-        }
+        1 if length / MOST_EXPANSION <= body.len() => blocks::decompress(body, length).map(Bytes::from),
         _ => None,
     };
     plain

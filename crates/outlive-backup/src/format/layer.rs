@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-pub(crate) use xxhash_rust::xxh3::xxh3_64 as sum;
+pub(crate) use outlive_loops::blocks::sum;
 
 use super::Layer;
 use super::frame::{self, Kind};

@@ -1,0 +1,8 @@
+//! The loops over every byte of heaps and backups.
+//!
+//! Debug builds optimise this small crate, so that they need not optimise those two large ones. A
+//! generic or inlined function would be compiled as a part of its caller, so there is none here.
+
+#[cfg(feature = "blocks")]
+pub mod blocks;
+pub mod words;
