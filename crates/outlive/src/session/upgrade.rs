@@ -9,7 +9,7 @@ use crate::Result;
 impl Session {
     /// The site's format level, which says which formats may be written. It only rises.
     ///
-    /// Release 0.1.0 supports level 1, and release 0.2.0 adds level 2. An upgraded site keeps its
+    /// Release 0.1.0 supports level 1, and each later one adds a level. An upgraded site keeps its
     /// level until [`finish_upgrade`](Self::finish_upgrade), so that its hosts can go back.
     ///
     /// # Errors
