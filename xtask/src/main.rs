@@ -15,6 +15,7 @@ mod kube;
 mod links;
 mod manual;
 mod models;
+mod packages;
 mod policy;
 mod python;
 mod queues;
@@ -38,9 +39,9 @@ The project's own commands.
 Usage: cargo xtask <COMMAND>
 
 Commands:
-  verify [--all [PART]...]
+  verify [--changed [REVISION] | --all [PART]...]
                 the quick tier of checks, which CI runs, or with --all the long tier too (the same as `cargo verify`);
-                `cargo verify --help` lists the parts
+                with --changed only the edited crates; `cargo verify --help` lists the parts
   dependencies  only the dependency and licence check
   advisories    only the check against known vulnerabilities (skipped without a local database)
   crash-states [--seed N] [--states N]

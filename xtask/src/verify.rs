@@ -1,9 +1,11 @@
 //! `cargo verify` runs the quick tier of checks, and `cargo verify --all` adds the long tier.
+//! `cargo verify --changed` checks only what was edited.
 
 use std::process::ExitCode;
 use std::time::Instant;
 
-use crate::step::{self, Failure, cargo, shown};
+use crate::packages::{self, Scope};
+use crate::step::{self, Failure, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::{self, Tier};
 use crate::{
@@ -94,22 +96,34 @@ pub(crate) fn command(arguments: &[&str]) -> ExitCode {
         print!("{}", help());
         return ExitCode::SUCCESS;
     }
-    let parts = match select(arguments) {
-        Ok(parts) => parts,
-        Err(wrong) => {
+    let (started, mut summary) = (Instant::now(), Summary::default());
+    let failures: Vec<_> = match (changed_since(arguments), select(arguments)) {
+        (Some(revision), _) => {
+            Vec::from_iter(changed(revision, &mut summary).err().map(|it| ("changed", it)))
+        }
+        (None, Ok(parts)) => {
+            let run = |part: &Part| Some((part.name, (part.run)(&mut summary).err()?));
+            parts.into_iter().filter_map(run).collect()
+        }
+        (None, Err(wrong)) => {
             eprint!("error: {wrong}\n\n{}", help());
             return ExitCode::from(2);
         }
     };
-    let (started, mut summary) = (Instant::now(), Summary::default());
-    let run = |part: &Part| Some((part.name, (part.run)(&mut summary).err()?));
-    let failures: Vec<_> = parts.into_iter().filter_map(run).collect();
     step::print_times(started.elapsed());
     print!("{summary}");
     for (part, failure) in &failures {
         eprintln!("failed: {part}: {failure}");
     }
     ExitCode::from(u8::from(!failures.is_empty()))
+}
+
+fn changed_since<'a>(arguments: &[&'a str]) -> Option<&'a str> {
+    match arguments {
+        ["--changed"] => Some("HEAD"),
+        ["--changed", revision] if !revision.starts_with('-') => Some(revision),
+        _ => None,
+    }
 }
 
 fn select(arguments: &[&str]) -> Result<Vec<&'static Part>, String> {
@@ -121,6 +135,7 @@ fn select(arguments: &[&str]) -> Result<Vec<&'static Part>, String> {
         [] => Ok(vec![named(&"quick")?]),
         ["--all"] => Ok(PARTS.iter().collect()),
         ["--all", names @ ..] => names.iter().map(named).collect(),
+        ["--changed", ..] => Err("--changed takes at most one revision".to_owned()),
         [unknown, ..] => Err(format!("unknown argument {unknown}")),
     }
 }
@@ -132,6 +147,7 @@ fn help() -> String {
     format!(
         "\
 Usage: cargo verify                 run the quick tier, as CI does
+       cargo verify --changed [REV] check only the crates that differ from REV (default: HEAD)
        cargo verify --all           run all parts
        cargo verify --all PART...   run only these parts
 
@@ -147,18 +163,14 @@ Exit codes: 0 nothing failed, 1 a check failed, 2 wrong usage
 
 /// Steps that fail fast come first.
 fn quick(summary: &mut Summary) -> Result<(), Failure> {
-    step::run("format", || shown(&mut cargo(&["fmt", "--all", "--check"])))?;
+    format()?;
     sources()?;
     dependencies()?;
     advisories()?;
     chart()?;
     python_lints()?;
     console::lint()?;
-    step::run("lints", || {
-        let mut clippy = cargo(&["clippy", "--workspace", "--all-targets", "--locked"]);
-        shown(clippy.args(["--", "-D", "warnings"]))
-    })?;
-    step::run("build", test_runner::build)?;
+    lint_and_build(&Scope::Workspace)?;
     step::run("examples in the documentation", || {
         shown(
             cargo(&["test", "--workspace", "--doc", "--locked"])
@@ -167,6 +179,63 @@ fn quick(summary: &mut Summary) -> Result<(), Failure> {
     })?;
     step::run_if_possible("Python: quick tests", python::test_quickly)?;
     tests("quick tests", Tier::Quick, summary)
+}
+
+/// The quick tier for the crates that were edited, without the crates that depend on them.
+fn changed(revision: &str, summary: &mut Summary) -> Result<(), Failure> {
+    let files = packages::changed_files(root(), revision)?;
+    if files.is_empty() {
+        let what = format!("no file differs from {revision}");
+        return Err(Failure::check(
+            what,
+            "name an earlier revision, as in `--changed HEAD~1`",
+        ));
+    }
+    format()?;
+    sources()?;
+    if files
+        .iter()
+        .any(|file| file.ends_with("Cargo.toml") || file.ends_with("Cargo.lock"))
+    {
+        dependencies()?;
+    }
+    if files
+        .iter()
+        .any(|file| file.extension().is_some_and(|it| it == "py" || it == "pyi"))
+    {
+        python_lints()?;
+    }
+    if files
+        .iter()
+        .any(|file| file.starts_with("crates/outlive-server/console"))
+    {
+        console::lint()?;
+    }
+    let Some(scope) = Scope::of(&files)? else {
+        return Ok(());
+    };
+    lint_and_build(&scope)?;
+    if scope.covers("outlive-python") {
+        step::run_if_possible("Python: quick tests", python::test_quickly)?;
+    }
+    step::run("quick tests", || {
+        test_runner::run_within(&scope, Tier::Quick, summary)
+    })
+}
+
+fn format() -> Result<(), Failure> {
+    step::run("format", || shown(&mut cargo(&["fmt", "--all", "--check"])))
+}
+
+fn lint_and_build(scope: &Scope) -> Result<(), Failure> {
+    step::run("lints", || {
+        shown(
+            scope
+                .cargo(&["clippy", "--all-targets"])
+                .args(["--", "-D", "warnings"]),
+        )
+    })?;
+    step::run("build", || test_runner::build(scope))
 }
 
 fn tests(heading: &str, tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
@@ -184,6 +253,7 @@ fn documentation() -> Result<(), Failure> {
 /// Checks the licences, origins and kinds of all dependencies.
 pub(crate) fn dependencies() -> Result<(), Failure> {
     step::run("dependencies and licences", dependencies::check)?;
+    step::run("features of the builds", packages::check_features)?;
     step::run("weight of the client library", weight::check)
 }
 
@@ -233,5 +303,8 @@ mod tests {
         assert_eq!(names(&["--all", "vm", "chaos"]).unwrap(), ["vm", "chaos"]);
         assert_eq!(names(&["--all", "x"]).unwrap_err(), "there is no part x");
         assert_eq!(names(&["vm"]).unwrap_err(), "unknown argument vm");
+        assert_eq!(changed_since(&["--changed"]), Some("HEAD"));
+        assert_eq!(changed_since(&["--changed", "main~2"]), Some("main~2"));
+        assert_eq!(changed_since(&["--changed", "--all"]), None);
     }
 }

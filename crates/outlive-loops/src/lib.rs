@@ -1,3 +1,5 @@
+//! Internal to Outlive: the audit log. Programs use `outlive`.
+//!
 //! The loops over every byte of heaps and backups.
 //!
 //! Debug builds optimise this small crate, so that they need not optimise those two large ones. A

@@ -5,7 +5,8 @@ use std::process::{Command, Stdio};
 
 use serde::Deserialize;
 
-use crate::step::{Failure, captured, shared_build};
+use crate::packages::Scope;
+use crate::step::{Failure, captured};
 
 /// A built test binary.
 #[derive(Debug)]
@@ -42,9 +43,9 @@ struct Profile {
     test: bool,
 }
 
-pub(super) fn build(workspace: &Path) -> Result<Vec<Binary>, Failure> {
-    let mut build = shared_build();
-    build.args(["--lib", "--tests", "--message-format=json-render-diagnostics"]);
+pub(super) fn build(workspace: &Path, scope: &Scope) -> Result<Vec<Binary>, Failure> {
+    let mut build = scope.cargo(&["build", "--lib", "--examples", "--tests"]);
+    build.arg("--message-format=json-render-diagnostics");
     let messages = captured(build.current_dir(workspace))?;
     String::from_utf8_lossy(&messages)
         .lines()

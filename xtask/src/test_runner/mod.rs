@@ -10,29 +10,38 @@ mod tests;
 
 use std::time::Instant;
 
+use crate::packages::Scope;
 use crate::step::{Failure, root};
 use crate::tiers::{Tier, Tiers};
 pub(crate) use summary::Summary;
 
 /// Builds the tests of all tiers, and the programs and libraries that they use.
-pub(crate) fn build() -> Result<(), Failure> {
-    binaries::build(root()).map(drop)
+pub(crate) fn build(scope: &Scope) -> Result<(), Failure> {
+    binaries::build(root(), scope).map(drop)
 }
 
 /// Runs the tests of one tier, and adds their results to `summary`. Fails if one of them fails.
 pub(crate) fn run(tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
+    run_within(&Scope::Workspace, tier, summary)
+}
+
+/// As [`run`], for some packages. They need not have any test of that tier.
+pub(crate) fn run_within(scope: &Scope, tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
     let tiers = Tiers::read()?;
-    let mut binaries = binaries::build(root())?;
+    let mut binaries = binaries::build(root(), scope)?;
     for binary in &mut binaries {
         binary.tests.retain(|test| tiers.of(&binary.source, test) == tier);
     }
     binaries.retain(|binary| !binary.tests.is_empty());
     if binaries.is_empty() {
-        return Err(Failure::check("cannot run the tests", "this tier has none"));
+        return match scope {
+            Scope::Workspace => Err(Failure::check("cannot run the tests", "this tier has none")),
+            Scope::Only(_) => Ok(()),
+        };
     }
     let started = Instant::now();
     let results = match nextest::is_installed() {
-        true => nextest::run(root(), &binaries)?,
+        true => nextest::run(root(), scope, &binaries)?,
         false => plain::run(&binaries)?,
     };
     summary.add(results, started.elapsed())

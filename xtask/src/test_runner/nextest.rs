@@ -14,6 +14,7 @@ use serde::de::IgnoredAny;
 use super::binaries::Binary;
 use super::processors;
 use super::summary::{Outcome, TestResult};
+use crate::packages::Scope;
 use crate::step::{Failure, cargo};
 
 /// Most tests spend much of their time waiting for a process or a disk.
@@ -30,8 +31,8 @@ pub(super) fn is_installed() -> bool {
     probe.status().is_ok_and(|status| status.success())
 }
 
-pub(super) fn run(workspace: &Path, binaries: &[Binary]) -> Result<Vec<TestResult>, Failure> {
-    let mut command = cargo(&["nextest", "run", "--workspace", "--locked", "--tests"]);
+pub(super) fn run(workspace: &Path, scope: &Scope, binaries: &[Binary]) -> Result<Vec<TestResult>, Failure> {
+    let mut command = scope.cargo(&["nextest", "run", "--tests"]);
     command
         .args(["--profile=verify", "--color=never"])
         .current_dir(workspace);

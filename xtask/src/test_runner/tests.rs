@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::binaries::{self, Binary};
 use super::summary::{Outcome, Summary, TestResult};
 use super::{nextest, plain};
+use crate::packages::Scope;
 use crate::step::{Failure, captured, cargo};
 
 const MANIFEST: &str = "[workspace]\n[package]\nname = 'sample'\nedition = '2024'\n";
@@ -42,7 +43,7 @@ fn assert_counts(version: &str, run: impl Fn(&Path, &[Binary]) -> Result<Vec<Tes
         fs::write(path, text).unwrap();
     }
     captured(cargo(&["generate-lockfile", "--offline"]).current_dir(&workspace)).unwrap();
-    let mut binaries = binaries::build(&workspace).unwrap();
+    let mut binaries = binaries::build(&workspace, &Scope::Workspace).unwrap();
     assert!(binaries.iter().any(|binary| binary.source == "tests/suite.rs"));
     for binary in &mut binaries {
         binary.tests.retain(|test| test != "passes_in_another_tier");
@@ -71,7 +72,9 @@ fn a_test_that_cannot_run_is_skipped_with_nextest() {
     if !nextest::is_installed() {
         return eprintln!("SKIPPED: cargo-nextest is not installed");
     }
-    assert_counts("1.0.0", nextest::run);
+    assert_counts("1.0.0", |workspace, binaries| {
+        nextest::run(workspace, &Scope::Workspace, binaries)
+    });
 }
 
 #[test]
