@@ -2302,6 +2302,8 @@ pub enum Condition {
     CanGrow = 9,
     /// It follows a primary, but cannot compare its state with that primary's.
     NotCompared = 10,
+    /// Its state equals the primary's but for an order, which may or may not matter.
+    OrderDiffers = 11,
 }
 impl Condition {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2321,6 +2323,7 @@ impl Condition {
             Self::Full => "CONDITION_FULL",
             Self::CanGrow => "CONDITION_CAN_GROW",
             Self::NotCompared => "CONDITION_NOT_COMPARED",
+            Self::OrderDiffers => "CONDITION_ORDER_DIFFERS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2337,6 +2340,7 @@ impl Condition {
             "CONDITION_FULL" => Some(Self::Full),
             "CONDITION_CAN_GROW" => Some(Self::CanGrow),
             "CONDITION_NOT_COMPARED" => Some(Self::NotCompared),
+            "CONDITION_ORDER_DIFFERS" => Some(Self::OrderDiffers),
             _ => None,
         }
     }

@@ -102,7 +102,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     problems
 }
 
-/// The pairs that are down on purpose, and what only their clients can know.
+/// The pairs that are down on purpose, and what cannot be known here.
 pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
     let stopped = status.pairs.iter().filter(|pair| pair.is_stopped);
     let stopped = stopped.map(|pair| format!("pair {} was stopped by an operator", pair.name));
@@ -115,6 +115,21 @@ pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
     stopped
         .chain(alone)
         .chain(status.pairs.iter().filter_map(clients::note))
+        .chain(status.pairs.iter().flat_map(uncompared))
+}
+
+/// The backups whose state is not known to equal the primary's, although nothing shows a fault.
+fn uncompared(pair: &PairView) -> impl Iterator<Item = String> {
+    in_state(pair, MemberState::Backup).filter_map(|backup| {
+        let text = if backup.has(Condition::NotCompared) {
+            "its state is not compared with the primary's, so a difference that no reply shows would go unnoticed"
+        } else if backup.has(Condition::OrderDiffers) {
+            "its state has the primary's values in another order, which is not compared because sets have none. Sort the sets in its snapshots to rule out a fault"
+        } else {
+            return None;
+        };
+        Some(format!("pair {} on {}: {text}", pair.name, backup.address))
+    })
 }
 
 /// The problems of one pair. `region` is the pair's, if the status has it.

@@ -28,6 +28,8 @@ pub enum Condition {
     CanGrow,
     /// It follows a primary, but cannot compare its state with that primary's.
     NotCompared,
+    /// Its state equals the primary's but for an order, which may or may not matter.
+    OrderDiffers,
 }
 
 impl Condition {
@@ -46,6 +48,7 @@ impl Condition {
             Self::Full => "it is full",
             Self::CanGrow => "it can grow",
             Self::NotCompared => "its state is not compared",
+            Self::OrderDiffers => "its state has another order",
         }
     }
 
@@ -62,6 +65,7 @@ impl Condition {
             v1::Condition::Full => Self::Full,
             v1::Condition::CanGrow => Self::CanGrow,
             v1::Condition::NotCompared => Self::NotCompared,
+            v1::Condition::OrderDiffers => Self::OrderDiffers,
         })
     }
 
@@ -77,6 +81,7 @@ impl Condition {
             Self::Full => v1::Condition::Full,
             Self::CanGrow => v1::Condition::CanGrow,
             Self::NotCompared => v1::Condition::NotCompared,
+            Self::OrderDiffers => v1::Condition::OrderDiffers,
         }
     }
 }
