@@ -1,3 +1,1 @@
-//! Internal to Outlive: the audit log. Programs use `outlive`.
-//!
 //! Turns on the features that a build of the whole workspace has. See this crate's `Cargo.toml`.
