@@ -311,10 +311,11 @@ impl From<outlive_heap::Heap> for Heap {
 }
 
 impl Options {
+    /// The size of these options in the headers of release 0.1.0.
+    const FIRST_BYTES: usize = std::mem::offset_of!(Self, max_size);
+
     pub(crate) fn read(options: &Growing<Self>) -> Result<outlive_heap::Options> {
-        options
-            .read_grown(std::mem::offset_of!(Self, max_size))?
-            .convert()
+        options.read_grown(Self::FIRST_BYTES)?.convert()
     }
 
     fn convert(&self) -> Result<outlive_heap::Options> {
@@ -322,6 +323,7 @@ impl Options {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
         }
         let mut options = outlive_heap::Options::new(self.size);
+        options.has_first_defaults = self.struct_size == Self::FIRST_BYTES;
         options.max_size = Some(self.max_size).filter(|size| *size > 0);
         options.layout = self.layout;
         options.migrates_from = self.migrates_from.read()?.to_vec();

@@ -103,6 +103,9 @@ impl Grower {
 
     /// The size that the heap needs, if the options allow it.
     fn least_size(&self, view: &View, shortage: &Shortage) -> Result<usize, String> {
+        if self.options.has_first_defaults {
+            return Err("open it with a larger size".to_owned());
+        }
         if shortage.least_size > self.limit {
             return Err("open it with a larger max_size".to_owned());
         }

@@ -103,7 +103,7 @@ impl Heap {
         options: &Options,
         home: impl FnOnce(bool) -> Result<Home>,
     ) -> Result<Self> {
-        let has_new_defaults = Arena(&mut view).read(EDITION)? > 0;
+        let has_new_defaults = !options.has_first_defaults && Arena(&mut view).read(EDITION)? > 0;
         let grower = Grower::new(options, has_new_defaults);
         grower.post(&seat.board, view.shape.size);
         seat.board.post_used(Arena(&mut view).used());

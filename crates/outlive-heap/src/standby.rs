@@ -325,7 +325,7 @@ impl Standby {
         );
         let doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
         doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
-        if stored.commit == 0 {
+        if stored.commit == 0 && !follower.options.has_first_defaults {
             Arena(&mut view).write(EDITION, 1)?;
         }
         if must_save {
