@@ -79,7 +79,9 @@ public:
 
 int main() try {
     std::setvbuf(stdout, nullptr, _IOLBF, 0);
-    outlive::Heap heap(outlive::Session(), "book", {.size = 16_MiB, .layout = 1, .owner = "book"});
+    outlive::Heap heap(outlive::Session(), "book",
+                       {.size = 16_MiB, .layout = 1, .owner = "book",
+                        .roots = {outlive::expect<Book>("book")}});
     std::puts("\"standing_by\"");
     heap.own_within(OUTLIVE_FOREVER);
 

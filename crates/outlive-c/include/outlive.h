@@ -178,7 +178,7 @@ typedef struct outlive_root {
     const char *language, *type_name, *form, *caveat;
     const void *guarded_resource;
     const char *flaw;
-    size_t name_length;
+    size_t name_length; /* ignored */
 } outlive_root;
 
 typedef struct outlive_heap_options {

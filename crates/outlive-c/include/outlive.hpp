@@ -96,22 +96,22 @@ inline constexpr bool is_plain = (std::is_scalar_v<T> || std::is_aggregate_v<T>)
                                  std::is_trivially_copyable_v<T> &&
                                  std::is_nothrow_default_constructible_v<T>;
 
-template <class T, size_t NameLength = 0> outlive_root root_of(const char *name) {
+template <class T> outlive_root root_of(const char *name) {
     const Type &type = type_of<T>();
     return {name, sizeof(T) + !is_plain<T>, {}, "C++", type.name.c_str(), type.form.c_str(),
             type.caveat.c_str(), type.needs_guard ? std::pmr::new_delete_resource() : nullptr,
-            type.flaw.c_str(), NameLength};
+            type.flaw.c_str(), 0};
 }
 
-// The program's calls of root(), which are known before main() begins. A template cannot see a
-// root's name, but it sees the length of a literal, which tells most roots apart.
+// The types in the program's calls of root(), which are known before main() begins. The roots'
+// names are not, so these types only lead to a warning.
 inline auto &root_types() {
     static auto *const types = new std::set<outlive_root (*)(const char *)>;
     return *types;
 }
 
-template <class T, size_t NameLength> struct Asked {
-    [[gnu::constructor(101)]] static void note() { root_types().insert(root_of<T, NameLength>); }
+template <class T> struct Asked {
+    [[gnu::constructor(101)]] static void note() { root_types().insert(root_of<T>); }
 };
 
 } // namespace detail
@@ -140,6 +140,27 @@ struct Layouts {
     }
 };
 
+// The name and type of a root; see expect().
+struct ExpectedRoot {
+    const char *name = nullptr;
+    outlive_root (*describe)(const char *) = nullptr;
+};
+
+// Declares that the program will call root<T>(name). The name must be valid until the heap is open.
+template <class T> constexpr ExpectedRoot expect(const char *name) { return {name, detail::root_of<T>}; }
+
+// Up to 64 roots, as in {expect<Book>("book"), expect<long>("visits")}.
+struct ExpectedRoots {
+    std::array<ExpectedRoot, 64> all{};
+
+    constexpr ExpectedRoots() = default;
+    constexpr ExpectedRoots(std::initializer_list<ExpectedRoot> roots) {
+        if (roots.size() > all.size()) throw std::length_error("at most 64 roots can be declared");
+        size_t count = 0;
+        for (const ExpectedRoot &root : roots) all[count++] = root;
+    }
+};
+
 // See outlive_heap_options.
 struct HeapOptions {
     size_t size = 0;
@@ -149,6 +170,7 @@ struct HeapOptions {
     uint32_t level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0, finder = 0, flags = 0;
     size_t max_size = 0;
     Layouts migrates_from = {};
+    ExpectedRoots roots = {};
 };
 
 // Valid while its heap is.
@@ -174,7 +196,7 @@ public:
         return heap;
     }
 
-    // Opens the heap as a standby. This or own_within() refuses it if a root's type has changed.
+    // Opens the heap as a standby. This or own_within() refuses it if a declared root has changed.
     Heap(const Session &session, const std::string &name, const HeapOptions &with = {}) {
         open(with, [&](auto *options, auto *heap) {
             return outlive_heap_open(session.get(), name.c_str(), options, heap);
@@ -193,14 +215,23 @@ public:
     // Finds the root, or constructs it from the arguments. During its constructor the heap is the
     // process's default resource, so no other thread may construct a pmr container then.
     template <class T, class... Arguments> T &root(const std::string &name, Arguments &&...arguments) {
-        return find_root<T, 0>(name, std::forward<Arguments>(arguments)...);
-    }
-    template <class T, class... Arguments, size_t N>
-    T &root(const char (&literal)[N], Arguments &&...arguments) {
-        return find_root<T, N - 1>(literal, std::forward<Arguments>(arguments)...);
-    }
-    template <class T, class... Arguments, size_t N> T &root(char (&buffer)[N], Arguments &&...arguments) {
-        return find_root<T, 0>(buffer, std::forward<Arguments>(arguments)...);
+        static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
+        static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
+        if (false) detail::Asked<T>::note(); // Compiling this call registers it.
+        constexpr bool is_plain = detail::is_plain<T>;
+        outlive_root wanted = detail::root_of<T>(name.c_str());
+        if (!is_guarded_) wanted.guarded_resource = wanted.flaw = nullptr;
+        void *place;
+        bool is_new;
+        throw_if(outlive_heap_typed_root(get(), &wanted, &place, &is_new));
+        char *is_constructed = static_cast<char *>(place) + sizeof(T);
+        if (is_plain ? is_new : !*is_constructed) {
+            detail::RestoreDefault restore{std::pmr::set_default_resource(resource())};
+            std::pmr::polymorphic_allocator<T>(resource())
+                .construct(static_cast<T *>(place), std::forward<Arguments>(arguments)...);
+            if (!is_plain) *is_constructed = 1;
+        }
+        return *std::launder(static_cast<T *>(place));
     }
 
     // If the heap has a layout of `migrates_from`, calls convert(layout). The next commit or
@@ -264,31 +295,13 @@ private:
 
     Heap() = default;
 
-    template <class T, size_t NameLength, class... Arguments>
-    T &find_root(const std::string &name, Arguments &&...arguments) {
-        static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
-        static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
-        if (false) detail::Asked<T, NameLength>::note(); // Compiling this call registers it.
-        constexpr bool is_plain = detail::is_plain<T>;
-        outlive_root wanted = detail::root_of<T>(name.c_str());
-        if (!is_guarded_) wanted.guarded_resource = wanted.flaw = nullptr;
-        void *place;
-        bool is_new;
-        throw_if(outlive_heap_typed_root(get(), &wanted, &place, &is_new));
-        char *is_constructed = static_cast<char *>(place) + sizeof(T);
-        if (is_plain ? is_new : !*is_constructed) {
-            detail::RestoreDefault restore{std::pmr::set_default_resource(resource())};
-            std::pmr::polymorphic_allocator<T>(resource())
-                .construct(static_cast<T *>(place), std::forward<Arguments>(arguments)...);
-            if (!is_plain) *is_constructed = 1;
-        }
-        return *std::launder(static_cast<T *>(place));
-    }
-
     template <class Call> void open(const HeapOptions &with, Call call) {
         is_guarded_ = !(with.flags & OUTLIVE_HEAP_NO_GUARD);
         std::vector<outlive_root> roots;
-        for (auto root_of : detail::root_types()) roots.push_back(root_of(nullptr));
+        for (const ExpectedRoot &root : with.roots.all)
+            if (root.describe) roots.push_back(root.describe(root.name));
+        if (roots.empty())
+            for (auto root_of : detail::root_types()) roots.push_back(root_of(nullptr));
         outlive_heap_options options = {
             sizeof options, with.size, with.layout, with.address, with.owner, with.level,
             with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags,
@@ -377,7 +390,7 @@ private:
 // One rank of a job whose ranks have a heap each. The constructors and commit are collective.
 class HeapGroup {
 public:
-    // Connects as Session() does. It fences no job if the type of a root has changed.
+    // Connects as Session() does. It fences no job if the type of a declared root has changed.
     HeapGroup(const std::string &name, outlive_peers peers, const HeapOptions &heap_with = {},
               const GroupOptions &with = {}) {
         join(nullptr, name, peers, heap_with, with);

@@ -54,7 +54,7 @@ struct Root {
     caveat: Text,
     guarded_resource: usize,
     flaw: Text,
-    name_length: usize,
+    _name_length: usize,
 }
 
 /// `outlive_convert`
@@ -356,7 +356,6 @@ impl Root {
     fn convert(&self) -> Result<RootType> {
         let text = |text: Text| Result::Ok(text.optional("a root's type")?.unwrap_or_default().to_owned());
         let mut it = RootType::new(self.size, 0);
-        it.root_name_bytes = Some(self.name_length).filter(|bytes| *bytes > 0);
         (it.language, it.name) = (text(self.language)?, text(self.type_name)?);
         (it.form, it.caveat) = (text(self.form)?, text(self.caveat)?);
         it.flaw = text(self.flaw)?;

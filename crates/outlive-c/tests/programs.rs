@@ -349,6 +349,32 @@ fn an_added_member_is_refused_before_the_fence() {
 }
 
 #[test]
+fn an_undeclared_root_that_has_changed_is_announced_and_then_refused() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        let build = "c++ -std=c++20 -Icrate/include crate/tests/programs/changes.cpp liboutlive.so.0";
+        bench.run(&format!(
+            "{build} -o old; {build} -DMORE -o new; ./old undeclared"
+        ));
+        let refusal = bench.run("./new undeclared 2> log");
+        assert!(refusal.contains("(int64,int32,int32)"), "{refusal}");
+        assert_eq!(bench.run("cat log").matches("will be refused").count(), 1);
+        assert_eq!(bench.run("./old undeclared 2> log"), "");
+        assert!(!bench.run("cat log").contains("will be refused"));
+    }
+}
+
+#[test]
+fn a_new_root_is_not_mistaken_for_one_that_the_program_leaves_alone() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        let build = "c++ -std=c++20 -Icrate/include crate/tests/programs/replaces.cpp liboutlive.so.0";
+        bench.run(&format!("{build} -o old; {build} -DNEXT -o new"));
+        assert_eq!(bench.run("./old; ./new; ./old; ./new"), "1 1 2 2 ");
+    }
+}
+
+#[test]
 fn a_changed_struct_behind_a_pointer_is_refused_in_c() {
     let bench = Bench::new();
     let build = "cc -Icrate/include words.c liboutlive.so.0";

@@ -53,6 +53,7 @@ pub(crate) struct Follower {
     pub(crate) ahead_since: Option<Instant>,
     /// Says what was done with an image whose history the region has left.
     aside: Option<String>,
+    has_warned_of_type: bool,
 }
 
 impl Follower {
@@ -73,6 +74,7 @@ impl Follower {
             rescue,
             ahead_since: None,
             aside: None,
+            has_warned_of_type: false,
         }
     }
 
@@ -136,8 +138,19 @@ impl Follower {
 
     /// Fails if the image has a root that the program would misread.
     pub(crate) fn check_types(&mut self) -> Result<()> {
-        let view = self.memory.as_mut().map(Memory::view);
-        view.map_or(Ok(()), |view| Types::check_stored(view, &self.options))
+        let Some(view) = self.memory.as_mut().map(Memory::view) else {
+            return Ok(());
+        };
+        if !self.has_warned_of_type
+            && let Some(refusal) = Types::possible_refusal(view, &self.options)
+        {
+            self.has_warned_of_type = true;
+            tracing::warn!(
+                heap = self.rescue.name,
+                "this program will be refused if it asks for this root: {refusal}"
+            );
+        }
+        Types::check_stored(view, &self.options)
     }
 
     /// Why the image may lack acknowledged commits.

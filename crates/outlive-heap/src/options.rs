@@ -25,8 +25,8 @@ pub struct Options {
     /// owns such a heap, too.
     pub migrates_from: Vec<u64>,
     /// The types that the program will ask for, so that another type is refused before the owner is
-    /// fenced; see [`expect`](Self::expect). A root without a name is found by the length of its
-    /// name, or else by its type's name.
+    /// fenced; see [`expect`](Self::expect). A type without a root's name refuses nothing: a
+    /// standby only logs a warning if a stored type of the same name differs.
     pub roots: Vec<(Option<String>, RootType)>,
     /// Where the heap is mapped.
     pub address: Address,

@@ -24,7 +24,7 @@ pub struct RootType {
     pub caveat: String,
     /// Unless it is empty, no root of this type is created, for this reason.
     pub flaw: String,
-    /// The length of the root's name, if the program knows only that before it asks for the root.
+    /// Ignored. It remains for programs of release 0.2.0.
     pub root_name_bytes: Option<usize>,
 }
 
@@ -54,16 +54,6 @@ impl RootType {
 
     pub(crate) fn fits(&self, [language, _, form]: &Entry) -> bool {
         self.language != *language || forms_agree(&self.form, form, DEEPEST_PART)
-    }
-
-    /// Whether a program that has not named the root of this type may mean the stored `root`.
-    pub(crate) fn may_mean(&self, root: &str, [language, name, _]: &Entry) -> bool {
-        self.language == *language
-            && match self.root_name_bytes {
-                Some(bytes) => bytes == root.len(),
-                // The arguments of a template do not count: `vector<int>` may mean `vector<long>`.
-                None => self.name.split('<').next() == name.split('<').next(),
-            }
     }
 
     pub(crate) fn refusal(&self, root: &str, [_, name, form]: &Entry) -> Error {

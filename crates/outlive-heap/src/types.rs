@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use crate::arena::{Arena, TYPES};
 use crate::memory::View;
 use crate::root_type::{Entry, Expected, RootType};
-use crate::{Options, Result};
+use crate::{Error, Options, Result};
 
 /// The magic and the version.
 const MAGIC: [u8; 7] = *b"OLTYPE\x01";
@@ -45,27 +45,33 @@ impl Types {
         }
     }
 
-    /// Fails if the heap has a root that the program would misread.
+    /// Fails if the heap has a declared root that the program would misread.
     pub(crate) fn check_all(&self, view: &mut View, expected: &[Expected]) -> Result<()> {
         for (root, wanted) in expected {
             if let Some(root) = root {
                 Arena(view).existing_root(root, wanted.bytes, wanted.fingerprint)?;
                 self.check(root, wanted)?;
-                continue;
-            }
-            // If no candidate fits, the root is new or has changed. It has changed if the program
-            // has no other use for one of them.
-            let mut candidates = self
-                .table
-                .iter()
-                .filter(|(root, entry)| wanted.may_mean(root, entry));
-            if !candidates.clone().any(|(_, entry)| wanted.fits(entry))
-                && let Some((root, entry)) = candidates.find(|(root, entry)| !is_used(expected, root, entry))
-            {
-                return Err(wanted.refusal(root, entry));
             }
         }
         Ok(())
+    }
+
+    /// The refusal that the program will get if it asks for a stored root whose type it has
+    /// redefined. It may never ask, so this is no reason to refuse the heap.
+    pub(crate) fn possible_refusal(view: &mut View, options: &Options) -> Option<Error> {
+        let unnamed = options.roots.iter().filter(|(root, _)| root.is_none());
+        let unnamed: Vec<_> = unnamed.map(|(_, wanted)| wanted).collect();
+        if unnamed.is_empty() || view.shape.layout != options.layout {
+            return None;
+        }
+        Self::load(view)
+            .table
+            .iter()
+            .find_map(|(root, entry @ [_, type_name, _])| {
+                let redefined = unnamed.iter().find(|it| it.name == *type_name)?;
+                let is_readable = unnamed.iter().any(|it| it.fits(entry));
+                (!is_readable).then(|| redefined.refusal(root, entry))
+            })
     }
 
     pub(crate) fn check(&self, root: &str, wanted: &RootType) -> Result<()> {
@@ -129,17 +135,6 @@ impl Types {
         Arena(view).write(TYPES, new)?;
         old.map_or(Ok(()), |(offset, ..)| Arena(view).free(offset))
     }
-}
-
-/// Whether the program may ask for the stored `root` with its right type.
-fn is_used(expected: &[Expected], root: &str, entry: &Entry) -> bool {
-    expected.iter().any(|(name, wanted)| {
-        let has_name = match name {
-            Some(name) => name == root,
-            None => wanted.root_name_bytes.is_none_or(|bytes| bytes == root.len()),
-        };
-        has_name && wanted.fits(entry)
-    })
 }
 
 /// The offset, layout number and entries of the heap's table, if it has one that verifies.
