@@ -14,6 +14,7 @@ mod sync_forecast;
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLockReadGuard};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -65,6 +66,23 @@ impl Mounted {
     }
 }
 
+/// Whether any process has used the directory. Clones share the answer.
+///
+/// A new mount has nothing cached, so each use of a file begins with a lookup of its name. Entering
+/// the directory or reading its own status is no use, because the supervisor does both.
+#[derive(Clone, Default)]
+pub(crate) struct Usage(Arc<AtomicBool>);
+
+impl Usage {
+    pub(crate) fn is_used(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn note(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 /// The data argument of `mount(2)` for a file system that [`serve`](crate::Owned::serve) will
 /// serve on `device`. The type is `fuse`; use the flags `MS_NOSUID` and `MS_NODEV`.
 pub fn mount_options(device: BorrowedFd<'_>) -> String {
@@ -79,7 +97,7 @@ pub fn mount_options(device: BorrowedFd<'_>) -> String {
     )
 }
 
-pub(crate) fn serve(directory: &Owned, device: OwnedFd) -> io::Result<Mounted> {
+pub(crate) fn serve(directory: &Owned, device: OwnedFd, usage: Usage) -> io::Result<Mounted> {
     let (recorder, options, gate) = directory.parts();
     let mut config = Config::default();
     config.mount_options = vec![MountOption::DefaultPermissions];
@@ -91,6 +109,7 @@ pub(crate) fn serve(directory: &Owned, device: OwnedFd) -> io::Result<Mounted> {
         recorder,
         options,
         gate,
+        usage,
         numbers: Numbers::random(),
         lookups: Mutex::default(),
         listings: Listings::default(),
@@ -109,6 +128,7 @@ struct Files {
     recorder: Arc<Recorder>,
     options: OwnerOptions,
     gate: Gate,
+    usage: Usage,
     numbers: Numbers,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,

@@ -12,6 +12,7 @@ mod one_host;
 mod other_site;
 mod supervision;
 mod switchover;
+mod unused;
 mod workdir;
 
 use std::fs;

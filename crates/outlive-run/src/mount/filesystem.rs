@@ -124,6 +124,7 @@ impl Filesystem for Files {
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.usage.note();
         // The kernel takes longer names than a directory does.
         if name.len() > NAME_BYTES {
             return reply.error(Errno::ENAMETOOLONG);
@@ -171,6 +172,7 @@ impl Filesystem for Files {
         reply: ReplyAttr,
     ) {
         let file = self.id(file);
+        self.usage.note();
         let set = || -> io::Result<_> {
             let time = Time::now();
             if let Some(size) = size {
@@ -377,6 +379,7 @@ impl Filesystem for Files {
         owner: Owner,
         reply: ReplyCreate,
     ) {
+        self.usage.note();
         reply_created(reply, self.create_unnamed(self.id(parent), mode, owner));
     }
 
@@ -499,6 +502,7 @@ impl Filesystem for Files {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
+        self.usage.note();
         let list = || Ok(listings::list(&*self.tree()?, self.numbers, self.id(folder))?);
         match self.listings.read(handle, offset, list, &mut reply) {
             Ok(()) => reply.ok(),
@@ -548,6 +552,7 @@ impl Filesystem for Files {
         if !is_followed_attribute(name) {
             return reply.error(Errno::EOPNOTSUPP);
         }
+        self.usage.note();
         let exists = self.has_attribute(file, name);
         match (flags, exists) {
             (XATTR_CREATE, true) => reply.error(Errno::EEXIST),
@@ -564,6 +569,10 @@ impl Filesystem for Files {
     }
 
     fn getxattr(&self, _: &Request, file: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        // The kernel asks for security labels by itself.
+        if name.as_bytes().starts_with(b"user.") {
+            self.usage.note();
+        }
         let value = || {
             let tree = self.tree()?;
             let value = tree.node(self.id(file))?.attributes.get(name.as_bytes());

@@ -44,6 +44,7 @@ mod shell;
 mod standby;
 mod state;
 mod threads;
+mod unused;
 mod watch;
 mod watchdog;
 mod workdir;
@@ -76,6 +77,7 @@ use self::orders::Orders;
 use self::peers::Peers;
 use self::state::{Doing, State, Topic};
 use self::threads::spawn;
+use self::unused::Unused;
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
 use crate::workdir::Launch;
@@ -180,6 +182,7 @@ pub fn supervise_with(
         settings,
         launch: Arc::new(launch),
         choice: RefCell::default(),
+        unused: Unused::default(),
         link,
         new_region,
         tell,
@@ -228,6 +231,7 @@ struct Supervisor<'a> {
     launch: Arc<Launch>,
     /// What the region remembers of the program's folder, as far as this host has read it.
     choice: RefCell<Choice>,
+    unused: Unused,
     /// The directory's path as it was given, if that leads through a link.
     link: Option<PathBuf>,
     new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,

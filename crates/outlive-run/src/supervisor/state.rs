@@ -52,6 +52,7 @@ pub(super) enum Topic {
     NotKept,
     Workdir,
     NestedData,
+    Unused,
     Check,
     Relay,
     Lockout,

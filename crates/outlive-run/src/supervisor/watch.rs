@@ -18,6 +18,7 @@ use super::outside::Outside;
 use super::serving::Cause;
 use super::shell::Shell;
 use super::state::{Doing, Topic};
+use super::unused::Unused;
 use super::{Held, Notice, Supervisor, SupervisorError, ports};
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted};
@@ -100,6 +101,11 @@ impl Supervisor<'_> {
         let cause = Watch::new(self, held, &mut stage).and_then(Watch::run);
         let program = &mut stage.program;
         self.aim_at(Target::Nobody);
+        if let Ok(Cause::Itself(_) | Cause::Told(_)) = cause
+            && let Some(warning) = self.unused.at_end(program.directory(), &self.workdir())
+        {
+            self.remark(warning);
+        }
         let has_ended = match cause {
             Ok(Cause::Itself(_)) => true,
             Ok(Cause::Hung { .. }) => {
@@ -122,6 +128,7 @@ impl Supervisor<'_> {
         self.warn(Topic::Mounts, None);
         self.warn(Topic::NotKept, None);
         self.warn(Topic::NestedData, None);
+        self.warn(Topic::Unused, None);
         self.warn(Topic::Lockout, None);
         self.warn(Topic::Address, None);
         cause
@@ -146,7 +153,8 @@ impl Supervisor<'_> {
     fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
         let (program, device) = Program::prepare_in(&self.options.program, &self.workdir())?;
         Ok(Stage {
-            _mounted: mount::serve(&held.directory, device).map_err(SupervisorError::Mount)?,
+            _mounted: mount::serve(&held.directory, device, self.unused.usage())
+                .map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
             own_mount: OwnMount::of(&program),
             program,
@@ -207,6 +215,7 @@ impl<'a> Watch<'a> {
             if self.unready_at.elapsed() >= ARRIVES_AFTER {
                 self.held.is_on_trial.set(false);
             }
+            self.mind_usage();
             self.report(status);
             if let Some(cause) = self.mind_orders()? {
                 return Ok(cause);
@@ -234,6 +243,13 @@ impl<'a> Watch<'a> {
             .warn(Topic::LostPages, self.held.directory.lost_pages().warning());
         self.host.pass_on(self.held.directory.remarks());
         self.held.lost()
+    }
+
+    fn mind_usage(&self) {
+        let is_overdue = self.host.unused.is_overdue(self.unready_at.elapsed());
+        let warning =
+            is_overdue.then(|| Unused::while_serving(self.program.directory(), &self.host.workdir()));
+        self.host.warn(Topic::Unused, warning);
     }
 
     /// Renews the lease, and returns whether the program runs. When the lease has ended, another
