@@ -373,6 +373,7 @@ impl Manager for Service {
             if let Some(member) = &mut report.member {
                 member.host = host_of_caller(&shared.units, &caller);
                 member.clock_skew_ms = clock_skew_ms(member.unix_ms);
+                member.ending_access = shared.units.ending_access(&caller);
                 // A process with a mistyped name is answered, but does not become a member.
                 report.asks |= shared
                     .units

@@ -95,7 +95,7 @@ pub(crate) fn issued_to(
 }
 
 /// An entry with one certificate has its span in other fields.
-fn spans_of(entry: &IdentityEntry) -> Vec<CertificateSpan> {
+pub(crate) fn spans_of(entry: &IdentityEntry) -> Vec<CertificateSpan> {
     let mut spans = entry.spans.clone();
     if let ([], [only]) = (&spans[..], &entry.serials[..]) {
         spans.extend(between(entry.issued_ms, entry.expires_ms).map(|it| span(only, it)));

@@ -15,6 +15,7 @@ use outlive_proto::v1::{CertificateEnd, CertificateHolder, PairStatus, StandbyMa
 
 use crate::locks::lock;
 use crate::names::hex;
+use crate::site::ending_access::Unrenewed;
 use crate::site::trust_faults::{TrustFaults, plain};
 
 /// Most clients in a status; those that end first.
@@ -23,7 +24,7 @@ const CLIENTS_SHOWN: usize = 100;
 /// predecessor must move on before the next restore.
 const RECENT_PREDECESSORS: usize = 2;
 /// Most clients whose reports are kept. Further ones still warn in their own logs.
-const REPORTS: usize = 1_000;
+pub(super) const REPORTS: usize = 1_000;
 /// A client that cannot renew reports that every hour. After this time it counts as gone.
 const REPORT_LASTS: Duration = Duration::from_secs(3 * 3600);
 /// A standby that has been silent for this long counts as gone.
@@ -60,7 +61,7 @@ pub(crate) struct InUse {
     pub(crate) validity: Validity,
     /// Why it is not renewed; empty if no reason is known.
     pub(crate) obstacle: String,
-    has_fixed_end: bool,
+    pub(super) has_fixed_end: bool,
 }
 
 impl InUse {
@@ -74,7 +75,7 @@ impl InUse {
     }
 
     /// A fixed end comes before any other obstacle.
-    fn fixed_if(self, has_fixed_end: bool) -> Self {
+    pub(super) fn fixed_if(self, has_fixed_end: bool) -> Self {
         match has_fixed_end {
             true => Self {
                 has_fixed_end,
@@ -84,7 +85,7 @@ impl InUse {
         }
     }
 
-    fn end(&self, holder: CertificateHolder, name: &str, now: SystemTime) -> CertificateEnd {
+    pub(super) fn end(&self, holder: CertificateHolder, name: &str, now: SystemTime) -> CertificateEnd {
         let until = self.validity.until;
         CertificateEnd {
             holder: holder.into(),
@@ -103,6 +104,7 @@ impl InUse {
 pub(crate) struct Certificates {
     known: Mutex<Known>,
     pub(crate) faults: TrustFaults,
+    pub(super) unrenewed: Mutex<Unrenewed>,
     /// The control listener's settings.
     pub(crate) listener: OnceLock<ServerTls>,
 }
@@ -208,6 +210,7 @@ impl Certificates {
     /// Records that a client cannot renew its certificate.
     pub(crate) fn reported(&self, caller: &Caller, certificate: InUse) {
         let certificate = certificate.fixed_if(fixed_end::is_in_serial(&caller.serial.0));
+        lock(&self.unrenewed).record(caller, certificate.clone(), Instant::now());
         let reports = &mut lock(&self.known).reports;
         reports.retain(|key, (_, at)| at.elapsed() < REPORT_LASTS && *key != client(caller));
         if reports.len() < REPORTS {
@@ -217,6 +220,7 @@ impl Certificates {
 
     /// Records a client's renewal. `is_listed`: the catalog has its identity.
     pub(crate) fn renewed(&self, caller: &Caller, validity: Validity, is_listed: bool) {
+        lock(&self.unrenewed).remove(caller);
         let mut known = lock(&self.known);
         known.reports.remove(&client(caller));
         if is_listed {

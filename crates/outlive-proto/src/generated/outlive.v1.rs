@@ -1811,6 +1811,9 @@ pub struct MemberStatus {
     /// Names its network namespace among those of its kernel. 0 if it is not known.
     #[prost(uint64, tag = "30")]
     pub network: u64,
+    /// The certificate with which it reports, if that will soon end. The manager sets it.
+    #[prost(message, optional, tag = "31")]
+    pub ending_access: ::core::option::Option<CertificateEnd>,
     /// Absent in a report of release 0.1.0.
     #[prost(message, optional, tag = "40")]
     pub build: ::core::option::Option<Build>,

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{CertificateHolder, ExpiryView, StatusView};
+use outlive::{CertificateHolder, ExpiryView, PairView, StatusView};
 use outlive_identity::date;
 
-use super::views::NAMED;
-use super::{Kind, Problem};
+use super::views::{NAMED, members};
+use super::{Kind, Problem, heaps};
 use crate::text::age_text;
 
 const FIXED_END: &str = "Issue a new one if its access should continue. Otherwise let it end";
@@ -32,7 +32,25 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
             false => problem,
         });
     }
+    let services = status.pairs.iter().filter(|pair| !heaps::is_job(pair));
+    problems.extend(services.filter_map(ending_access));
     problems
+}
+
+/// Names the running members whose access ends soon, and the first of those ends.
+fn ending_access(pair: &PairView) -> Option<Problem> {
+    let living = members(pair).filter(|member| member.state.lives());
+    let (addresses, ends): (Vec<_>, Vec<_>) = living
+        .filter_map(|member| Some((member.address.as_str(), member.ending_access.as_ref()?)))
+        .unzip();
+    let first = ends.into_iter().min_by_key(|end| end.expires_unix_ms)?;
+    let text = format!(
+        "pair {} will lose its access on {}: {}",
+        pair.name,
+        addresses.join(" and "),
+        describe(first)
+    );
+    Some(Problem::new(Kind::AccessEnding, &[&pair.name], text))
 }
 
 /// Whether a certificate of the standby manager at `address` has expired.
@@ -41,7 +59,7 @@ pub(super) fn has_ended_at_standby(status: &StatusView, address: &str) -> bool {
     ended.any(|it| it.holder == CertificateHolder::Standby && it.name == address)
 }
 
-fn problem(certificate: &ExpiryView, status: &StatusView) -> Problem {
+fn describe(certificate: &ExpiryView) -> String {
     let name = &certificate.name;
     let what = match certificate.holder {
         CertificateHolder::Manager => format!("the manager's {name}"),
@@ -51,15 +69,23 @@ fn problem(certificate: &ExpiryView, status: &StatusView) -> Problem {
         _ => format!("the certificate of identity {name}"),
     };
     let on = date(UNIX_EPOCH + Duration::from_millis(certificate.expires_unix_ms));
-    let (kind, when) = match certificate.left {
-        Duration::ZERO => (Kind::Expired, format!("expired on {on}, by the manager's clock")),
-        left => (Kind::Expiring, format!("expires in {}, on {on}", age_text(left))),
+    let when = match certificate.left {
+        Duration::ZERO => format!("expired on {on}, by the manager's clock"),
+        left => format!("expires in {}, on {on}", age_text(left)),
     };
     let why = match certificate.obstacle.as_str() {
         "" => "it has not been renewed".to_owned(),
         obstacle => format!("it is not renewed, because {obstacle}"),
     };
-    let problem = Problem::new(kind, &[name], format!("{what} {when}; {why}"));
+    format!("{what} {when}; {why}")
+}
+
+fn problem(certificate: &ExpiryView, status: &StatusView) -> Problem {
+    let kind = match certificate.left {
+        Duration::ZERO => Kind::Expired,
+        _ => Kind::Expiring,
+    };
+    let problem = Problem::new(kind, &[&certificate.name], describe(certificate));
     match certificate.holder {
         _ if certificate.has_fixed_end => problem.with_remedy(FIXED_END, None),
         CertificateHolder::Client if certificate.obstacle.is_empty() => problem.with_remedy(

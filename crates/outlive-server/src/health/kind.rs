@@ -107,6 +107,8 @@ pub enum Kind {
     EtcdNoSpare,
     /// A certificate of a manager or unit has expired.
     Expired,
+    /// A running member will soon lose its access, because its certificate does not renew itself.
+    AccessEnding,
     /// A process is refused, or has missed a step of the authority's rotation.
     Untrusted,
     /// A pair's primary does not report, but still owns the region.
@@ -143,14 +145,15 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
         Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld,
         Self::WentBack, Self::Restoring, Self::NoStandby,
-        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::Untrusted, Self::PrimaryUnheard,
+        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::AccessEnding,
+        Self::Untrusted, Self::PrimaryUnheard,
         Self::Unverified, Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull,
         Self::Repaired, Self::Expiring, Self::UpgradeUnfinished,
     ];
@@ -274,6 +277,8 @@ impl Kind {
                 "Start the missing member"),
             Self::Expired => row("expired", "EXPIRED", Warning, "OutliveCertificateExpiring",
                 "Check the clock, or replace it"),
+            Self::AccessEnding => row("access_ending", "EXPIRING", Warning, "OutliveProblem",
+                "Give the member a new context file"),
             Self::Untrusted => row("untrusted", "UNTRUSTED", Warning, "OutliveProblem",
                 "Replace its files"),
             Self::PrimaryUnheard => row("primary_unheard", "UNKNOWN", Unknown, "OutliveProblem",

@@ -16,7 +16,8 @@ use crate::{Context, Error, Transport};
 /// Least time between two looks at the file.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A login that worked is tried again when the clock has moved this far, in either direction: the
-/// manager's certificate changes too.
+/// manager's certificate changes too. Each trial also repeats the report of a certificate that
+/// cannot be renewed, on which the manager's warning about this member's access depends.
 const PROOF_LASTS: Duration = Duration::from_secs(60);
 /// How long a trial looks for the active manager.
 const TRY_FOR: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
-use super::{BuildView, ClientAccess, Condition, TransportView, json};
+use super::{BuildView, ClientAccess, Condition, ExpiryView, TransportView, json};
 use crate::clock::now_ns;
 use crate::{Certificate, HeldState};
 
@@ -94,6 +94,9 @@ pub struct MemberView {
     /// A problem that needs an operator, although the member serves or follows.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub warning: String,
+    /// The certificate with which it logs in, if that ends soon and does not renew itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ending_access: Option<ExpiryView>,
     /// Generation that it serves or follows.
     pub generation: u64,
     /// Last sequence committed (primary) or applied (backup).
@@ -311,6 +314,7 @@ impl From<v1::MemberStatus> for MemberView {
                 _ => member.why,
             },
             warning: member.warning,
+            ending_access: member.ending_access.map(ExpiryView::from),
             id: member.id,
             address: member.address,
             generation: member.generation,

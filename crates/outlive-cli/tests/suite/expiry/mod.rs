@@ -2,6 +2,7 @@
 
 pub(crate) mod clock;
 mod fixed_end;
+mod members;
 mod untrusted;
 
 use std::fs;
