@@ -49,8 +49,8 @@ impl Types {
     pub(crate) fn check_all(&self, view: &mut View, expected: &[Expected]) -> Result<()> {
         for (root, wanted) in expected {
             if let Some(root) = root {
-                Arena(view).existing_root(root, wanted.bytes, wanted.fingerprint)?;
                 self.check(root, wanted)?;
+                Arena(view).existing_root(root, wanted.bytes, wanted.fingerprint)?;
             }
         }
         Ok(())
