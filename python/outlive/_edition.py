@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_INSTALLED = {"site-packages", "dist-packages"}
+INSTALLED = {"site-packages", "dist-packages"}
 
 
 def of(service: object, factory: object) -> int:
@@ -39,7 +39,7 @@ def of(service: object, factory: object) -> int:
         with suppress(ImportError, OSError, SyntaxError, ValueError, KeyError):
             path, package = _locate(name)
             is_library = _top(name) in sys.stdlib_module_names or (
-                _top(name) not in own and _INSTALLED.intersection(path.parts)
+                _top(name) not in own and INSTALLED.intersection(path.parts)
             )
             if not is_library:
                 source = path.read_bytes()

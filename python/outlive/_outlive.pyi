@@ -38,6 +38,7 @@ __all__ = [
     "State",
     "TakenOver",
     "Updates",
+    "_confined",
     "changes",
     "connect",
 ]
@@ -53,6 +54,7 @@ def connect(
     retry_for: float | None = None,
     shared_memory: bool = True,
 ) -> Session: ...
+def _confined(work: Callable[[], bytes], seconds: int) -> bytes | None: ...
 def changes(old: Buffer, new: Buffer, width: int) -> tuple[bytearray, bytearray]: ...
 
 @final

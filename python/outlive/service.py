@@ -20,10 +20,10 @@ class Service(ABC):
     """Set it to False if replies may differ. After a crash, only the same code then takes over."""
 
     stable_snapshots: bool = True
-    """Set it to False if equal states give snapshots that differ in more than their order."""
+    """Set it to False if snapshots depend on more than the state, such as the time."""
 
     try_snapshots: bool = True
-    """Set it to False if `restore` must not be tried on a copy of the service."""
+    """Set it to False if `restore` must not be tried in a forked copy of the process."""
 
     transient: tuple[str, ...] = ()
     """The attributes that a snapshot need not bring back, such as a cache."""
@@ -65,3 +65,11 @@ class Service(ABC):
     @abstractmethod
     def restore(self, snapshot: bytes) -> None:
         """Replace the state by one that `snapshot` returned, perhaps in another process."""
+
+    def comparable_state(self) -> bytes | None:
+        """Return bytes that are equal exactly when the states are, such as the sorted entries.
+
+        Members compare these instead of their snapshots. That is needed only if `outlive status`
+        says that the state is not compared, as it may with pickle.
+        """
+        return None

@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import json
 import os
+import pickle
 import re
 import signal
 import subprocess
@@ -454,15 +455,98 @@ def test_a_trial_costs_a_global_state_no_request(join):
             return b"%d" % TOTAL
 
         def restore(self, snapshot):
-            restored.append(int(snapshot))
             time.sleep(0.05)  # Requests arrive meanwhile.
             globals()["TOTAL"] = int(snapshot)
 
-    restored, count = [0], 0
+    tried, count = [0], 0
+    os.register_at_fork(after_in_parent=lambda: tried.append(TOTAL))
     member = join(Global, "primary")
-    while not 0 < restored[-1] < count - 500:
+    while not 0 < tried[-1] < count - 500:
         count += 1
         assert int(member.call(b"").wait()) == count
     member.leave().wait()
     globals()["TOTAL"] = 0
     assert int(join(Global, "primary").call(b"").wait()) == count + 1
+
+
+class Cached(Shop):
+    def apply(self, request, at):
+        self.last = request
+        super().apply(request, at)
+        return b"%d" % self.total
+
+
+def test_a_cache_stops_no_service_when_the_journal_fills_up(join, server, name):
+    member = join(Cached, "primary")
+    for total in range(1, 200):
+        assert int(member.call(b"1".ljust(10_000)).wait()) == total
+    assert warns(server, name, "`transient`")
+    member.leave().wait()
+    assert join(Cached, "primary").call(b"1").wait() == b"200"
+
+
+@pytest.mark.parametrize("declared", [(), ("last",)])
+def test_a_cache_stops_no_deploy(join, server, name, declared):
+    class Next(Cached):
+        transient = declared
+
+    old, new = join(Cached, "primary"), join(lambda: Next(fee=1), "backup")
+    old.call(b"10").wait()
+    command(server, "switchover", name).check_returncode()
+    assert new.call(b"10").wait() == b"19"
+    old.leave().wait()
+    new.leave().wait()
+    assert join(Cached, "primary").call(b"10").wait() == b"29"
+
+
+def test_code_that_corrects_an_omission_can_recover_it(join, monkeypatch):
+    class Corrected(WithNotes):
+        def apply(self, request, at):
+            super().apply(request, at)
+            return self.notes.encode()
+
+    class Forgetful(Corrected):
+        fields = ("total",)
+
+    old = join(Forgetful, "primary")
+    old.call(b"5").wait()
+    old.leave().wait()
+    why = join(Corrected, "stopped").stopped
+    monkeypatch.setenv(*re.search(r"omit.*(OUTLIVE_ACCEPT_REPLAY)=(\d+)", why).groups())
+    assert join(Corrected, "primary").call(b"6").wait() == b"56"
+
+
+class Hall(Shop):
+    fields = ("free", "taken")
+
+    def __init__(self, first=0):
+        self.first, self.free, self.taken = first, [1, 2, 3], {}
+
+    def apply(self, request, at):
+        self.taken[request.decode()] = self.free.pop(self.first)
+        return b"booked"
+
+
+class PickledHall(Hall):
+    def snapshot(self):
+        return pickle.dumps((self.free, self.taken))
+
+    def restore(self, snapshot):
+        self.free, self.taken = pickle.loads(snapshot)
+
+
+class ComparableHall(PickledHall):
+    def comparable_state(self):
+        return repr(sorted(self.taken.items())).encode()
+
+
+@pytest.mark.parametrize(
+    ("hall", "said"),
+    [(Hall, "not take over"), (PickledHall, "not compared"), (ComparableHall, "not take over")],
+    ids=["json", "pickle", "supplied"],
+)
+def test_other_seats_are_noticed_or_not_compared(join, server, name, hall, said):
+    primary = join(hall, "primary")
+    join(lambda: hall(first=-1), "backup")
+    primary.call(b"customer").wait()
+    assert warns(server, name, said)

@@ -71,6 +71,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-directory/src/replica/write_back.rs",
     "crates/outlive-run/src/fork.rs",
     "crates/outlive-run/src/program/syncs.rs",
+    "python/src/confined.rs",
     "python/src/lending.rs",
     "python/src/set.rs",
     // Test-only. The reason is in docs/internals/decisions.md.

@@ -13,7 +13,8 @@ const VERSION: u8 = 1;
 /// The same encoding, with requests that builds before this version do not
 /// [know](crate::Service::is_new). They must refuse the set.
 const VERSION_WITH_NEW_REQUESTS: u8 = 2;
-/// The same again, with requests that builds of version 2 do not know. A later version is refused.
+/// The same again, with requests that builds of version 2 do not know. A set of version 4 is no
+/// record, but a [check](crate::deploy::check).
 const NEWEST_VERSION: u8 = 3;
 
 /// Upper bound on the bytes of an entry beside its body: tag, session, number, length.
@@ -39,8 +40,8 @@ pub enum Record<'a> {
     Requests {
         /// The time that all of them see, in milliseconds since 1970.
         at_ms: u64,
-        /// The requests. Empty in a set that only journals the time, or that holds the digest of
-        /// the previous set's replies in place of a time.
+        /// The requests. Empty in a set that only journals the time, or that holds a checksum in
+        /// place of a time, as below format level 3.
         #[serde(borrow)]
         entries: Vec<Entry<'a>>,
     },
@@ -215,7 +216,12 @@ pub fn decode(set: &[u8]) -> Result<Record<'_>, BatchError> {
     if !(VERSION..=NEWEST_VERSION).contains(&version) {
         return Err(BatchError::Version(version));
     }
-    let (record, rest) = postcard::take_from_bytes(rest).map_err(BatchError::Malformed)?;
+    decode_whole(rest)
+}
+
+/// Decodes what follows a set's version.
+pub(crate) fn decode_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, BatchError> {
+    let (record, rest) = postcard::take_from_bytes(bytes).map_err(BatchError::Malformed)?;
     if !rest.is_empty() {
         return Err(BatchError::Trailing(rest.len()));
     }

@@ -7,8 +7,8 @@ use serde::Deserialize;
 
 use crate::Frozen;
 use crate::batch::{BatchError, Body, Bounds};
+use crate::deploy::trial::Spare;
 use crate::replies::{FrozenReplies, SavedSession};
-use crate::spare::Spare;
 use crate::tenure::Tenure;
 
 /// Version of the snapshot encoding.

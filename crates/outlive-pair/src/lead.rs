@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::Moment;
 
-/// The highest format level on which a request can depend.
-pub(crate) const NEWEST_LEVEL: u32 = 2;
+/// The highest format level on which a set of the journal can depend.
+pub(crate) const NEWEST_LEVEL: u32 = crate::deploy::check::LEVEL;
 
 /// Work that waits for a commit.
 pub(crate) type Action = Box<dyn FnOnce() + Send>;

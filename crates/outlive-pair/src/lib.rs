@@ -68,12 +68,11 @@
 //! outgrown the largest snapshot of its region can still be read and made smaller
 //! ([`Service::weigh`]).
 
-mod basis;
 #[doc(hidden)]
 pub mod batch;
+mod compat;
 pub mod config;
-mod digest;
-mod fields;
+mod deploy;
 #[doc(hidden)]
 pub mod frozen;
 mod guard;
@@ -86,7 +85,6 @@ pub mod member;
 #[doc(hidden)]
 pub mod output;
 pub mod recognise;
-mod replay;
 #[doc(hidden)]
 pub mod replica;
 #[doc(hidden)]
@@ -98,13 +96,14 @@ pub mod service;
 mod sigterm;
 #[cfg(test)]
 mod simulation;
-mod spare;
 mod tenure;
 #[cfg(test)]
 mod testing;
 pub mod typed;
 
 pub use config::{ConfigError, CrashLoop, FlowBounds, PairConfig, ReplyBounds};
+#[doc(hidden)]
+pub use deploy::trial::Trials;
 #[cfg(target_os = "linux")]
 pub use keeper::start_keeper;
 pub use lead::{Journalled, Led, Turn};

@@ -4,20 +4,23 @@
 //! Every member that applies the same sets, from the first one or from a snapshot, has the same
 //! replica.
 
-use std::io::{self, Write};
+mod checks;
+
+use std::io;
 
 use outlive::bugs;
 use thiserror::Error;
 
-use crate::basis::Basis;
 use crate::batch::{self, BatchError, Entry, Record};
-use crate::digest::{ByteCounts, Fingerprint, SMALL_STATE_BYTES};
+use crate::deploy::basis::{Basis, Declared};
+use crate::deploy::check::Check;
+use crate::deploy::replay::{Divergence, Replay};
+use crate::deploy::state_hash::StateHash;
+use crate::deploy::trial::{self, Spare, Urgency};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
-use crate::replay::{Divergence, Mismatch, Replay};
 use crate::replies::{FrozenReplies, Look, Replies};
 use crate::service::Frozen;
-use crate::spare::Spare;
 use crate::tenure::{Stamp, Tenure};
 use crate::{
     CallError, Journalled, Led, Moment, ReplyBounds, RestoreError, Service, SessionId, Turn, Weight,
@@ -33,7 +36,12 @@ pub struct Replica<S> {
     tenure: Tenure,
     replay: Replay,
     pub(crate) basis: Basis,
-    has_spare: bool,
+    declared: Declared,
+    /// See [`Check::Initial`].
+    initial: StateHash,
+    has_trials: bool,
+    /// The pieces of a [parting snapshot](crate::deploy::parting) so far.
+    parting: Vec<u8>,
     /// A change of the state has begun and not ended.
     is_spoilt: bool,
     /// This primary has changed the state since its last fingerprint.
@@ -70,10 +78,15 @@ pub enum Admission {
 impl<S: Service> Replica<S> {
     /// The state before the first request. `service` is in its initial state.
     pub fn new(service: S, bounds: ReplyBounds) -> Self {
+        let initial = (!service.replays_alike()).then(|| guard(|| service.snapshot()).ok());
+        let initial = initial.flatten().unwrap_or_default();
         Self {
             replay: Replay::new(&service),
             basis: Basis::default(),
-            has_spare: Spare::of(&service).is_some(),
+            declared: Declared::by(service.payload(&initial)),
+            initial: StateHash::of_payload(service.payload(&initial)),
+            has_trials: service.trials().is_some() || Spare::of(&service).is_some(),
+            parting: Vec::new(),
             service,
             replies: Replies::new(bounds),
             at_ms: 0,
@@ -222,88 +235,34 @@ impl<S: Service> Replica<S> {
         let _ = guard(|| self.service.step_down());
     }
 
-    /// Ends a batch as primary. Returns the set with the digest of its replies, if it needs one.
-    pub(crate) fn end_batch(&mut self) -> Option<Vec<u8>> {
-        let digest = self.replay.end_batch(self.at_ms);
-        self.lacks_fingerprint |= digest.is_some();
-        digest
-    }
-
-    /// See [`Replay::sign`].
-    pub(crate) fn sign(&mut self) -> Option<Vec<u8>> {
-        self.replay.sign(self.at_ms)
-    }
-
-    pub(crate) fn wants_fingerprint(&self) -> bool {
-        self.lacks_fingerprint && !self.replay.is_alike() && self.service_bytes <= self.fingerprinted_bytes()
-    }
-
-    /// Size of the largest state that gets fingerprints. Those of a large state pause the service,
-    /// which a pair of release 0.1.0 does not expect.
-    fn fingerprinted_bytes(&self) -> usize {
-        match self.basis.is_strict && self.service.has_stable_snapshots() {
-            true => usize::MAX,
-            false => SMALL_STATE_BYTES,
-        }
-    }
-
-    /// Size of the service's snapshot when it was last known, if that was large.
-    pub(crate) fn large_bytes(&self) -> Option<usize> {
-        Some(self.service_bytes).filter(|bytes| *bytes > SMALL_STATE_BYTES)
-    }
-
-    /// The set with the fingerprint of the state. `None` if that is too large.
-    ///
-    /// # Errors
-    /// Errors of the service.
-    pub(crate) fn fingerprint(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let mut counts = ByteCounts::up_to(self.fingerprinted_bytes());
-        let checksum = checksum(&self.service, &mut counts);
-        (self.service_bytes, self.lacks_fingerprint) = (counts.bytes, false);
-        if counts.is_cut_off() {
-            return Ok(None);
-        }
-        Ok(self.replay.fingerprint(checksum?).to_set(self.at_ms))
-    }
-
-    /// The set that says that the state is unchecked from here on, if the service needs one.
-    pub(crate) fn blank_fingerprint(&self) -> Option<Vec<u8>> {
-        let blank = (!self.replay.is_alike()).then(|| self.replay.fingerprint(Fingerprint::BLANK));
-        blank?.to_set(self.at_ms)
-    }
-
-    /// Compares the state with the fingerprint in the set that was just applied. If this process
-    /// took it, in the generation that it has `served`, no other member could replay any better.
-    pub(crate) fn compare_state(&mut self, journalled: Fingerprint, served: Option<u64>) {
-        let own = || checksum(&self.service, &mut ByteCounts::up_to(usize::MAX)).ok();
-        let judge = || match self.basis.judge(&self.service) {
-            Mismatch::Proven if served == Some(self.tenure.generation()) => Mismatch::Suspected,
-            mismatch => mismatch,
-        };
-        self.replay
-            .compare_state(journalled, self.service.has_stable_snapshots(), own, judge);
-    }
-
     /// The format level that the applied sets prove. Their primary may have heard of it first.
     pub(crate) fn proven_level(&self) -> u32 {
         self.proven_level
     }
 
-    pub(crate) fn has_spare(&self) -> bool {
-        self.has_spare
+    pub(crate) fn has_trials(&self) -> bool {
+        self.has_trials
     }
 
-    /// Whether to save snapshots that the journal does not need yet. Only tried ones are harmless.
+    /// Whether to save snapshots that the journal does not need yet. A snapshot replaces the
+    /// journal, so one is saved early only if a trial can show that it loads.
     pub(crate) fn saves_early(&self) -> bool {
-        self.has_spare && !self.replay.is_alike() && self.basis.wants_early_snapshot()
+        self.has_trials && !self.replay.is_alike() && self.basis.wants_early_snapshot()
     }
 
-    /// Makes a pair that has never had a primary begin with a snapshot.
-    pub(crate) fn initialise(&mut self, now_ms: u64) {
-        if self.tenure.generation() == 0 && self.saves_early() {
+    /// Returns whether the pair has never had a primary, and so begins with a snapshot.
+    pub(crate) fn initialise(&mut self, now_ms: u64) -> bool {
+        let is_first = self.tenure.generation() == 0 && self.saves_early();
+        if is_first {
             self.advance(now_ms);
-            (self.basis.is_strict, self.basis.is_outdated) = (true, true);
+            self.basis.is_strict = true;
         }
+        is_first
+    }
+
+    /// Whether the last trial has shown that snapshots omit an attribute.
+    pub(crate) fn has_omission(&self) -> bool {
+        self.service.omission().is_some()
     }
 
     pub(crate) fn replay(&self) -> &Replay {
@@ -330,13 +289,14 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn apply_set(&mut self, set: &[u8]) -> Result<(), ReplicaError> {
+        if let Some(check) = Check::decode(set)? {
+            return self.apply_check(check);
+        }
         let record = batch::decode(set)?;
         self.proven_level = self.proven_level.max(batch::format_level(set));
         match &record {
             Record::Requests { at_ms, entries } if entries.is_empty() && *at_ms < self.at_ms => {
-                if Fingerprint::in_set(set).is_none() {
-                    self.replay.compare_replies(self.at_ms, *at_ms);
-                }
+                self.apply_check_in_time(set, *at_ms);
                 return Ok(());
             }
             Record::Requests { .. } => self.replay.next_set(true),
@@ -353,7 +313,9 @@ impl<S: Service> Replica<S> {
                 generation,
                 bounds,
             } => {
-                self.replay.next_tenure(batch::began_anew(set).is_some());
+                let is_anew = batch::began_anew(set).is_some();
+                self.replay.next_tenure(is_anew);
+                self.basis.is_sample_typical.take_if(|_| !is_anew);
                 self.begin(at_ms, generation, bounds.into());
             }
             Record::Requests { at_ms, entries } => {
@@ -413,32 +375,40 @@ impl<S: Service> Replica<S> {
     /// # Panics
     /// If the service does, or cannot restore that snapshot.
     pub fn snapshot(&self) -> Vec<u8> {
-        let snapshot = self.freeze_with(None).into_bytes();
+        let snapshot = self.freeze_with(Err(self.service.snapshot())).into_bytes();
         snapshot.expect("a snapshot that restores")
     }
 
-    /// As [`snapshot`](Self::snapshot), but from the service's frozen state, whose writing may
-    /// fail.
-    ///
-    /// # Errors
-    /// Errors of the service.
-    pub(crate) fn write_out(&self) -> io::Result<Vec<u8>> {
-        self.capture()?.into_bytes()
+    /// As [`snapshot`](Self::snapshot), but with the errors of the service and of a trial.
+    pub(crate) fn write_out(&mut self) -> io::Result<Vec<u8>> {
+        self.capture()?.0.into_bytes()
     }
 
-    /// The frozen replica, with the service's snapshot if that cannot be frozen.
+    /// The frozen replica, with the service's snapshot if that cannot be frozen. It comes with the
+    /// lowest urgency at which it may replace the journal.
     ///
     /// # Errors
     /// Errors of the service.
-    pub(crate) fn capture(&self) -> io::Result<FrozenReplica> {
-        guard(|| self.freeze_with(self.service.freeze())).map_err(io::Error::other)
+    pub(crate) fn capture(&mut self) -> io::Result<(FrozenReplica, Urgency)> {
+        let state = guard(|| self.service.freeze().ok_or_else(|| self.service.snapshot()));
+        let (state, mut lowest) = (state.map_err(io::Error::other)?, Urgency::Early);
+        if let (Err(snapshot), Some(trials)) = (&state, self.service.trials()) {
+            self.basis.bytes = snapshot.len() as u64;
+            if !(self.basis.wants_trial() && trials.try_snapshot(snapshot).map_err(trial::failed)?) {
+                lowest = Urgency::Wanted;
+            }
+        }
+        if self.has_omission() {
+            lowest = Urgency::Needed;
+        }
+        Ok((self.freeze_with(state), lowest))
     }
 
     /// Freezes the whole replica, to be written while requests are carried out. `None` if the
     /// service [cannot be frozen](Service::freeze).
     pub fn freeze(&self) -> Option<FrozenReplica> {
         let service = guard(|| self.service.freeze()).ok()??;
-        Some(self.freeze_with(Some(service)))
+        Some(self.freeze_with(Ok(service)))
     }
 
     /// See [`Service::journal_version`].
@@ -458,7 +428,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn freeze_with(&self, service: Option<Frozen>) -> FrozenReplica {
+    fn freeze_with(&self, service: Result<Frozen, Vec<u8>>) -> FrozenReplica {
         let replies = match bugs::is_made("replies-forgotten") {
             true => FrozenReplies::none(),
             false => self.replies.freeze(),
@@ -472,10 +442,8 @@ impl<S: Service> Replica<S> {
         };
         FrozenReplica::new(
             (self.at_ms, tenure, self.replies.bounds().into(), replies),
-            service.ok_or_else(|| self.service.snapshot()),
-            Spare::of(&self.service)
-                .filter(|_| self.basis.wants_trial())
-                .map(|spare| spare.refusing_omissions(self.basis.is_strict)),
+            service,
+            Spare::of(&self.service).filter(|_| self.basis.wants_trial()),
         )
     }
 
@@ -499,7 +467,7 @@ impl<S: Service> Replica<S> {
         self.restore_service(saved.service.0)?;
         self.basis = Basis::loaded(saved.service.0, stamp.is_some_and(|it| it.is_strict));
         if !self.replay.is_alike() && stamp.is_none_or(|it| it.edition != self.replay.edition()) {
-            self.basis.examine(&self.service, saved.service.0);
+            self.basis.examine(&self.service, saved.service.0, &self.declared);
         }
         if self.basis.is_strict && saved.tenure.generation() == 0 {
             // The first primary began with the initial state itself, not with a restored one.
@@ -592,16 +560,6 @@ impl<S: Service> Replica<S> {
 
 fn failed(why: String) -> CallError {
     CallError::Failed { why }
-}
-
-/// Writes the service's snapshot to `counts`, and returns its checksum.
-fn checksum(service: &impl Service, counts: &mut ByteCounts) -> io::Result<u64> {
-    let written = guard(|| match service.freeze() {
-        Some(frozen) => frozen.write_to(counts),
-        None => counts.write_all(&service.snapshot()),
-    });
-    written.map_err(io::Error::other)??;
-    Ok(counts.checksum())
 }
 
 /// Why a set or a snapshot cannot be applied.

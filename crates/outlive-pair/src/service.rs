@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use thiserror::Error;
 
 use crate::guard::guard;
-use crate::{Journalled, Led, Turn};
+use crate::{Journalled, Led, Trials, Turn};
 
 /// A state machine that a pair replicates.
 ///
@@ -92,14 +92,25 @@ pub trait Service: Send + 'static {
     ///
     /// The default differs between builds of the executable.
     fn edition(&self) -> u32 {
-        crate::digest::edition_of::<Self>()
+        crate::deploy::edition::of::<Self>()
     }
 
-    /// Whether equal states give snapshots with the same bytes, in any order. A backup then
-    /// compares its snapshot with that of a primary of its edition. Return `false` if it warns of a
-    /// difference that does not matter, such as a date.
+    /// Whether a snapshot depends on the state alone. A backup then compares its snapshot with that
+    /// of a primary of its edition. Return `false` if it warns of a difference that does not
+    /// matter, such as a date.
     fn has_stable_snapshots(&self) -> bool {
         true
+    }
+
+    /// Bytes that are equal exactly when the states are, such as the sorted entries or a running
+    /// hash of them. Members compare these instead of their snapshots, and one whose bytes differ
+    /// does not take over.
+    ///
+    /// With the default, `None`, they compare the structure of snapshots in JSON or MessagePack.
+    /// Other snapshots count only while their bytes are equal. Otherwise `outlive status` says that
+    /// the state is not compared.
+    fn comparable_state(&self) -> Option<Vec<u8>> {
+        None
     }
 
     /// Another instance of the service, which shares no state with this one. It must be cheap to
@@ -118,9 +129,14 @@ pub trait Service: Send + 'static {
         snapshot
     }
 
-    /// What the last snapshot did not bring back in the [spare](Self::spare), if a binding can see
-    /// that. Such a snapshot is not saved. A pair of release 0.1.0 may depend on it, so that pair
-    /// warns, and saves only the snapshots that it needs.
+    /// How a binding tries snapshots, if it cannot keep a [spare](Self::spare) apart.
+    #[doc(hidden)]
+    fn trials(&self) -> Option<&dyn Trials> {
+        None
+    }
+
+    /// A warning about what the last trial did not bring back, if a binding can see that. The pair
+    /// then keeps its journal while that has room.
     #[doc(hidden)]
     fn omission(&self) -> Option<String> {
         None

@@ -5,12 +5,13 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use crate::deploy::edition::Edition;
+
 /// How many unclean takeovers are remembered. The crash-loop limit can count no more than this.
 pub const MAX_BEGINNINGS: usize = 256;
 
 /// Bits of the stored generation that hold a [`Stamp`]. No region's generation reaches them.
 const EDITION_SHIFT: u32 = 40;
-const EDITION: u64 = 0xffff << EDITION_SHIFT;
 const STRICT: u64 = 1 << 56;
 const STAMPED: u64 = 1 << 57;
 /// A higher generation is kept as this one, so that it cannot pass for a stamp.
@@ -20,7 +21,7 @@ const MAX_GENERATION: u64 = (1 << EDITION_SHIFT) - 1;
 /// asks only whether it is 0. That release would not recognise a snapshot with a further field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    pub(crate) edition: u64,
+    pub(crate) edition: Edition,
     /// A member whose state differs must not serve, even within one edition. Only the first primary
     /// of a pair sets this, so pairs of release 0.1.0 behave as they did.
     pub(crate) is_strict: bool,
@@ -59,7 +60,7 @@ impl Tenure {
     pub(crate) fn stamped(&self, stamp: Stamp) -> Self {
         let strict = if stamp.is_strict { STRICT } else { 0 };
         Self {
-            generation: self.generation | STAMPED | strict | stamp.edition << EDITION_SHIFT,
+            generation: self.generation | STAMPED | strict | u64::from(stamp.edition) << EDITION_SHIFT,
             ended: !self.is_open(),
             unclean_ms: self.unclean_ms.clone(),
         }
@@ -74,7 +75,7 @@ impl Tenure {
         }
         self.generation &= MAX_GENERATION;
         Some(Stamp {
-            edition: (stored & EDITION) >> EDITION_SHIFT,
+            edition: ((stored >> EDITION_SHIFT) & 0xffff) as Edition,
             is_strict: stored & STRICT != 0,
         })
     }

@@ -24,6 +24,8 @@ pub(crate) struct Counter {
     pub(crate) has_spare: bool,
     /// Its snapshots end with so many spaces, which are no part of the state.
     pub(crate) padding: usize,
+    /// Its snapshots are JSON, in which the padding is a text.
+    pub(crate) is_json: bool,
     /// It cannot restore a state with this value.
     pub(crate) unreadable: Option<i64>,
     /// Its snapshots omit a part of a state with this value.
@@ -91,7 +93,11 @@ impl Service for Counter {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        format!("{} {}{}", self.value, self.additions, " ".repeat(self.padding)).into_bytes()
+        let (value, additions, padding) = (self.value, self.additions, " ".repeat(self.padding));
+        match self.is_json {
+            true => format!(r#"["{value} {additions}{padding}"]"#).into_bytes(),
+            false => format!("{value} {additions}{padding}").into_bytes(),
+        }
     }
 
     fn freeze(&self) -> Option<Frozen> {
@@ -111,6 +117,7 @@ impl Service for Counter {
         }
         let text = std::str::from_utf8(snapshot).map_err(RestoreError::new)?;
         let (value, additions) = text
+            .trim_matches(['[', '"', ']'])
             .split_once(' ')
             .ok_or_else(|| RestoreError::new("no space"))?;
         self.value = value.parse().map_err(RestoreError::new)?;

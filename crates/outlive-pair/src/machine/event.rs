@@ -207,7 +207,7 @@ pub enum Effect {
         /// The answers.
         answers: Vec<Answer>,
     },
-    /// As [`Append`](Self::Append), for a digest of replies or a fingerprint of the state.
+    /// As [`Append`](Self::Append), for a set with which other members check their replay.
     AppendDigest {
         /// The set.
         set: Vec<u8>,

@@ -1,13 +1,13 @@
 //! The state machine.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use crate::basis::Dropped;
 use crate::batch::{self, Record};
+use crate::deploy::trial::Urgency;
 use crate::frozen::FrozenReplica;
 use crate::guard::guard;
-use crate::lead::{Action, NEWEST_LEVEL};
-use crate::output::{Answer, CallId};
+use crate::lead::NEWEST_LEVEL;
+use crate::output::Answer;
 use crate::replica::Replica;
 use crate::tenure::MAX_BEGINNINGS;
 use crate::{CallError, PairConfig, ReplyBounds, Role, Service};
@@ -16,18 +16,22 @@ use super::event::{Call, Cause, Clock, Effect, Event, Fed, Journal};
 use super::pair_clock::PairClock;
 use super::serve;
 use super::standing::Holds;
+use fitness::Entrance;
 use handover::Handover;
 use part::{Part, Transfer};
 use reading::Reading;
 use refresh::Refresh;
+use roles::{Following, Leading};
 use room::{Purpose, Room};
 use work::Saving;
 
-mod divergence;
+mod fingerprints;
+mod fitness;
 mod handover;
 mod part;
 mod reading;
 mod refresh;
+mod roles;
 mod rollback;
 mod room;
 mod work;
@@ -72,6 +76,14 @@ impl From<&PairConfig> for Limits {
     }
 }
 
+/// A state that would be lost unless it gets a region of its own.
+pub(crate) struct Aside {
+    /// A sentence about the member.
+    pub(crate) why: String,
+    /// The [payload](Service::payload) of its snapshot.
+    pub(crate) state: Vec<u8>,
+}
+
 /// One member of a pair, without any I/O.
 pub struct Node<S> {
     limits: Limits,
@@ -81,54 +93,25 @@ pub struct Node<S> {
     pub(crate) format_level: u32,
     replica: Replica<S>,
     pair_clock: PairClock,
-    /// The last read found nothing new. So the next set that it reads was journalled just now.
-    is_up_to_date: bool,
     role: Role,
+    leading: Leading,
+    following: Following,
     generation: u64,
     /// Why the member stopped. `None` if it was asked to.
     stopped: Option<String>,
     /// Calls that are not carried out yet because the journal has no room for them.
     waiting: VecDeque<Call>,
-    /// What the service has left for the time when a held answer leaves.
-    actions: BTreeMap<CallId, Vec<Action>>,
     room: Room,
-    /// The snapshot under way was begun to make room for the longest entry.
-    saves_for_entry: bool,
-    saving: Saving,
-    /// The state for [`Effect::SaveFrozen`].
-    frozen: Option<FrozenReplica>,
     /// Size of the last snapshot that was made or read, in bytes.
     state_bytes: u64,
-    /// Set by a takeover: `state_bytes` is then out of date, because many updates may have followed
-    /// that snapshot. Until this monotonic time the state is not measured for that reason, since
-    /// clients wait for this member. From then on it is.
-    size_is_old_until_ms: Option<u64>,
-    /// Whether the last set that it read is a snapshot.
-    is_behind_snapshot: bool,
-    /// The generations for whose first snapshot it has read the region again, since it was last up
-    /// to date.
-    reread_for: Vec<u64>,
-    /// The last primary has ended with a snapshot that this member has not loaded. This is the
-    /// generation that announced it.
-    unread_final: Option<u64>,
     /// See [`PairConfig::accept_replay`].
     accepted_replay: Option<u64>,
     /// Why the service could not write its state the last time.
     snapshot_failure: Option<String>,
-    refresh: Refresh,
     /// The generation in which this process last began to serve.
     served: Option<u64>,
-    /// See [`take_dropped`](Self::take_dropped).
-    dropped: Option<Dropped>,
-    handover: Handover,
-    /// The next batch makes the journal's last fingerprint useless for other editions.
-    owes_blank: bool,
-    /// Monotonic time at which this primary began, or took its last fingerprint.
-    fingerprinted_ms: u64,
-    /// It reads the region again because it has diverged, and has seen no new set since.
-    rereads_diverged: bool,
-    /// Serving begins when the snapshot in progress is saved.
-    begin_after_save: bool,
+    /// See [`take_aside`](Self::take_aside).
+    aside: Option<Aside>,
     leaving: bool,
     retry_ms: u64,
     /// Monotonic time of the next retry.
@@ -150,33 +133,20 @@ impl<S: Service> Node<S> {
             },
             replica: Replica::new(service, limits.replies),
             pair_clock: PairClock::default(),
-            is_up_to_date: false,
             role: Role::Starting,
+            leading: Leading::default(),
+            following: Following::default(),
             generation: 0,
             stopped: None,
             waiting: VecDeque::new(),
-            actions: BTreeMap::new(),
             room: Room::default(),
             long_request_bytes: 0,
             format_level: NEWEST_LEVEL,
-            saves_for_entry: false,
-            saving: Saving::Idle,
-            frozen: None,
             state_bytes: 0,
-            size_is_old_until_ms: None,
-            is_behind_snapshot: false,
-            reread_for: Vec::new(),
-            unread_final: None,
             accepted_replay: None,
             snapshot_failure: None,
-            refresh: Refresh::default(),
             served: None,
-            dropped: None,
-            owes_blank: false,
-            fingerprinted_ms: 0,
-            handover: Handover::None,
-            rereads_diverged: false,
-            begin_after_save: false,
+            aside: None,
             leaving: false,
             retry_ms: RETRY_MS.0,
             retry_at_ms: 0,
@@ -233,18 +203,18 @@ impl<S: Service> Node<S> {
     /// Whether the state is too large for a snapshot. Then only reads and requests that make it
     /// smaller are carried out.
     pub fn is_outgrown(&self) -> bool {
-        matches!(self.saving, Saving::Outgrown { .. })
+        matches!(self.leading.saving, Saving::Outgrown { .. })
     }
 
     /// Takes the state for [`Effect::SaveFrozen`]; `None` the second time.
     pub fn take_frozen(&mut self) -> Option<FrozenReplica> {
-        self.frozen.take()
+        self.leading.frozen.take()
     }
 
-    /// Takes the state of which this member drops a part, as it is about to serve. The driver must
-    /// set it aside before it carries out the effects, which replace that snapshot.
-    pub(crate) fn take_dropped(&mut self) -> Option<Dropped> {
-        self.dropped.take()
+    /// The driver must set this state aside before it carries out the effects, which may replace
+    /// its snapshot.
+    pub(crate) fn take_aside(&mut self) -> Option<Aside> {
+        self.aside.take()
     }
 
     /// The replicated state.
@@ -255,26 +225,28 @@ impl<S: Service> Node<S> {
     /// Processes `event` and returns the effects to carry out, in order. `host` has the clocks of
     /// the member's host.
     pub fn handle(&mut self, host: Clock, event: Event) -> Vec<Effect> {
-        let serves = self.serves();
+        let (serves, leads) = (self.serves(), self.leads());
         let now = Clock {
             unix_ms: self.pair_clock.now(host, serves),
             ..host
         };
         let effects = self.react(now, event);
         if serves && !self.serves() {
-            self.actions.clear();
             self.replica.step_down();
+        }
+        if leads && !self.leads() {
+            self.leading = Leading::default();
         }
         effects
     }
 
     /// Runs what has waited for these answers. The driver calls it just before they leave.
     pub(crate) fn act_on(&mut self, answers: &[Answer]) {
-        if self.actions.is_empty() {
+        if self.leading.actions.is_empty() {
             return;
         }
         for answer in answers.iter().filter(|answer| answer.result.is_ok()) {
-            for action in self.actions.remove(&answer.call).into_iter().flatten() {
+            for action in self.leading.actions.remove(&answer.call).into_iter().flatten() {
                 // The panic hook has reported a failure, and the request is committed all the same.
                 let _ = guard(action);
             }
@@ -283,6 +255,15 @@ impl<S: Service> Node<S> {
 
     fn serves(&self) -> bool {
         matches!(self.role, Role::Primary | Role::HandingOver)
+    }
+
+    fn leads(&self) -> bool {
+        self.serves() || self.role == Role::TakingOver
+    }
+
+    /// The format level whose sets this member writes.
+    fn level(&self) -> u32 {
+        self.format_level.max(self.replica.proven_level())
     }
 
     fn react(&mut self, now: Clock, event: Event) -> Vec<Effect> {
@@ -335,7 +316,7 @@ impl<S: Service> Node<S> {
             Event::FingerprintDue => Vec::from_iter(self.fingerprint(now)),
             Event::Closed => self.closed(now),
             Event::Lost { fenced } => self.lost(now, fenced),
-            Event::Damaged if self.role == Role::Primary => self.save(now),
+            Event::Damaged if self.role == Role::Primary => self.save(now, Urgency::Needed),
             Event::Damaged => vec![],
             Event::SwitchoverAsked => self.hand_over(now),
             Event::LeaveAsked => self.leave(now),
@@ -373,20 +354,10 @@ impl<S: Service> Node<S> {
             Ok(Reading::LacksSnapshot) => return vec![Effect::Close],
             Err(error) => return self.stop(error.to_string(), vec![Effect::Close]),
         }
-        if self.unread_final.is_some() {
-            // As owner, so that the previous primary does not take the region back meanwhile.
-            return vec![Effect::Reload];
+        if let Some(effects) = self.refusal(now, Entrance::TookOver) {
+            return effects;
         }
-        if self.must_not_serve() {
-            // The previous primary can take the region back, if it is alive.
-            self.rereads_diverged = true;
-            return vec![Effect::Close];
-        }
-        // The unread sets may record further takeovers, which count towards the limit.
-        if let Some(why) = self.crash_loop(now) {
-            return self.stop(why, vec![Effect::Close]);
-        }
-        self.size_is_old_until_ms = Some(now.mono_ms + MEASURE_AFTER_MS);
+        self.leading.size_is_old_until_ms = Some(now.mono_ms + MEASURE_AFTER_MS);
         self.assume(now, journal, ahead)
     }
 
@@ -394,18 +365,27 @@ impl<S: Service> Node<S> {
     /// holds less than this member, or has no room left for the set that begins a tenure.
     fn assume(&mut self, now: Clock, journal: Journal, ahead: bool) -> Vec<Effect> {
         self.room.told(journal);
-        self.saving = Saving::Idle;
         self.retry_ms = RETRY_MS.0;
-        self.dropped = self.replica.basis.dropped.take();
+        self.aside = self.replica.basis.dropped.take().map(|dropped| Aside {
+            why: format!(
+                "its code has dropped {} of the previous code's state",
+                dropped.what
+            ),
+            state: dropped.state,
+        });
         if ahead || !self.room.takes(batch::set_bound_bytes(0), Purpose::Beginning) {
             return self.save_first(now, ahead);
         }
-        let mut effects = Vec::from_iter(self.replica.sign().map(|set| self.append_check(set)));
-        self.replica.initialise(now.unix_ms);
-        let needs_snapshot = self.replica.replay().needs_snapshot() || self.replica.basis.is_outdated;
-        effects.extend(match needs_snapshot {
-            true => self.save_replayed(now),
-            false => self.begin(now, false),
+        let mut effects = Vec::from_iter(self.replica.sign(self.level()).map(|set| self.append_check(set)));
+        let is_first = self.replica.initialise(now.unix_ms);
+        effects.extend(if self.replica.has_diverged() || self.replica.basis.is_outdated {
+            self.save_replayed(now, Urgency::Needed)
+        } else if self.replica.replay().wants_snapshot() {
+            self.save_replayed(now, Urgency::Wanted)
+        } else if is_first {
+            self.save_replayed(now, Urgency::Early)
+        } else {
+            self.begin(now, false)
         });
         effects
     }
@@ -415,11 +395,10 @@ impl<S: Service> Node<S> {
         self.pair_clock.go_on_from(self.replica.at_ms());
         self.enter_role(Role::Primary);
         self.part.holds = Some(Holds::Served);
-        self.rereads_diverged = false;
-        self.handover = Handover::None;
-        (self.owes_blank, self.fingerprinted_ms) = (true, now.mono_ms);
+        self.following = Following::default();
+        self.leading.must_invalidate_fingerprint = true;
+        self.leading.fingerprinted_ms = now.mono_ms;
         self.served = Some(self.generation);
-        self.refresh = Refresh::default();
         if !anew {
             self.plan_refresh(now);
         }
@@ -444,10 +423,17 @@ impl<S: Service> Node<S> {
         let effect = Effect::Append { set, answers: vec![] };
         self.room.note(&effect);
         let mut effects = vec![effect];
+        if !anew && self.room.takes(batch::set_bound_bytes(0), Purpose::Any) {
+            effects.extend(
+                self.replica
+                    .introduce(self.level())
+                    .map(|set| self.append_check(set)),
+            );
+        }
         if self.leaving {
             effects.extend(self.hand_over(now));
-        } else if self.is_due(now) {
-            effects.extend(self.save(now));
+        } else if let Some(urgency) = self.due(now) {
+            effects.extend(self.save(now, urgency));
         } else {
             effects.extend(self.rest_until_measuring(now));
         }
@@ -559,14 +545,11 @@ impl<S: Service> Node<S> {
     }
 
     fn lost(&mut self, now: Clock, fenced: bool) -> Vec<Effect> {
-        if !matches!(self.role, Role::Primary | Role::HandingOver | Role::TakingOver) {
+        if !self.leads() {
             return vec![];
         }
         let refused = serve::refuse(self.waiting.drain(..), &CallError::NotPrimary { primary: None });
-        self.begin_after_save = false;
-        self.handover = Handover::None;
         self.part.transfer = Transfer::None;
-        self.saving = Saving::Idle;
         if fenced {
             self.part.replaced();
         }
@@ -586,7 +569,7 @@ impl<S: Service> Node<S> {
         match self.role {
             Role::Primary => self.hand_over(now),
             Role::HandingOver | Role::Stopped => vec![],
-            Role::TakingOver if self.begin_after_save => vec![],
+            Role::TakingOver if self.leading.begin_after_save => vec![],
             _ => {
                 self.role = Role::Stopped;
                 vec![Effect::Abandon]

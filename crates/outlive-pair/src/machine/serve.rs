@@ -150,7 +150,7 @@ pub(super) fn serve<S: Service>(
         entries.is_empty() && (!journal || needs_no_time && calls.iter().zip(&answers).any(had_no_effect));
     served.effects = match needs_no_set {
         true => vec![Effect::Confirm { answers }],
-        false => append(replica, version, entries, answers),
+        false => append(replica, version, budget.format_level, entries, answers),
     };
     served
 }
@@ -158,12 +158,13 @@ pub(super) fn serve<S: Service>(
 fn append<S: Service>(
     replica: &mut Replica<S>,
     version: u8,
+    format_level: u32,
     entries: Vec<Entry<'_>>,
     answers: Vec<Answer>,
 ) -> Vec<Effect> {
     let at_ms = replica.at_ms();
     let set = batch::encode_as(version, &Record::Requests { at_ms, entries });
-    match replica.end_batch() {
+    match replica.end_batch(format_level) {
         None => vec![Effect::Append { set, answers }],
         Some(digest) => vec![
             Effect::Append { set, answers: vec![] },

@@ -207,6 +207,60 @@ pub struct Place {
     pub sequence: u64,
 }
 
+/// What a member knows when it finds its own region again, with a state in memory.
+pub(crate) struct Facts {
+    /// What the region's lineage says of that state.
+    pub(crate) lineage: outlive::Relation,
+    pub(crate) place: Place,
+    /// Everything up to `place` was acknowledged.
+    pub(crate) is_acknowledged: bool,
+    pub(crate) holds: Option<Holds>,
+    pub(crate) others: Others,
+    /// A backup can have read so many sets that were never committed.
+    pub(crate) most_in_flight: u64,
+}
+
+/// How a member goes on in its own region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Opening {
+    /// The region has all of the state in memory, and replaces it.
+    Read,
+    /// The region has less, and this member has everything.
+    WriteBack,
+    /// The region has less, and another member may have more.
+    Lacks,
+    /// A later primary has continued without a part of the state.
+    Forked,
+}
+
+impl Facts {
+    /// The lineage decides. The numbers of the region's `sets` count only where it is missing.
+    pub(crate) fn decide(&self, sets: impl Iterator<Item = Place> + Clone) -> Opening {
+        let relation = match self.lineage {
+            outlive::Relation::Contained => Relation::Has,
+            outlive::Relation::Lost => Relation::Lacks,
+            outlive::Relation::Forked => Relation::Parted,
+            outlive::Relation::Unknown => self.relate_by_numbers(sets),
+        };
+        let has_everything = self.is_acknowledged && self.holds > Some(Holds::Followed);
+        match relation {
+            Relation::Has => Opening::Read,
+            Relation::Lacks if has_everything && !self.others.are_newer => Opening::WriteBack,
+            Relation::Lacks => Opening::Lacks,
+            Relation::Parted => Opening::Forked,
+        }
+    }
+
+    fn relate_by_numbers(&self, sets: impl Iterator<Item = Place> + Clone) -> Relation {
+        let last = sets.clone().max().unwrap_or_default();
+        let missing = self.place.sequence.saturating_sub(last.sequence);
+        match relate(self.place, self.is_acknowledged, sets) {
+            Relation::Lacks if !self.is_acknowledged && missing <= self.most_in_flight => Relation::Has,
+            relation => relation,
+        }
+    }
+}
+
 /// How a region's history relates to a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {

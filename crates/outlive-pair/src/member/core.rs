@@ -456,13 +456,15 @@ impl<S: Service> Core<S> {
             if matches!(event, Event::OpenedBehind { .. }) && self.node.replica().is_spoilt() {
                 self.log_finding("the region was lost during a rollback, so the state keeps what a failed request has changed");
             }
+            self.node.format_level = self.format_level.get();
             let fingerprinting = matches!(event, Event::FingerprintDue).then(Instant::now);
             let effects = self.node.handle(self.clock(), event);
             if let Some(began) = fingerprinting {
                 self.fingerprint_at = began + FINGERPRINT_PAUSE.max(began.elapsed() * FINGERPRINT_SHARE);
             }
-            if let Some(dropped) = self.node.take_dropped() {
-                let kept = SetAside::save(&self.session, &self.config.pair, self.node.generation(), dropped);
+            if let Some(aside) = self.node.take_aside() {
+                let generation = self.node.generation().max(self.standing.generation);
+                let kept = SetAside::save(&self.session, &self.config, generation, aside);
                 self.log_finding(&kept.warning);
                 *lock(&self.shared.set_aside) = Some(kept);
             }

@@ -1,21 +1,23 @@
 //! Opens the pair's region. Checks first that it is the region of this member, and that it has
 //! everything that the member has.
 
+mod advice;
+
 use std::time::Duration;
 
 use outlive::{
-    Backup, Error, HISTORIES_PART, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Relation, Set,
-    TakenOver, bugs,
+    Backup, Error, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Relation, Set, TakenOver, bugs,
 };
 use tracing::{info, warn};
 
 use crate::Service;
-use crate::machine::standing::{Relation as ByNumbers, relate, yields_to_reports};
-use crate::machine::{Event, Found, Holds, Missing, Others, Place};
+use crate::machine::standing::{Facts, Opening, yields_to_reports};
+use crate::machine::{Event, Found, Holds, Others, Place};
 
 use super::core::{Core, Link};
 use super::region::{self, fed, journal, open_options};
 use super::standing::age;
+use advice::or_unknown;
 
 /// Sets that may be in flight beside those of the configured batches, because one event can append
 /// several sets.
@@ -137,15 +139,6 @@ impl<S: Service> Core<S> {
             return Ok(());
         }
         Err(self.backup_is_ahead(&orders))
-    }
-
-    fn backup_is_ahead(&self, orders: &MemberOrders) -> Event {
-        let why = format!(
-            "the unit has lost sets of the pair's region: this member, which was the backup, has read those up to {}; \
-             the last primary may have acknowledged more",
-            self.standing.place.sequence
-        );
-        self.missing(Found::Older, why, orders)
     }
 
     /// Records the last of the sets that were read into the state.
@@ -391,47 +384,20 @@ impl<S: Service> Core<S> {
         if bugs::is_made("older-copy-served") {
             return Ok(false);
         }
-        let relation = match relation {
-            Relation::Unknown => self.relate_by_numbers(sets, last),
-            known => known,
+        let facts = Facts {
+            lineage: relation,
+            place: self.standing.place,
+            is_acknowledged: self.standing.is_acknowledged,
+            holds: self.node.holds(),
+            others: self.others(orders),
+            most_in_flight: self.most_in_flight(),
         };
-        let has_everything = self.standing.is_acknowledged && self.node.holds() > Some(Holds::Followed);
-        match relation {
-            Relation::Contained | Relation::Unknown => Ok(false),
-            Relation::Lost if has_everything && !self.others(orders).are_newer => Ok(true),
-            Relation::Lost => Err(self.lacks(self.standing.place, last, orders)),
-            Relation::Forked => Err(self.forked(orders)),
+        match facts.decide(sets.iter().map(place)) {
+            Opening::Read => Ok(false),
+            Opening::WriteBack => Ok(true),
+            Opening::Lacks => Err(self.lacks(facts.place, last, orders)),
+            Opening::Forked => Err(self.forked(orders)),
         }
-    }
-
-    /// For a region or a state without a lineage. `last` is the last of the region's `sets`.
-    fn relate_by_numbers(&self, sets: &[Set], last: Place) -> Relation {
-        let (mine, is_acknowledged) = (self.standing.place, self.standing.is_acknowledged);
-        let were_in_flight =
-            !is_acknowledged && !self.were_committed(mine.sequence.saturating_sub(last.sequence));
-        match relate(mine, is_acknowledged, sets.iter().map(place)) {
-            ByNumbers::Lacks if !were_in_flight => Relation::Lost,
-            ByNumbers::Has | ByNumbers::Lacks => Relation::Contained,
-            ByNumbers::Parted => Relation::Forked,
-        }
-    }
-
-    fn forked(&self, orders: &MemberOrders) -> Event {
-        let Place { generation, sequence } = self.standing.place;
-        let why = format!(
-            "{HISTORIES_PART}: this member has acknowledged sets up to {sequence} of generation {generation}, and \
-             the region went on without the last of them"
-        );
-        self.missing(Found::Parted, why, orders)
-    }
-
-    fn lacks(&self, mine: Place, last: Place, orders: &MemberOrders) -> Event {
-        let why = format!(
-            "the unit has lost sets of the pair's region: it has those up to {} of generation {}, and this member's state \
-             goes up to {} of generation {}",
-            last.sequence, last.generation, mine.sequence, mine.generation
-        );
-        self.missing(Found::Older, why, orders)
     }
 
     /// Checks that the manager has listened long enough to know of members that have more than the
@@ -467,8 +433,11 @@ impl<S: Service> Core<S> {
 
     /// Whether this many sets are too many to have been in flight when the unit became unreachable.
     fn were_committed(&self, sets: u64) -> bool {
-        let in_flight = self.config.flow.batches_in_flight as u64;
-        sets > 2 * in_flight + MORE_IN_FLIGHT
+        sets > self.most_in_flight()
+    }
+
+    fn most_in_flight(&self) -> u64 {
+        2 * self.config.flow.batches_in_flight as u64 + MORE_IN_FLIGHT
     }
 
     fn is_empty(&self, found: &RegionView) -> outlive::Result<bool> {
@@ -477,61 +446,6 @@ impl<S: Service> Core<S> {
         }
         let sets = self.session.backup(&self.config.pair)?.read_all()?;
         Ok(sets.is_empty())
-    }
-
-    fn nothing_found(&mut self) -> Event {
-        self.standing.found = None;
-        let orders = self.orders();
-        let why = match self.expected() {
-            Some(expected) => format!(
-                "its region {expected}{} is gone: unit {} has no region of that name, or this identity has lost its right to it",
-                self.of_unit(),
-                or_unknown(&orders.unit)
-            ),
-            None => match &orders.newest {
-                Some((_, address)) => format!("the pair's region is gone, and {address} has its state"),
-                None => format!("no such region: {}", self.config.pair),
-            },
-        };
-        self.missing(Found::Nothing, why, &orders)
-    }
-
-    fn missing(&self, found: Found, why: String, orders: &MemberOrders) -> Event {
-        let is_expected = self.expected().is_some();
-        let remembered = || self.belonging.as_ref().is_some_and(|known| known.volatile);
-        let is_volatile = match self.standing.region {
-            Some(_) => self.standing.is_volatile,
-            None => remembered(),
-        };
-        let what_to_do = match (is_expected, self.node.holds()) {
-            _ if found == Found::Parted => {
-                "; to keep the region's requests, end this member; to keep this member's instead, end only the members that serve or follow, and then use the command `rehome`"
-            }
-            (_, None) if found == Found::Older && self.others(orders).are_newer => {
-                "; the member with the newer state goes first: `outlive status` says what it waits for"
-            }
-            (false, _) => "",
-            (true, Some(_)) if matches!(found, Found::Another { is_empty: false, .. }) => {
-                "; it has data: if it was restored, this member's state may be newer, which the command `rehome` keeps and a restart with --discard-state gives up; otherwise start the unit with its former medium"
-            }
-            (true, None) if matches!(found, Found::Another { is_empty: false, .. }) => {
-                "; it has data: if it was restored, start this member again with --discard-state, and otherwise the unit with its former medium"
-            }
-            (true, Some(_)) => {
-                "; start that unit with its medium, or have this member write its state to what is there: outlive rehome"
-            }
-            (true, None) => {
-                "; start that unit with its medium, or start this member with --discard-state to go on with what is there"
-            }
-        };
-        Event::Missing(Missing {
-            why: format!("{why}{what_to_do}"),
-            found,
-            others: self.others(orders),
-            is_volatile,
-            is_expected,
-            can_make: self.config.region.is_some(),
-        })
     }
 
     fn others(&self, orders: &MemberOrders) -> Others {
@@ -563,13 +477,6 @@ impl<S: Service> Core<S> {
         orders
     }
 
-    fn of_unit(&self) -> String {
-        let unit = self.belonging.as_ref().map(|known| known.unit.as_str());
-        unit.filter(|unit| !unit.is_empty())
-            .map(|unit| format!(" of unit {unit}"))
-            .unwrap_or_default()
-    }
-
     fn follow_with(&mut self, backup: Backup) {
         self.abandon();
         self.link = Link::Backup(Box::new(backup));
@@ -595,8 +502,4 @@ fn read_whole(backup: &mut Backup) -> outlive::Result<Vec<Set>> {
             return Ok(sets);
         }
     }
-}
-
-fn or_unknown(unit: &str) -> &str {
-    if unit.is_empty() { "(unknown)" } else { unit }
 }

@@ -53,7 +53,8 @@ pub(super) fn start(
 }
 
 /// The member, as the reporter's thread sees it. That thread also does what no caller should wait
-/// for: it writes the `memory`, and compares the region's copies with the `unchecked` wish.
+/// for. It saves the region's id to disk, and warns once if the region has another number of
+/// mirrors than was configured.
 struct Reported {
     shared: Arc<Shared>,
     profile: Profile,
@@ -99,6 +100,7 @@ impl Member for Reported {
         standing
             .conditions
             .extend(state.is_forked.then_some(Condition::Forked));
+        standing.conditions.extend(state.unchecked);
         standing.held = state.held;
         // A backup's sequence also counts the marks of takeovers, which add nothing to its state.
         if let Some(held) = standing.held.as_mut().filter(|held| held.served) {

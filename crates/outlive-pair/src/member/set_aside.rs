@@ -1,12 +1,14 @@
-//! Keeps a state of which this member's code drops a part, in a region of its own.
+//! Keeps a state that would otherwise be lost in a region of its own.
 //!
-//! A refusal to serve would forbid every rollback, and every deploy that removes a field.
+//! Mostly, this member's code drops a part of it. A refusal to serve would forbid every rollback,
+//! and every deploy that removes a field.
 
 use std::time::{Duration, Instant};
 
 use outlive::{Content, Declaration, Error, OpenOptions, RegionSpec, Session};
 
-use crate::basis::Dropped;
+use crate::PairConfig;
+use crate::machine::Aside;
 
 /// Room for the region's head and its unused journal.
 const OVERHEAD_BYTES: u64 = 256 << 10;
@@ -21,9 +23,9 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
-    pub(super) fn save(session: &Session, pair: &str, generation: u64, dropped: Dropped) -> Self {
-        let name = format!("{pair}.before-{generation}");
-        let written = write(session, pair, &name, dropped.state);
+    pub(super) fn save(session: &Session, config: &PairConfig, generation: u64, aside: Aside) -> Self {
+        let name = format!("{}.before-{generation}", config.pair);
+        let written = write(session, config, &name, aside.state);
         let rest = match &written {
             Ok(()) => format!(
                 "`outlive load {name}` prints that state, and `outlive region rm {name}` ends this warning"
@@ -31,10 +33,7 @@ impl SetAside {
             Err(error) => format!("That state could not be set aside, so only a backup has it: {error}"),
         };
         Self {
-            warning: format!(
-                "its code has dropped {} of the previous code's state. {rest}",
-                dropped.what
-            ),
+            warning: format!("{}. {rest}", aside.why),
             region: written.is_ok().then_some(name),
             looked_at: Instant::now(),
         }
@@ -51,11 +50,14 @@ impl SetAside {
 }
 
 /// The region gets the rights of the pair's own.
-fn write(session: &Session, pair: &str, name: &str, state: Vec<u8>) -> Result<(), Error> {
-    let original = session.describe(pair)?;
+fn write(session: &Session, config: &PairConfig, name: &str, state: Vec<u8>) -> Result<(), Error> {
     let slot_bytes = (state.len() as u64).next_multiple_of(4096);
     let mut spec = RegionSpec::checkpoint(2 * slot_bytes + OVERHEAD_BYTES).max_snapshot(slot_bytes);
-    (spec.owners, spec.readers) = (original.may_own, original.may_read);
+    (spec.owners, spec.readers) = match (session.describe(&config.pair), config.region.clone()) {
+        (Ok(original), _) => (original.may_own, original.may_read),
+        (Err(Error::NoSuchRegion { .. }), Some(wanted)) => (wanted.owners, wanted.readers),
+        (Err(error), _) => return Err(error),
+    };
     let session = session.declaring(Declaration::of(Content::Checkpoints));
     session.create(name, &spec)?;
     let primary = session.primary(name, &OpenOptions::default())?;

@@ -75,6 +75,8 @@ pub(super) struct State {
     pub(super) divergence: Option<String>,
     /// What the checks of its snapshots have found.
     pub(super) findings: Vec<String>,
+    /// Why a backup's state is not known to be the primary's.
+    pub(super) unchecked: Option<outlive::Condition>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
     pub(super) refuses_takeover_until_ms: Option<u64>,
     /// The region that the member belongs to.

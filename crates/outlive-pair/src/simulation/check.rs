@@ -18,6 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::batch::{self, Entry, Record};
+use crate::deploy::check;
 use crate::machine::Fed;
 use crate::output::{Answer, CallId};
 use crate::replica::Replica;
@@ -138,6 +139,9 @@ impl Check {
                 return Err("a digest is not that of the replies before it".to_owned());
             }
             let follows_requests = std::mem::take(&mut has_requests);
+            if matches!(check::Check::decode(&stored.set), Ok(Some(_))) {
+                continue;
+            }
             let Record::Requests { at_ms: at, entries } =
                 batch::decode(&stored.set).map_err(|e| e.to_string())?
             else {

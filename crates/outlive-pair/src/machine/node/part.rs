@@ -4,7 +4,7 @@
 use crate::{CallError, Service};
 
 use super::super::standing::{Found, Holds, Missing, Verdict, judge};
-use super::{Clock, Effect, Fed, Handover, Journal, Node, RETRY_MS, Role, serve};
+use super::{Clock, Effect, Entrance, Fed, Handover, Journal, Node, RETRY_MS, Role, serve};
 
 /// Wait after a handover before this member takes the region back. Long enough for a backup that
 /// polls every few milliseconds, even on a loaded machine.
@@ -60,20 +60,16 @@ impl<S: Service> Node<S> {
         if let Err(error) = self.load(sets) {
             return self.stop(error.to_string(), vec![Effect::Close]);
         }
-        if self.must_not_serve() {
-            return self.stop_diverged(Effect::Close);
-        }
-        if let Some(why) = self.crash_loop(now) {
-            return self.stop(why, vec![Effect::Close]);
-        }
-        self.assume(now, journal, false)
+        self.refusal(now, Entrance::Opened)
+            .unwrap_or_else(|| self.assume(now, journal, false))
     }
 
     /// Writes the state in memory to the region before any client is served.
     pub(super) fn opened_behind(&mut self, now: Clock, generation: u64, journal: Journal) -> Vec<Effect> {
         self.generation = generation;
         self.part.transfer = Transfer::Writing;
-        self.assume(now, journal, true)
+        self.refusal(now, Entrance::WritesBack { is_owner: true })
+            .unwrap_or_else(|| self.assume(now, journal, true))
     }
 
     pub(super) fn open_failed(&mut self, now: Clock, why: String, fatal: bool) -> Vec<Effect> {
@@ -92,7 +88,9 @@ impl<S: Service> Node<S> {
     pub(super) fn region_missing(&mut self, now: Clock, missing: &Missing) -> Vec<Effect> {
         self.part.is_forked = matches!(missing.found, Found::Parted);
         match judge(self.part.holds, self.part.is_told, missing) {
-            Verdict::Write => vec![Effect::OpenAnew],
+            Verdict::Write => self
+                .refusal(now, Entrance::WritesBack { is_owner: false })
+                .unwrap_or_else(|| vec![Effect::OpenAnew]),
             Verdict::Adopt => vec![Effect::Adopt],
             Verdict::Wait => self.start_over(now),
             Verdict::Hold => self.hold(now, missing.why.clone()),
@@ -115,7 +113,7 @@ impl<S: Service> Node<S> {
     }
 
     /// Keeps the state, refuses calls, and looks for the region again later.
-    fn hold(&mut self, now: Clock, why: String) -> Vec<Effect> {
+    pub(super) fn hold(&mut self, now: Clock, why: String) -> Vec<Effect> {
         if self.leaving {
             self.role = Role::Stopped;
             return vec![Effect::Abandon];
@@ -150,7 +148,7 @@ impl<S: Service> Node<S> {
         self.enter_role(Role::Backup);
         self.retry_ms = RETRY_MS.0;
         self.part.transfer = Transfer::Reading;
-        self.is_up_to_date = false;
+        self.following.is_up_to_date = false;
         self.snapshot_failure = None;
         vec![]
     }
@@ -166,7 +164,7 @@ impl<S: Service> Node<S> {
         // The next owner may serve before this member reads any of its sets.
         self.part.replaced();
         // A successor of release 0.1.0 gives the region up for as long, to read a final snapshot.
-        let is_saved = std::mem::replace(&mut self.handover, Handover::None) == Handover::Saved;
+        let is_saved = self.leading.handover == Handover::Saved;
         self.yielding_until_ms = now.mono_ms + if is_saved { 2 * HAND_OVER_MS } else { HAND_OVER_MS };
         let mut effects = vec![Effect::Abandon];
         effects.extend(self.follow());

@@ -1,6 +1,6 @@
 //! Reads the region's sets into the state.
 
-use crate::digest::Fingerprint;
+use crate::deploy::check::Fingerprint;
 use crate::replica::ReplicaError;
 use crate::{Role, Service, batch};
 
@@ -17,15 +17,15 @@ pub(super) enum Reading {
 
 impl<S: Service> Node<S> {
     pub(super) fn fresh(&mut self, sets: &[Fed]) -> Vec<Effect> {
-        let was_up_to_date = std::mem::replace(&mut self.is_up_to_date, sets.is_empty());
+        let was_up_to_date = std::mem::replace(&mut self.following.is_up_to_date, sets.is_empty());
         if was_up_to_date {
-            self.reread_for.clear();
+            self.following.reread_for.clear();
         }
         match self.feed(sets) {
             Ok(Reading::Whole) => {
                 if was_up_to_date && !sets.is_empty() {
                     self.pair_clock.observe(self.replica.at_ms());
-                    self.rereads_diverged = false;
+                    self.following.rereads_diverged = false;
                 }
                 vec![]
             }
@@ -38,7 +38,7 @@ impl<S: Service> Node<S> {
     pub(super) fn load(&mut self, sets: &[Fed]) -> Result<(), ReplicaError> {
         self.forget()?;
         // No other member writes, so a second read would find no other snapshot.
-        self.reread_for = sets
+        self.following.reread_for = sets
             .iter()
             .filter_map(update)
             .filter_map(batch::began_anew)
@@ -49,8 +49,8 @@ impl<S: Service> Node<S> {
     /// Returns to the state before the first request.
     pub(super) fn forget(&mut self) -> Result<(), ReplicaError> {
         self.part.transfer = Transfer::None;
-        self.is_behind_snapshot = false;
-        self.unread_final = None;
+        self.following.is_behind_snapshot = false;
+        self.following.unread_final = None;
         self.part.holds = None;
         self.replica.restore(None)
     }
@@ -65,7 +65,7 @@ impl<S: Service> Node<S> {
         // A comparison costs a snapshot, so only the last fingerprint gets one. If that is blank,
         // the last real one does too.
         let fingerprint = |set: &Fed| Fingerprint::in_set(update(set)?);
-        let is_real = |set: &Fed| fingerprint(set).is_some_and(|it| it.checksum != Fingerprint::BLANK);
+        let is_real = |set: &Fed| fingerprint(set).is_some_and(|(_, it)| it != Fingerprint::Blank);
         let compared = [
             sets.iter().rposition(is_real),
             sets.iter().rposition(|set| fingerprint(set).is_some()),
@@ -84,16 +84,17 @@ impl<S: Service> Node<S> {
                     if let Some(generation) = self.apply_update(bytes)? {
                         // Read again only once per generation. If the snapshot is still missing,
                         // the region's owners have accepted its loss.
-                        self.reread_for.push(generation);
+                        self.following.reread_for.push(generation);
                         return Ok(Reading::LacksSnapshot);
                     }
                 }
                 Fed::Clear => self.replica.restore(None)?,
             }
-            self.is_behind_snapshot = matches!(set, Fed::Snapshot(_));
-            self.unread_final.take_if(|_| update(set).is_none());
-            if let Some(fingerprint) = fingerprint(set).filter(|_| compared.contains(&Some(index))) {
-                self.replica.compare_state(fingerprint, self.served);
+            self.following.is_behind_snapshot = matches!(set, Fed::Snapshot(_));
+            self.following.unread_final.take_if(|_| update(set).is_none());
+            if let Some((writer, fingerprint)) = fingerprint(set).filter(|_| compared.contains(&Some(index)))
+            {
+                self.replica.compare_state(writer, fingerprint, self.served);
             }
         }
         Ok(Reading::Whole)
@@ -101,16 +102,18 @@ impl<S: Service> Node<S> {
 
     /// Returns the generation whose snapshot must be read now, if any.
     fn apply_update(&mut self, set: &[u8]) -> Result<Option<u64>, ReplicaError> {
-        let lacks = |generation: &u64| !self.is_behind_snapshot && !self.reread_for.contains(generation);
+        let lacks = |generation: &u64| {
+            !self.following.is_behind_snapshot && !self.following.reread_for.contains(generation)
+        };
         let anew = batch::began_anew(set).filter(lacks);
         if anew.is_some_and(|generation| generation & batch::FINAL == 0) {
             return Ok(anew);
         }
         self.replica.apply_set(set)?;
         // A final snapshot waits until it is clear which member takes over.
-        self.unread_final = anew.or(self.unread_final);
+        self.following.unread_final = anew.or(self.following.unread_final);
         let has_successor = anew.is_none() && self.replica.would_be_unclean();
-        Ok(self.unread_final.filter(|_| has_successor))
+        Ok(self.following.unread_final.filter(|_| has_successor))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::{Role, Service};
 
-use super::{Clock, Effect, Node, Saving};
+use super::{Clock, Effect, Node, Urgency};
 
 /// First and longest wait from a change to its snapshot; the wait doubles in between. New code
 /// fills most of its new fields soon after it has begun to serve.
@@ -21,9 +21,9 @@ pub(super) struct Refresh {
 impl<S: Service> Node<S> {
     /// The region's snapshot is older than the state.
     pub(super) fn plan_refresh(&mut self, now: Clock) {
-        if self.refresh.due_ms.is_none() && self.replica.saves_early() {
-            self.refresh.wait_ms = (2 * self.refresh.wait_ms).clamp(WAIT_MS.0, WAIT_MS.1);
-            self.refresh.due_ms = Some(now.mono_ms + self.refresh.wait_ms);
+        if self.leading.refresh.due_ms.is_none() && self.replica.saves_early() {
+            self.leading.refresh.wait_ms = (2 * self.leading.refresh.wait_ms).clamp(WAIT_MS.0, WAIT_MS.1);
+            self.leading.refresh.due_ms = Some(now.mono_ms + self.leading.refresh.wait_ms);
         }
     }
 
@@ -31,23 +31,21 @@ impl<S: Service> Node<S> {
     pub(crate) fn wants_refresh(&self, now: Clock) -> bool {
         self.role == Role::Primary
             && self.may_save(now)
-            && self.refresh.due_ms.is_some_and(|due_ms| due_ms <= now.mono_ms)
+            && self
+                .leading
+                .refresh
+                .due_ms
+                .is_some_and(|due_ms| due_ms <= now.mono_ms)
     }
 
     pub(super) fn refresh(&mut self, now: Clock) -> Vec<Effect> {
         if !self.wants_refresh(now) {
             return vec![];
         }
-        self.refresh.due_ms = None;
-        if !self.replica.saves_early() {
-            return vec![];
+        self.leading.refresh.due_ms = None;
+        match self.replica.saves_early() {
+            true => self.save(now, Urgency::Early),
+            false => vec![],
         }
-        let effects = self.save(now);
-        if matches!(effects[..], [Effect::Save { .. }]) && self.replica.service().omission().is_some() {
-            // The journal still has what this snapshot omits.
-            self.saving = Saving::Idle;
-            return vec![];
-        }
-        effects
     }
 }

@@ -5,24 +5,25 @@
 
 use crate::Service;
 
-use super::{Clock, Effect, Fed, Handover, Holds, Journal, Node};
+use super::{Clock, Effect, Entrance, Fed, Following, Handover, Holds, Journal, Node, Urgency};
 
 impl<S: Service> Node<S> {
     pub(super) fn roll_back(&mut self, now: Clock, sets: &[Fed], journal: Journal) -> Vec<Effect> {
         if let Err(error) = self.load(sets) {
             return self.stop(error.to_string(), vec![Effect::Close]);
         }
-        if self.must_not_serve() {
-            return self.stop_diverged(Effect::Close);
+        if let Some(effects) = self.refusal(now, Entrance::RolledBack) {
+            return effects;
         }
+        self.following = Following::default();
         self.replica.trust();
         self.part.holds = Some(Holds::Served);
         self.room.told(journal);
-        if self.handover == Handover::Waiting {
+        if self.leading.handover == Handover::Waiting {
             return self.hand_over(now);
         }
         // The client may send the request again, and the next rollback then has little to replay.
-        let mut effects = self.save(now);
+        let mut effects = self.save(now, Urgency::Wanted);
         effects.extend(self.work(now));
         effects
     }

@@ -7,7 +7,7 @@ use crate::{CallError, Service};
 
 use super::part::Transfer;
 use super::room::Purpose;
-use super::{Call, Clock, Effect, Handover, Journal, Node, Role, serve};
+use super::{Call, Clock, Effect, Handover, Journal, Leading, Node, Role, Urgency, serve};
 
 /// Wait before the retry of a failed snapshot.
 const SAVE_RETRY_MS: u64 = 1000;
@@ -17,9 +17,13 @@ const SAVE_RETRY_MS: u64 = 1000;
 /// Measuring reads the whole state.
 const MEASURE_MS: (u64, u64) = (1000, 10_000);
 
+/// From this share of the journal on, a snapshot is saved although it omits an attribute.
+const SHORT_OF_ROOM: f64 = 0.75;
+
 /// Progress of saving snapshots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Saving {
+    #[default]
     Idle,
     UnderWay,
     /// The last save failed. The next one may start at this monotonic time.
@@ -68,9 +72,9 @@ impl<S: Service> Node<S> {
                 continue;
             }
             let Some(spare_bytes) = self.room.spare_bytes(bytes, Purpose::Any) else {
-                self.saves_for_entry |= self.exceeds_batch(bytes) && self.may_save(now);
-                effects.extend(self.save(now));
-                if self.saving != Saving::UnderWay {
+                self.leading.saves_for_entry |= self.exceeds_batch(bytes) && self.may_save(now);
+                effects.extend(self.save(now, Urgency::Needed));
+                if self.leading.saving != Saving::UnderWay {
                     effects.extend(self.work_when_full(now));
                 }
                 return effects;
@@ -78,16 +82,16 @@ impl<S: Service> Node<S> {
             let served = self.carry_out(take, now, spare_bytes, false);
             effects.extend(served.effects);
             if served.lacks_room {
-                self.saves_for_entry |= self.may_save(now);
-                effects.extend(self.save(now));
-                if self.saving != Saving::UnderWay {
+                self.leading.saves_for_entry |= self.may_save(now);
+                effects.extend(self.save(now, Urgency::Needed));
+                if self.leading.saving != Saving::UnderWay {
                     effects.extend(self.work(now));
                 }
                 return effects;
             }
         }
-        if self.is_due(now) {
-            effects.extend(self.save(now));
+        if let Some(urgency) = self.due(now) {
+            effects.extend(self.save(now, urgency));
         }
         effects
     }
@@ -112,7 +116,7 @@ impl<S: Service> Node<S> {
                 && (!only_reads || moves_time)
             {
                 effects.extend(self.carry_out(take, now, spare_bytes, true).effects);
-                if let Saving::Outgrown { shrunk, .. } = &mut self.saving {
+                if let Saving::Outgrown { shrunk, .. } = &mut self.leading.saving {
                     *shrunk |= some_free && !matches!(effects.last(), Some(Effect::Confirm { .. }));
                 }
             } else if only_reads {
@@ -141,24 +145,25 @@ impl<S: Service> Node<S> {
             entry_bytes: self.room.longest_entry(),
             batch_bytes: self.limits.batch_bytes,
             is_full,
-            format_level: self.format_level.max(self.replica.proven_level()),
-            can_make_room: !is_full && (self.saving == Saving::UnderWay || self.may_save(now)),
+            format_level: self.level(),
+            can_make_room: !is_full && (self.leading.saving == Saving::UnderWay || self.may_save(now)),
         };
         let blank = self
-            .owes_blank
-            .then(|| self.replica.blank_fingerprint())
+            .leading
+            .must_invalidate_fingerprint
+            .then(|| self.replica.blank_fingerprint(self.level()))
             .flatten();
         let batch = &self.waiting.make_contiguous()[..take];
         let mut served = serve::serve(&mut self.replica, batch, now.unix_ms, budget);
         self.waiting.drain(..served.answered);
-        self.actions.extend(served.actions.drain(..));
+        self.leading.actions.extend(served.actions.drain(..));
         let effects = &mut served.effects;
         let has_changes = matches!(effects.last(), Some(Effect::AppendDigest { .. }));
         if has_changes {
             self.plan_refresh(now);
         }
         if has_changes
-            && std::mem::take(&mut self.owes_blank)
+            && std::mem::take(&mut self.leading.must_invalidate_fingerprint)
             && let Some(set) = blank
         {
             effects.insert(0, Effect::AppendDigest { set, answers: vec![] });
@@ -216,7 +221,7 @@ impl<S: Service> Node<S> {
     }
 
     fn why_full(&self) -> String {
-        match self.saving {
+        match self.leading.saving {
             Saving::Outgrown { .. } => self.why_outgrown(),
             _ => "a snapshot, which would make room in its journal, cannot be saved".into(),
         }
@@ -237,7 +242,7 @@ impl<S: Service> Node<S> {
             since_ms,
             shrunk,
             measuring: false,
-        } = &mut self.saving
+        } = &mut self.leading.saving
         else {
             return vec![];
         };
@@ -260,14 +265,14 @@ impl<S: Service> Node<S> {
         }
         if let Some(effect) = self.freeze() {
             // Keep refusing requests that add to the state until it is known to fit.
-            self.saving = Saving::Outgrown {
+            self.leading.saving = Saving::Outgrown {
                 since_ms: None,
                 shrunk: false,
                 measuring: true,
             };
             effects.push(effect);
         } else {
-            effects.extend(self.save_whole(now));
+            effects.extend(self.save_whole(now, Urgency::Needed));
         }
         effects
     }
@@ -275,7 +280,7 @@ impl<S: Service> Node<S> {
     /// The frozen state takes `bytes` as a snapshot.
     pub(super) fn measured(&mut self, now: Clock, bytes: u64) -> Vec<Effect> {
         self.state_bytes = bytes;
-        self.size_is_old_until_ms = None;
+        self.leading.size_is_old_until_ms = None;
         let mut effects = Vec::new();
         if bytes > self.room.longest_snapshot() {
             effects.push(self.outgrow());
@@ -283,7 +288,7 @@ impl<S: Service> Node<S> {
                 effects.extend(self.continue_handover(false));
             }
         } else if self.is_outgrown() {
-            self.saving = Saving::UnderWay;
+            self.leading.saving = Saving::UnderWay;
         } else {
             return effects;
         }
@@ -295,43 +300,50 @@ impl<S: Service> Node<S> {
 
     /// Whether the state is too large for a snapshot, and none is under way.
     pub(crate) fn waits_for_room(&self) -> bool {
-        self.role == Role::Primary && matches!(self.saving, Saving::Outgrown { measuring: false, .. })
+        self.role == Role::Primary && matches!(self.leading.saving, Saving::Outgrown { measuring: false, .. })
     }
 
     /// The region has grown for a state of `bytes`, which was too large for a snapshot.
     pub(crate) fn grown(&mut self, host: Clock, journal: Journal, bytes: u64) -> Vec<Effect> {
-        (self.state_bytes, self.size_is_old_until_ms) = (bytes, None);
-        self.saving = Saving::Idle;
+        (self.state_bytes, self.leading.size_is_old_until_ms) = (bytes, None);
+        self.leading.saving = Saving::Idle;
         self.room.told(journal);
         if self.role != Role::Primary {
-            let is_due = matches!(self.handover, Handover::Waiting | Handover::Saving);
-            return Vec::from_iter(is_due.then(|| self.save_final()));
+            let is_due = matches!(self.leading.handover, Handover::Waiting | Handover::Saving);
+            return if is_due { self.save_final() } else { vec![] };
         }
         let unix_ms = self.pair_clock.now(host, true);
         let now = Clock { unix_ms, ..host };
-        let mut effects = self.save(now);
+        let mut effects = self.save(now, Urgency::Needed);
         effects.extend(self.work(now));
         effects
     }
 
-    pub(super) fn is_due(&self, now: Clock) -> bool {
-        let in_doubt = match self.size_is_old_until_ms {
+    /// Whether the journal is full enough for a snapshot, and how urgent that is.
+    pub(super) fn due(&self, now: Clock) -> Option<Urgency> {
+        let in_doubt = match self.leading.size_is_old_until_ms {
             Some(until_ms) => now.mono_ms >= until_ms,
             None => self.room.may_be_outgrown_by(self.state_bytes),
         };
-        self.room.wants_snapshot(self.limits.snapshot_at, in_doubt)
+        if !self.room.wants_snapshot(self.limits.snapshot_at, in_doubt) {
+            None
+        } else if self.room.wants_snapshot(SHORT_OF_ROOM, false) {
+            Some(Urgency::Needed)
+        } else {
+            (!self.replica.has_omission()).then_some(Urgency::Wanted)
+        }
     }
 
     /// A new primary also measures its state if no request comes: it may be too large already.
     pub(super) fn rest_until_measuring(&self, now: Clock) -> Option<Effect> {
-        let ms = self.size_is_old_until_ms?.saturating_sub(now.mono_ms);
+        let ms = self.leading.size_is_old_until_ms?.saturating_sub(now.mono_ms);
         let will_be_due = self.room.wants_snapshot(self.limits.snapshot_at, true);
         will_be_due.then_some(Effect::Rest { ms })
     }
 
     /// Not if a save is in progress, has just failed, or the state is too large.
     pub(super) fn may_save(&self, now: Clock) -> bool {
-        match self.saving {
+        match self.leading.saving {
             _ if self.replica.is_spoilt() => false,
             Saving::Idle => true,
             Saving::Failed(until_ms) => now.mono_ms >= until_ms,
@@ -340,31 +352,31 @@ impl<S: Service> Node<S> {
     }
 
     /// Saves a snapshot, if it [may](Self::may_save).
-    pub(super) fn save(&mut self, now: Clock) -> Vec<Effect> {
+    pub(super) fn save(&mut self, now: Clock, urgency: Urgency) -> Vec<Effect> {
         if !self.may_save(now) {
             return vec![];
         }
         match self.freeze() {
             Some(effect) => {
-                self.saving = Saving::UnderWay;
+                self.leading.saving = Saving::UnderWay;
                 vec![effect]
             }
-            None => self.save_whole(now),
+            None => self.save_whole(now, urgency),
         }
     }
 
     /// Freezes the state, so that it is saved while requests are carried out. `None` if the service
     /// does not support that.
     fn freeze(&mut self) -> Option<Effect> {
-        self.frozen = Some(self.replica.freeze()?);
-        self.owes_blank = true;
+        self.leading.frozen = Some(self.replica.freeze()?);
+        self.leading.must_invalidate_fingerprint = true;
         Some(Effect::SaveFrozen)
     }
 
     fn outgrow(&mut self) -> Effect {
         // Keep the mark of a request that made the state smaller while it was measured.
-        let shrunk = matches!(self.saving, Saving::Outgrown { shrunk: true, .. });
-        self.saving = Saving::Outgrown {
+        let shrunk = matches!(self.leading.saving, Saving::Outgrown { shrunk: true, .. });
+        self.leading.saving = Saving::Outgrown {
             since_ms: None,
             shrunk,
             measuring: false,
@@ -373,18 +385,21 @@ impl<S: Service> Node<S> {
     }
 
     /// Makes and saves a snapshot immediately. All callers wait meanwhile.
-    fn save_whole(&mut self, now: Clock) -> Vec<Effect> {
-        let snapshot = self.replica.write_out();
+    fn save_whole(&mut self, now: Clock, urgency: Urgency) -> Vec<Effect> {
+        let captured = self.replica.capture();
+        let snapshot = captured
+            .and_then(|(frozen, lowest)| (urgency >= lowest).then(|| frozen.into_bytes()).transpose());
         self.snapshot_failure = snapshot.as_ref().err().map(ToString::to_string);
         match snapshot {
-            Ok(snapshot) => self.save_snapshot(snapshot),
+            Ok(Some(snapshot)) => self.save_snapshot(snapshot),
+            Ok(None) => vec![],
             Err(_) => vec![self.save_later(now)],
         }
     }
 
     fn save_later(&mut self, now: Clock) -> Effect {
         self.plan_refresh(now);
-        self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
+        self.leading.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
         Effect::Rest { ms: SAVE_RETRY_MS }
     }
 
@@ -395,10 +410,10 @@ impl<S: Service> Node<S> {
 
     /// Begins to serve a state that another replay might not give. Saves it first, unless the
     /// region has to grow for that.
-    pub(super) fn save_replayed(&mut self, now: Clock) -> Vec<Effect> {
-        let mut effects = self.save_whole(now);
-        if self.saving == Saving::UnderWay {
-            (self.role, self.begin_after_save) = (Role::TakingOver, true);
+    pub(super) fn save_replayed(&mut self, now: Clock, urgency: Urgency) -> Vec<Effect> {
+        let mut effects = self.save_whole(now, urgency);
+        if self.leading.saving == Saving::UnderWay {
+            (self.role, self.leading.begin_after_save) = (Role::TakingOver, true);
         } else {
             effects.extend(self.begin(now, false));
         }
@@ -407,19 +422,19 @@ impl<S: Service> Node<S> {
 
     fn save_snapshot(&mut self, snapshot: Vec<u8>) -> Vec<Effect> {
         self.state_bytes = snapshot.len() as u64;
-        self.size_is_old_until_ms = None;
+        self.leading.size_is_old_until_ms = None;
         if self.state_bytes > self.room.longest_snapshot() {
             return vec![self.outgrow()];
         }
-        self.saving = Saving::UnderWay;
-        self.owes_blank = true;
+        self.leading.saving = Saving::UnderWay;
+        self.leading.must_invalidate_fingerprint = true;
         vec![Effect::Save { snapshot }]
     }
 
     /// Saves this member's state before it serves. `ahead`: the unit holds less than this member.
     pub(super) fn save_first(&mut self, now: Clock, ahead: bool) -> Vec<Effect> {
         self.role = Role::TakingOver;
-        self.begin_after_save = true;
+        self.leading.begin_after_save = true;
         // Writing the whole state blocks, but no client is served yet.
         for tidies in [false, true] {
             if tidies {
@@ -444,8 +459,7 @@ impl<S: Service> Node<S> {
         {
             // The sets that the unit lost were never acknowledged as persistent. This member gives
             // the region up, reads it again, and continues without them.
-            self.begin_after_save = false;
-            self.saving = Saving::Idle;
+            self.leading = Leading::default();
             return vec![Effect::Close];
         }
         self.save_failed(now, &self.why_outgrown())
@@ -464,16 +478,16 @@ impl<S: Service> Node<S> {
     pub(super) fn saved(&mut self, now: Clock, journal: Journal) -> Vec<Effect> {
         self.snapshot_failure = None;
         self.replica.basis.saved(self.state_bytes);
-        self.saving = Saving::Idle;
+        self.leading.saving = Saving::Idle;
         self.room.told(journal);
-        if std::mem::take(&mut self.begin_after_save) {
+        if std::mem::take(&mut self.leading.begin_after_save) {
             return self.begin(now, true);
         }
         if self.role != Role::Primary {
             return self.continue_handover(true);
         }
         let (take, mut bytes) = self.next_batch();
-        if std::mem::take(&mut self.saves_for_entry) {
+        if std::mem::take(&mut self.leading.saves_for_entry) {
             bytes += self.room.longest_entry();
         } else if take > 0 && self.exceeds_batch(bytes) {
             // Sets that followed this snapshot may hold the room for a long request. The next
@@ -482,16 +496,16 @@ impl<S: Service> Node<S> {
         }
         if !self.waiting.is_empty() && take > 0 && !self.room.takes(bytes, Purpose::Any) {
             // The snapshot freed too little space. Another one right now would free none either.
-            self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
+            self.leading.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
         }
         self.work(now)
     }
 
     pub(super) fn save_failed(&mut self, now: Clock, why: &str) -> Vec<Effect> {
-        let begins = std::mem::take(&mut self.begin_after_save);
+        let begins = std::mem::take(&mut self.leading.begin_after_save);
         if begins && self.part.transfer == Transfer::Writing {
             // Keep the state: possibly no other member has it.
-            self.saving = Saving::Idle;
+            self.leading.saving = Saving::Idle;
             self.part.transfer = Transfer::Failed(format!(
                 "the state in this member's memory cannot be written to the region: {why}"
             ));
@@ -503,7 +517,7 @@ impl<S: Service> Node<S> {
                 vec![Effect::Close],
             );
         }
-        if self.replica.has_spare() {
+        if self.replica.has_trials() {
             // The trial of a frozen state fails on the thread that saves it.
             self.snapshot_failure = Some(why.to_owned());
         }

@@ -2,12 +2,16 @@
 
 use super::divergence::{NOW, add, open, read, sets, suspect};
 use super::*;
-use crate::digest::Fingerprint;
+use crate::deploy::check::Fingerprint;
+use crate::deploy::state_hash::Likeness;
+use crate::lead::NEWEST_LEVEL;
+use crate::machine::{Found, Missing, Others};
 
 pub(super) fn edition(number: u32) -> Counter {
     Counter {
         compares: true,
         edition: Some(number),
+        is_json: true,
         ..Counter::default()
     }
 }
@@ -21,7 +25,12 @@ fn with_fee() -> Counter {
 
 /// A primary, and its journal with one batch and a fingerprint.
 fn served(counter: Counter) -> (Node<Counter>, Vec<Fed>) {
+    served_at(NEWEST_LEVEL, counter)
+}
+
+fn served_at(format_level: u32, counter: Counter) -> (Node<Counter>, Vec<Fed>) {
     let mut primary = Node::new(counter, limits());
+    primary.format_level = format_level;
     let mut effects = [open(&mut primary, vec![]), add(&mut primary)].concat();
     effects.extend(primary.handle(at(NOW), Event::FingerprintDue));
     (primary, sets(effects))
@@ -128,10 +137,11 @@ fn a_verified_or_accepted_replay_is_saved_before_it_is_served() {
 
 #[test]
 fn a_journal_in_which_an_earlier_release_changed_editions_opens_with_the_last_code() {
-    let (_, mut journal) = served(edition(1));
+    let (_, mut journal) = served_at(1, edition(1));
     journal.retain(is_released);
     // That release replayed without comparing, and neither signed nor saved.
     let mut second = Node::new(with_fee(), limits());
+    second.format_level = 1;
     open(&mut second, journal[..2].to_vec());
     journal.push(began(2, NOW));
     journal.extend(sets(add(&mut second)).into_iter().filter(is_released));
@@ -194,4 +204,78 @@ fn a_panic_fails_one_request_of_a_batch_and_is_undone() {
         (primary.role(), primary.replica().service().value),
         (Role::Primary, 7)
     );
+}
+
+#[test]
+fn checks_are_records_of_their_own_only_once_the_upgrade_is_finished() {
+    for (level, versions, likeness) in [
+        (2, [1; 5], Likeness::SameByteCounts),
+        (3, [1, 4, 1, 4, 4], Likeness::Equal),
+    ] {
+        let (_, journal) = served_at(level, edition(1));
+        let has_version = |(set, version): (&Fed, u8)| matches!(set, Fed::Update(set) if set[0] == version);
+        assert!(journal.iter().zip(versions).all(has_version), "{journal:?}");
+        let backup = following(edition(2), &journal);
+        assert_eq!(backup.replica().replay().likeness(), likeness);
+        assert!(!backup.must_not_serve());
+        let skewed = Counter {
+            hidden_skew: 1,
+            ..edition(2)
+        };
+        assert!(following(skewed, &journal).must_not_serve());
+        assert!(
+            following(with_fee(), &journal[..4])
+                .divergence()
+                .is_some_and(|it| it.contains("replies differ"))
+        );
+    }
+}
+
+#[test]
+fn other_bytes_in_an_unknown_format_show_nothing() {
+    let opaque = |number, padding| Counter {
+        is_json: false,
+        padding,
+        ..edition(number)
+    };
+    let (_, journal) = served(opaque(1, 0));
+    for (number, padding, likeness, serves) in [
+        (1, 0, Likeness::Equal, true),
+        (2, 0, Likeness::Equal, true),
+        (1, 1, Likeness::Unknown, true),
+        (2, 1, Likeness::Unknown, false),
+    ] {
+        let backup = following(opaque(number, padding), &journal);
+        assert_eq!(backup.replica().replay().likeness(), likeness);
+        assert_eq!(!backup.must_not_serve(), serves);
+    }
+}
+
+#[test]
+fn a_diverged_state_is_set_aside_and_not_written_to_a_region_that_holds_less() {
+    let (_, journal) = served(edition(1));
+    let missing = Event::Missing(Missing {
+        why: "it is gone".into(),
+        found: Found::Nothing,
+        others: Others::default(),
+        is_volatile: false,
+        is_expected: true,
+        can_make: true,
+    });
+    let behind = Event::OpenedBehind {
+        generation: 2,
+        journal: EMPTY,
+    };
+    let writes = |effect: &Effect| matches!(effect, Effect::OpenAnew | Effect::Save { .. });
+    for event in [missing, behind] {
+        for (counter, is_right) in [(edition(2), true), (with_fee(), false)] {
+            let (mut member, mut asides) = (following(counter, &journal), 0);
+            member.handle(at(NOW), Event::RehomeAsked);
+            for _ in 0..2 {
+                assert_eq!(member.handle(at(NOW), event.clone()).iter().any(writes), is_right);
+                asides += usize::from(member.take_aside().is_some());
+            }
+            assert_eq!((asides, member.stopped()), (usize::from(!is_right), None));
+        }
+    }
 }

@@ -97,6 +97,28 @@ fn one_edition_refuses_another_state_but_not_another_snapshot_of_the_same() {
 }
 
 #[test]
+fn a_snapshot_from_its_own_host_does_not_show_a_member_how_the_next_primary_writes() {
+    let (_, earlier) = served(tried(1));
+    for (padding, hidden_skew, has_diverged) in [(1, 0, false), (0, 1, true)] {
+        let mut next = Node::new(
+            Counter {
+                padding,
+                hidden_skew,
+                ..tried(1)
+            },
+            limits(),
+        );
+        let mut region = earlier[..2].to_vec();
+        region.extend(sets(open(&mut next, region.clone())));
+        region.extend(sets(add(&mut next)));
+        region.extend(sets(next.handle(at(NOW), Event::FingerprintDue)));
+        let backup = following(tried(1), &region);
+        assert_eq!(backup.must_not_serve(), has_diverged);
+        assert_eq!(backup.replica().replay().is_in_doubt(), has_diverged);
+    }
+}
+
+#[test]
 fn a_pair_that_began_without_trials_only_warns_of_another_state() {
     let mut first = Node::new(edition(1), limits());
     let mut primary = Node::new(tried(1), limits());
@@ -118,18 +140,20 @@ fn a_pair_that_began_without_trials_only_warns_of_another_state() {
 fn an_opaque_state_that_other_code_shortens_is_set_aside() {
     let (primary, _) = served(Counter {
         padding: 2,
+        is_json: false,
         ..tried(1)
     });
     for (number, padding, dropped) in [(2, 0, Some(b"1 1  ".to_vec())), (2, 3, None), (1, 0, None)] {
         let mut next = Node::new(
             Counter {
                 padding,
+                is_json: false,
                 ..tried(number)
             },
             limits(),
         );
         open(&mut next, vec![Fed::Snapshot(primary.replica().snapshot())]);
-        assert_eq!(next.take_dropped().map(|it| it.state), dropped);
+        assert_eq!(next.take_aside().map(|it| it.state), dropped);
         assert_eq!(
             next.role() == Role::Primary,
             number == 1,
@@ -138,19 +162,72 @@ fn an_opaque_state_that_other_code_shortens_is_set_aside() {
     }
 }
 
-#[test]
-fn a_snapshot_that_omits_a_part_of_the_state_ends_no_handover() {
-    let (mut primary, _) = served(Counter {
+fn forgetful(number: u32) -> Counter {
+    Counter {
         omits_at: Some(1),
-        ..tried(1)
-    });
+        ..tried(number)
+    }
+}
+
+/// Tells a primary that so much of its journal is used. Returns whether it saves a snapshot.
+fn saves_at(primary: &mut Node<Counter>, used: u64) -> bool {
+    let (calls, journal) = (calls(&["add 0"]), Journal { used, ..EMPTY });
+    let effects = primary.handle(at(SOON), Event::Calls { calls, journal });
+    assert!(refusals(&effects).is_empty());
+    matches!(effects.last(), Some(Effect::Save { .. }))
+}
+
+#[test]
+fn a_snapshot_with_an_omission_replaces_the_journal_only_when_that_is_short_of_room() {
+    let mut of_an_old_pair = Node::new(forgetful(1), limits());
+    open(&mut of_an_old_pair, vec![began(1, NOW)]);
+    add(&mut of_an_old_pair);
+    for mut primary in [served(forgetful(1)).0, of_an_old_pair] {
+        assert_eq!(primary.handle(at(SOON), Event::Tick), []);
+        assert!(!saves_at(&mut primary, 70_000));
+        assert!(saves_at(&mut primary, 75_000));
+        assert_eq!(primary.snapshot_failure(), None);
+    }
+}
+
+#[test]
+fn after_a_handover_with_an_omission_only_a_replay_that_differs_is_replaced() {
+    let long = |number| Counter {
+        padding: 20_000,
+        ..forgetful(number)
+    };
+    let (mut primary, mut region) = served(long(1));
     let effects = primary.handle(at(NOW), Event::SwitchoverAsked);
-    assert_eq!(effects.last(), Some(&Effect::SaveFrozen));
-    let measured = primary.take_frozen().expect("a state").measure();
-    let why = measured.expect_err("it omits the notes").to_string();
-    assert_eq!(why, "`notes` is lost");
-    let effects = primary.handle(at(NOW), Event::SaveFailed { why });
-    assert_eq!(effects.last(), Some(&Effect::Drain), "the successor replays");
+    assert_eq!(effects.last(), Some(&Effect::Drain), "the journal stays");
+    region.extend(sets(effects));
+    for (number, skew, hidden_skew, replays) in [
+        (1, 0, 0, true),
+        (2, 0, 0, true),
+        (2, 5, 0, false),
+        (1, 0, 5, false),
+    ] {
+        let counter = Counter {
+            skew,
+            hidden_skew,
+            ..long(number)
+        };
+        let cut_off = following(counter.clone(), &region[..region.len() - 1]);
+        assert_eq!(cut_off.must_not_serve(), !replays);
+        let mut next = Node::new(counter, limits());
+        let effects = open(&mut next, region.clone());
+        assert_eq!(matches!(effects.last(), Some(Effect::Save { .. })), !replays);
+        let state = next.replica().service();
+        assert_eq!((state.value, state.additions, next.stopped()), (1, 1, None));
+    }
+
+    let (mut primary, _) = served(long(1));
+    assert!(!saves_at(&mut primary, 70_000));
+    let effects = primary.handle(at(SOON), Event::SwitchoverAsked);
+    assert_eq!(
+        effects.last(),
+        Some(&Effect::SaveFrozen),
+        "there is no room for both"
+    );
 }
 
 /// A service whose snapshots have 2 MiB.
@@ -177,7 +254,7 @@ fn served_large() -> (Node<Counter>, Vec<Fed>) {
 
 #[test]
 fn a_large_state_is_compared_too_but_less_often() {
-    let (mut primary, mut region) = served_large();
+    let (mut primary, mut region) = resumed_large(large(1));
     region.extend(sets(add(&mut primary)));
     assert!(!following(large(1), &region).replica().replay().is_in_doubt());
     let random = Counter {
@@ -185,8 +262,8 @@ fn a_large_state_is_compared_too_but_less_often() {
         ..large(1)
     };
     assert!(following(random, &region).replica().replay().is_in_doubt());
-    assert!(!primary.wants_fingerprint(at(NOW + 3999)));
-    assert!(primary.wants_fingerprint(at(NOW + 4000)));
+    assert!(!primary.wants_fingerprint(at(NOW + 7999)));
+    assert!(primary.wants_fingerprint(at(NOW + 8000)));
 }
 
 #[test]
@@ -233,12 +310,12 @@ fn another_state_behind_a_large_snapshot_is_not_served() {
 #[test]
 fn a_large_snapshot_is_tried_but_not_saved_early() {
     let (mut primary, _) = resumed_large(Counter {
-        omits_at: Some(1),
+        unreadable: Some(1),
         ..large(1)
     });
     assert!(!primary.wants_refresh(at(2 * NOW)));
     primary.handle(at(2 * NOW), Event::SwitchoverAsked);
     let measured = primary.take_frozen().expect("a state").measure();
-    let why = measured.expect_err("it omits the notes").to_string();
-    assert_eq!(why, "`notes` is lost");
+    let why = measured.expect_err("it does not restore").to_string();
+    assert!(why.contains("unreadable"));
 }

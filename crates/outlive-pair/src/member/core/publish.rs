@@ -2,8 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use outlive::{Condition, MemberKind};
 use tracing::{error, info, warn};
 
+use crate::deploy::state_hash::Likeness;
 use crate::member::report::takeover_view;
 use crate::member::shared::{State, lock};
 use crate::{Role, RoleView, Service, Takeover};
@@ -36,7 +38,7 @@ impl<S: Service> Core<S> {
                 pair,
                 bytes, max_bytes, "the state has outgrown its snapshots: what would add to it is refused"
             );
-        } else {
+        } else if self.node.role() == Role::Primary {
             info!(pair, bytes, max_bytes, "the state fits into a snapshot again");
         }
     }
@@ -118,6 +120,7 @@ impl<S: Service> Core<S> {
             is_forked: self.node.is_forked(),
             waits_for: catches_up.or_else(|| self.waits_for.clone()),
             findings: self.findings(),
+            unchecked: self.unchecked(),
             divergence: self.node.divergence(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,
@@ -161,6 +164,23 @@ impl<S: Service> Core<S> {
             (replica.replay().is_in_doubt() && !replica.has_diverged()).then(|| IN_DOUBT.to_owned()),
         ];
         findings.into_iter().flatten().collect()
+    }
+
+    /// What keeps a backup from knowing that its state is the primary's, if no warning says more.
+    /// `outlive kv` runs no code of its users, which is what these checks are for.
+    fn unchecked(&self) -> Option<Condition> {
+        let replica = self.node.replica();
+        if self.node.role() != Role::Backup
+            || self.config.kind == MemberKind::KeyValue
+            || replica.has_diverged()
+        {
+            return None;
+        }
+        match replica.replay().likeness() {
+            Likeness::Equal | Likeness::Different => None,
+            Likeness::ButForOrder => Some(Condition::OrderDiffers),
+            Likeness::SameByteCounts | Likeness::Unknown => Some(Condition::NotCompared),
+        }
     }
 
     pub(super) fn log_finding(&self, finding: &str) {

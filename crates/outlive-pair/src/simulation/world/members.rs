@@ -22,7 +22,10 @@ impl World {
             takeovers: 200,
             window_ms: 1_000_000,
         };
-        member.node = Some(Node::new(service, limits));
+        let mut node = Node::new(service, limits);
+        // Only a member that was restarted has heard that the site's upgrade is finished.
+        node.format_level -= u32::from(member.life <= 1);
+        member.node = Some(node);
         let life = (index, member.life);
         member.events.push_back(Event::Start);
         self.pump(life);

@@ -2,7 +2,7 @@
 //!
 //! Replies are compared whichever edition wrote the journal, because an edition cannot see every
 //! change of a program. Another edition must also match the last fingerprint of the state. Within
-//! one edition a mismatch must be [proven](crate::basis): a service whose snapshots are not
+//! one edition a mismatch must be [confirmed](super::basis): a service whose snapshots are not
 //! deterministic must still survive an ordinary crash.
 //!
 //! Journals of release 0.1.0 have no fingerprints.
@@ -11,8 +11,10 @@ use std::mem;
 
 use thiserror::Error;
 
+use super::check::{Check, Digest};
+use super::edition::Edition;
+use super::state_hash::Likeness;
 use crate::Service;
-use crate::digest::{Digest, Fingerprint};
 
 /// Why a replayed state must not be served.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -26,30 +28,33 @@ pub(crate) enum Divergence {
     #[error("its replies are not compared with the primary's")]
     Unverified,
     #[error(
-        "its state could not be compared with the primary's, as when that has over 1 MiB and has just changed, or its snapshots fail"
+        "its state could not be compared with the primary's, as when that has over 1 MiB and has just changed, or its snapshots are neither JSON nor MessagePack"
     )]
     Uncompared,
+    #[error("it saves attributes that the primary's snapshots omit, so only an unverified replay has them")]
+    Omitted,
 }
 
-/// Whether the state differs from that of a primary of the same edition.
+/// What it means that a snapshot differs from that of a primary of the same edition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mismatch {
-    /// The fingerprints are equal, or say nothing about the state.
-    None,
+    /// Snapshots depend on more than the state, such as the time.
+    Meaningless,
+    /// It cannot be tried whether they do.
     Suspected,
-    Proven,
+    Confirmed,
 }
 
 /// What a replica knows about its replay since its snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
-    edition: u64,
+    edition: Edition,
     /// See [`Service::replays_alike`].
     is_alike: bool,
     /// The batch that is being carried out, or that was the last set.
     batch: Option<Batch>,
     /// The edition of the last digest.
-    writer: Option<u64>,
+    writer: Option<Edition>,
     /// A primary has begun since that digest.
     is_new_tenure: bool,
     /// The journal has a signature or a new beginning, so every change of the edition is announced.
@@ -57,8 +62,12 @@ pub(crate) struct Replay {
     /// Another edition has written a part of the journal.
     is_foreign: bool,
     divergence: Option<Divergence>,
-    /// The state differs from the last fingerprint of the same edition.
-    is_in_doubt: bool,
+    /// The result of the last comparison of the state, unless a blank fingerprint has followed.
+    likeness: Option<Likeness>,
+    /// Set while the state differs from the fingerprints of the same edition.
+    mismatch: Option<Mismatch>,
+    /// A request has changed the state.
+    has_changes: bool,
     /// The service has a reply that is not compared, so it does not claim to be deterministic.
     may_vary: bool,
 }
@@ -73,7 +82,7 @@ struct Batch {
 impl Replay {
     pub(crate) fn new(service: &impl Service) -> Self {
         Self {
-            edition: u64::from(service.edition() & 0xffff),
+            edition: (service.edition() & 0xffff) as Edition,
             is_alike: service.replays_alike(),
             ..Self::default()
         }
@@ -88,7 +97,7 @@ impl Replay {
         };
     }
 
-    pub(crate) fn edition(&self) -> u64 {
+    pub(crate) fn edition(&self) -> Edition {
         self.edition
     }
 
@@ -104,13 +113,28 @@ impl Replay {
         self.divergence.as_ref()
     }
 
-    /// Whether another replay might lead to another state, so that this one must be saved.
-    pub(crate) fn needs_snapshot(&self) -> bool {
-        self.divergence.is_some() || self.is_in_doubt || self.is_foreign && !self.is_alike
+    /// Whether another replay might lead to another state, although this one may be served.
+    pub(crate) fn wants_snapshot(&self) -> bool {
+        self.is_in_doubt() || self.is_foreign && !self.is_alike
     }
 
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt
+        self.mismatch.is_some_and(|it| it != Mismatch::Meaningless)
+    }
+
+    /// What is known about this state and the primary's.
+    pub(crate) fn likeness(&self) -> Likeness {
+        match self.likeness {
+            _ if !self.has_changes => Likeness::Equal,
+            Some(likeness) if self.mismatch != Some(Mismatch::Meaningless) => likeness,
+            _ => Likeness::Unknown,
+        }
+    }
+
+    /// Whether this replay is as good as the primary's final snapshot, to which it has `likeness`.
+    pub(crate) fn has_reached(&self, likeness: Likeness) -> bool {
+        let is_equal = likeness == Likeness::Equal || likeness.is_match() && !self.is_foreign;
+        is_equal && self.is_open() && !self.may_vary
     }
 
     /// Whether the next fingerprint decides.
@@ -141,6 +165,7 @@ impl Replay {
 
     /// Adds the [compared](Service::compared) part of a reply to the batch.
     pub(crate) fn add(&mut self, compared: Option<&[u8]>) {
+        self.has_changes = true;
         self.may_vary |= compared.is_none();
         let batch = self.batch.get_or_insert_default();
         match compared {
@@ -149,31 +174,29 @@ impl Replay {
         }
     }
 
-    /// The set with the digest of the batch that the primary has carried out, if it needs one.
-    pub(crate) fn end_batch(&mut self, at_ms: u64) -> Option<Vec<u8>> {
+    /// The digest of the batch that the primary has carried out, if it needs one.
+    pub(crate) fn end_batch(&mut self) -> Option<Check<'static>> {
         let is_needed = |batch: &Batch| !(self.is_alike && batch.digest.is_empty());
-        self.batch
-            .take()
-            .filter(is_needed)?
-            .digest
-            .to_set(at_ms, self.edition)
+        let digest = self.batch.take().filter(is_needed)?.digest;
+        Some(Check::Replies(self.edition, digest.checksum()))
     }
 
     /// The digest with which a member names its edition before it begins to serve. It also covers
     /// a last batch whose primary failed before the digest.
-    pub(crate) fn sign(&mut self, at_ms: u64) -> Option<Vec<u8>> {
+    pub(crate) fn sign(&mut self) -> Option<Check<'static>> {
         let digest = self.batch.take().unwrap_or_default().digest;
-        digest
-            .to_set(at_ms, self.edition)
-            .filter(|_| !self.is_alike || self.is_foreign)
+        (!self.is_alike || self.is_foreign).then_some(Check::Replies(self.edition, digest.checksum()))
     }
 
-    /// Compares the last batch, of the time `at_ms`, with its `journalled` digest.
-    pub(crate) fn compare_replies(&mut self, at_ms: u64, journalled: u64) {
-        let (writer, empty) = (Digest::writer(journalled), Digest::default());
-        let is_foreign = empty.before(at_ms, self.edition).map(Digest::writer) != Some(writer);
+    /// The checksum of this member's replies to the last batch.
+    pub(crate) fn checksum(&self) -> u32 {
+        self.batch.unwrap_or_default().digest.checksum()
+    }
+
+    /// Compares the last batch with the checksum that its `writer` has journalled.
+    pub(crate) fn compare_replies(&mut self, writer: Edition, journalled: u32) {
+        let (is_foreign, has_no_replies) = (writer != self.edition, journalled == 0);
         self.is_foreign |= is_foreign;
-        let has_no_replies = empty.matches(at_ms, self.edition, journalled);
         self.is_strict |= has_no_replies;
         let is_new_writer = self.writer.replace(writer).is_some_and(|last| last != writer);
         let is_new_tenure = mem::take(&mut self.is_new_tenure);
@@ -185,45 +208,40 @@ impl Replay {
             // then, so clients have seen that state, and the earlier replies no longer count.
             self.divergence.take_if(|cause| *cause == Divergence::Replies);
         }
-        if !(is_partial && digest.is_empty() || digest.matches(at_ms, self.edition, journalled)) {
+        if !(is_partial && digest.is_empty() || digest.checksum() == journalled) {
             self.diverge(Divergence::Replies);
         } else if is_partial && is_foreign && !self.is_alike && has_no_replies {
             self.diverge(Divergence::Unverified);
         }
     }
 
-    pub(crate) fn fingerprint(&self, checksum: u64) -> Fingerprint {
-        Fingerprint {
-            edition: self.edition,
-            checksum,
-        }
-    }
-
-    /// Compares the state with a `journalled` fingerprint, if that can change the verdict.
+    /// Takes note of a fingerprint by `writer`. It calls `compare` only if that can change the
+    /// verdict, which returns `None` for a blank one.
     pub(crate) fn compare_state(
         &mut self,
-        journalled: Fingerprint,
+        writer: Edition,
         is_stable: bool,
-        checksum: impl FnOnce() -> Option<u64>,
+        compare: impl FnOnce() -> Option<Likeness>,
         judge: impl FnOnce() -> Mismatch,
     ) {
-        if self.is_alike || !self.is_open() {
+        let is_foreign = writer != self.edition;
+        if self.is_alike || !self.is_open() || !(is_foreign || is_stable) {
             return;
         }
-        let is_blank = journalled.checksum == Fingerprint::BLANK;
-        if journalled.edition != self.edition {
+        self.likeness = compare();
+        if is_foreign {
             self.is_foreign = true;
-            self.divergence = match is_blank {
-                true => Some(Divergence::Uncompared),
-                false => (checksum() != Some(journalled.checksum)).then_some(Divergence::State),
+            self.divergence = match self.likeness {
+                Some(likeness) if likeness.is_match() => None,
+                Some(Likeness::Different) => Some(Divergence::State),
+                _ => Some(Divergence::Uncompared),
             };
-        } else if !is_blank && is_stable {
-            let is_equal = checksum() == Some(journalled.checksum);
-            let mismatch = if is_equal { Mismatch::None } else { judge() };
-            self.is_in_doubt = mismatch != Mismatch::None;
-            if mismatch == Mismatch::Proven && !self.may_vary {
+        } else if let Some(likeness) = self.likeness {
+            // A judgement takes trials, so it holds for as long as the states differ.
+            self.mismatch = (likeness == Likeness::Different).then(|| self.mismatch.unwrap_or_else(judge));
+            if self.mismatch == Some(Mismatch::Confirmed) && !self.may_vary {
                 self.divergence = Some(Divergence::State);
-            } else if !self.is_foreign {
+            } else if !self.is_foreign || likeness == Likeness::Equal {
                 self.divergence = None;
             }
         }

@@ -4,32 +4,18 @@
 //!   all, the member saves a snapshot before it serves. So a backup always loads the serving
 //!   code's format, and a faulty `restore` shows before a handover.
 //! - If the result is the same, snapshots depend on the state alone, and not on the time or the
-//!   host. Another fingerprint than the primary's then proves another state.
+//!   host. Another structure than that of the primary's snapshot then shows another state.
 
+use super::fields::{self, Opaque};
+use super::replay::Mismatch;
+use super::state_hash::snapshots_match;
+use super::{COPIED_BYTES, SMALL_STATE_BYTES, trial};
 use crate::Service;
-use crate::digest::{ByteCounts, SMALL_STATE_BYTES};
-use crate::fields::{self, Opaque};
 use crate::guard::guard;
-use crate::replay::Mismatch;
-use crate::spare::Spare;
 
-/// The largest snapshot that a strict pair tries each time, and keeps as a sample. Both need memory
-/// for another copy of the state.
-const COPIED_BYTES: u64 = 64 << 20;
+pub(crate) use fields::Declared;
 
-/// How gzip, zlib, zip, bzip2, xz and zstd begin.
-const COMPRESSED: [&[u8]; 8] = [
-    b"\x1f\x8b",
-    b"x\x9c",
-    b"x\x01",
-    b"x\xda",
-    b"PK",
-    b"BZh",
-    b"\xfd7z",
-    b"(\xb5",
-];
-
-/// What is known about the last snapshot that was loaded or saved.
+/// What is known about the last snapshot that was loaded or written.
 #[derive(Debug, Default)]
 pub(crate) struct Basis {
     /// See [`Stamp`](crate::tenure::Stamp).
@@ -37,9 +23,11 @@ pub(crate) struct Basis {
     /// The region has no snapshot as this code writes it.
     pub(crate) is_outdated: bool,
     pub(crate) dropped: Option<Dropped>,
-    bytes: u64,
+    pub(crate) bytes: u64,
     /// The service's part of the snapshot that was loaded in a strict pair, unless it is huge.
     sample: Option<Vec<u8>>,
+    /// Whether the present primary writes snapshots as the sample's writer did, if that is known.
+    pub(crate) is_sample_typical: Option<bool>,
 }
 
 /// A part of another edition's snapshot that this code does not write back.
@@ -57,7 +45,8 @@ impl Basis {
         Self {
             is_strict,
             bytes,
-            sample: (is_strict && bytes <= COPIED_BYTES).then(|| snapshot.to_vec()),
+            sample: (is_strict && snapshot.len() <= COPIED_BYTES).then(|| snapshot.to_vec()),
+            is_sample_typical: Some(true),
             ..Self::default()
         }
     }
@@ -73,19 +62,20 @@ impl Basis {
 
     /// Whether the next snapshot is tried before it replaces the journal.
     pub(crate) fn wants_trial(&self) -> bool {
-        self.wants_early_snapshot() || self.is_strict && self.bytes <= COPIED_BYTES
+        self.is_outdated || self.bytes <= COPIED_BYTES as u64
     }
 
     /// `service` has just loaded this snapshot of another edition.
-    pub(crate) fn examine(&mut self, service: &dyn Service, snapshot: &[u8]) {
+    pub(crate) fn examine(&mut self, service: &dyn Service, snapshot: &[u8], declared: &Declared) {
         let rewritten = guard(|| service.snapshot());
-        self.is_outdated = !rewritten.as_ref().is_ok_and(|it| have_same_bytes(it, snapshot));
+        self.is_outdated = !rewritten
+            .as_ref()
+            .is_ok_and(|it| snapshots_match(service, it, snapshot));
         if let (true, Ok(rewritten)) = (self.is_outdated, rewritten) {
             let (old, new) = (service.payload(snapshot), service.payload(&rewritten));
-            let what = fields::lost(old, new).unwrap_or_else(|Opaque| {
-                let has_shrunk =
-                    new.len() < old.len() && service.has_stable_snapshots() && !is_compressed(new);
-                has_shrunk.then(|| format!("{} bytes", old.len() - new.len()))
+            let what = fields::lost(old, new, declared).unwrap_or_else(|Opaque| {
+                let has_shrunk = new.len() < old.len() && service.has_stable_snapshots();
+                has_shrunk.then(|| format!("{} bytes that may be a part", old.len() - new.len()))
             });
             self.dropped = what.map(|what| Dropped {
                 what,
@@ -94,34 +84,26 @@ impl Basis {
         }
     }
 
-    /// What it means that `service` has another fingerprint than a primary of its edition.
+    /// What it means that the snapshot of `service` has another structure than that of a primary of
+    /// its edition.
     pub(crate) fn judge(&self, service: &dyn Service) -> Mismatch {
         let Ok([own, again]) = guard(|| [service.snapshot(), service.snapshot()]) else {
             return Mismatch::Suspected;
         };
-        let payload = service.payload(&own);
-        // A pickle also shows which of the equal objects are identical.
-        let is_pickle = matches!(payload, [0x80, 2..=5, .., b'.']);
-        if is_pickle || is_compressed(payload) || !have_same_bytes(&own, &again) {
-            return Mismatch::None;
+        if self.is_sample_typical == Some(false) || !snapshots_match(service, &own, &again) {
+            return Mismatch::Meaningless;
         }
-        let (Some(sample), Some(mut spare)) = (&self.sample, Spare::of(service)) else {
+        let Some(sample) = &self.sample else {
             return Mismatch::Suspected;
         };
-        let is_reproduced = spare.rewrite(sample).is_ok_and(|it| have_same_bytes(&it, sample));
-        // The present state comes last, because a Python spare shares global variables.
-        match spare.load(&own) {
-            Ok(()) if is_reproduced => Mismatch::Proven,
-            _ => Mismatch::Suspected,
+        for snapshot in [sample, &own] {
+            match trial::rewrite(service, snapshot) {
+                Some(rewritten) if snapshots_match(service, snapshot, &rewritten) => {}
+                Some(_) => return Mismatch::Meaningless,
+                None => return Mismatch::Suspected,
+            }
         }
+        self.is_sample_typical
+            .map_or(Mismatch::Suspected, |_| Mismatch::Confirmed)
     }
-}
-
-fn is_compressed(payload: &[u8]) -> bool {
-    COMPRESSED.iter().any(|magic| payload.starts_with(magic))
-}
-
-/// Their order does not count, as in a fingerprint.
-fn have_same_bytes(one: &[u8], other: &[u8]) -> bool {
-    one == other || one.len() == other.len() && ByteCounts::of(one) == ByteCounts::of(other)
 }

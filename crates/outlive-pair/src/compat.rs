@@ -1,0 +1,141 @@
+//! What exists only for releases before 0.3.0: the form that their journals give a [`Check`].
+//!
+//! They refuse every record that they do not know, but they must be able to follow a new primary
+//! until the upgrade is finished. So below format level 3, a check is a record without requests
+//! whose time lies *before* the journalled time. No other set has such a time.
+//!
+//! ```text
+//! digest               edition (16 bits) << 24 | checksum     a time before 2005
+//! fingerprint   2^40 + edition (16 bits) << 22 | checksum     a time before 2014
+//! ```
+
+use std::io;
+
+use crate::Service;
+use crate::batch::{self, Record};
+use crate::deploy::check::{Check, Fingerprint};
+use crate::deploy::edition::Edition;
+use crate::deploy::state_hash::{self, Likeness, StateHash};
+
+const REPLY_BITS: u32 = 24;
+const STATE_BITS: u32 = 22;
+const FIRST_FINGERPRINT: u64 = 1 << 40;
+/// A version, a tag, six bytes of time, and the number of entries.
+const FINGERPRINT_SET_BYTES: usize = 9;
+
+/// The set for a journal whose time is `at_ms`. `None` if the check has no such form.
+pub(crate) fn as_time(check: Check<'_>, at_ms: u64) -> Option<Vec<u8>> {
+    let of_state = |edition, checksum| FIRST_FINGERPRINT + (u64::from(edition) << STATE_BITS | checksum);
+    let time = match check {
+        Check::Replies(edition, checksum) => digest_time((edition, checksum), at_ms)?,
+        Check::State(edition, Fingerprint::Blank) => of_state(edition, 0),
+        Check::State(edition, Fingerprint::ByteCounts(checksum)) => of_state(edition, checksum),
+        Check::State(_, Fingerprint::Hash(_)) | Check::Parting { .. } | Check::Initial(_) => return None,
+    };
+    let entries = Vec::new();
+    (time < at_ms).then(|| batch::encode(&Record::Requests { at_ms: time, entries }))
+}
+
+/// The edition and the checksum in the `time` of a digest. That lacks some of their bits, and with
+/// a clock before 2005 most of them. So they are taken from the reader's `own` digest if it fits.
+pub(crate) fn digest_in(time: u64, at_ms: u64, own: (Edition, u32)) -> (Edition, u32) {
+    let [a, b, c, low, high, ..] = time.to_le_bytes();
+    let read = (
+        Edition::from_le_bytes([low, high]),
+        u32::from_le_bytes([a, b, c, 0]),
+    );
+    let mut candidates = [own, (own.0, 0), (read.0, own.1)].into_iter();
+    candidates
+        .find(|digest| digest_time(*digest, at_ms) == Some(time))
+        .unwrap_or(read)
+}
+
+fn digest_time((edition, checksum): (Edition, u32), at_ms: u64) -> Option<u64> {
+    let replies = u64::from(checksum) % (1 << REPLY_BITS);
+    (u64::from(edition) << REPLY_BITS | replies).checked_rem(at_ms)
+}
+
+pub(crate) fn fingerprint_in(set: &[u8]) -> Option<(Edition, Fingerprint)> {
+    let Record::Requests { at_ms, .. } = (set.len() == FINGERPRINT_SET_BYTES)
+        .then(|| batch::decode(set))?
+        .ok()?
+    else {
+        return None;
+    };
+    let edition = Edition::try_from(at_ms.checked_sub(FIRST_FINGERPRINT)? >> STATE_BITS).ok()?;
+    Some(match at_ms % (1 << STATE_BITS) {
+        0 => (edition, Fingerprint::Blank),
+        checksum => (edition, Fingerprint::ByteCounts(checksum)),
+    })
+}
+
+/// The fingerprint of release 0.2.0, which only counts how often each byte occurs in a snapshot.
+/// The limit and the length are those of [`StateHash::of`].
+pub(crate) fn count_bytes(service: &dyn Service, limit_bytes: usize) -> io::Result<(u64, usize)> {
+    let mut counts = [0_u32; 256];
+    let length = state_hash::read_snapshot(service, limit_bytes, |bytes| {
+        for byte in bytes {
+            let count = &mut counts[usize::from(*byte)];
+            *count = count.wrapping_add(1);
+        }
+    })?;
+    let checksum = crc32c::crc32c(counts.map(u32::to_le_bytes).as_flattened());
+    Ok((u64::from(checksum) % ((1 << STATE_BITS) - 1) + 1, length))
+}
+
+/// Compares a state with such a fingerprint.
+pub(crate) fn compare_counts(service: &dyn Service, journalled: u64) -> Likeness {
+    if count_bytes(service, usize::MAX).is_ok_and(|(own, _)| own == journalled) {
+        return Likeness::SameByteCounts;
+    }
+    match StateHash::of(service, usize::MAX) {
+        Ok((StateHash::Structure { .. }, _)) => Likeness::Different,
+        _ => Likeness::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    #[test]
+    fn replies_of_any_edition_are_compared() {
+        let written = (1, 0x1234_5678);
+        let time = digest_time(written, NOW_MS).expect("a time");
+        for reader in [1, 2] {
+            assert_eq!(digest_in(time, NOW_MS, (reader, written.1)), written);
+            assert_eq!(digest_in(time, NOW_MS, (reader, 9)), (1, 0x34_5678));
+        }
+        let early = digest_time(written, 1000).expect("a time");
+        assert_eq!(digest_in(early, 1000, written), written);
+    }
+
+    #[test]
+    fn a_fingerprint_is_neither_a_digest_nor_a_time() {
+        let read = |check| fingerprint_in(&as_time(check, NOW_MS).expect("a set"));
+        for fingerprint in [Fingerprint::Blank, Fingerprint::ByteCounts(5)] {
+            assert_eq!(
+                read(Check::State(0xffff, fingerprint)),
+                Some((0xffff, fingerprint))
+            );
+        }
+        assert_eq!(read(Check::Replies(0xffff, u32::MAX)), None);
+        let time = Record::Requests {
+            at_ms: NOW_MS,
+            entries: vec![],
+        };
+        assert_eq!(fingerprint_in(&batch::encode(&time)), None);
+    }
+
+    #[test]
+    fn earlier_releases_read_a_digest_as_a_time_that_has_passed() {
+        let set = as_time(Check::Replies(0xffff, u32::MAX), NOW_MS).expect("a set");
+        // Version 1, `Requests`, a time of at most 40 bits, no entries.
+        assert!(
+            matches!(&set[..], [1, 1, time @ .., 0] if time.len() <= 6),
+            "{set:?}"
+        );
+    }
+}

@@ -1,0 +1,141 @@
+//! What a primary journals so that other members can [verify](super::replay) their replay.
+//!
+//! Each check is a set of its own: the version byte 4 and a [`Check`] in postcard. Below format
+//! level 3, it has [another form](crate::compat).
+
+use serde::{Deserialize, Serialize};
+
+use super::edition::Edition;
+use super::state_hash::StateHash;
+use crate::batch::{self, BatchError, Body};
+use crate::compat;
+
+const VERSION: u8 = 4;
+/// The format level from which that version is written.
+pub(crate) const LEVEL: u32 = 3;
+
+/// A set of the journal that changes no state which is right.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Check<'a> {
+    /// The [`Digest`] of the batch before it, in the same flush. The primary holds the replies
+    /// until both are committed, so every acknowledged batch has its digest.
+    Replies(Edition, u32),
+    /// The state at this place of the journal.
+    State(Edition, Fingerprint),
+    /// A piece of a [parting snapshot](super::parting).
+    Parting {
+        is_first: bool,
+        is_last: bool,
+        #[serde(borrow)]
+        bytes: Body<'a>,
+    },
+    /// How a primary that begins without a snapshot of its own writes the state before the first
+    /// request. This shows whether snapshots depend on their process or host.
+    Initial(StateHash),
+}
+
+/// What the journal says about the primary's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Fingerprint {
+    /// The state is unchecked from here on. This precedes the first batch of a primary, and the
+    /// first after a snapshot or after the hash of a large state.
+    Blank,
+    Hash(StateHash),
+    /// See [`compat::count_bytes`].
+    #[serde(skip)]
+    ByteCounts(u64),
+}
+
+impl<'a> Check<'a> {
+    /// The set for a site at `level`, in a journal whose time is `at_ms`. There is none before the
+    /// first primary has begun, because a journal is recognised by that beginning.
+    pub(crate) fn encode(self, level: u32, at_ms: u64) -> Option<Vec<u8>> {
+        match level {
+            _ if at_ms == 0 => None,
+            LEVEL.. => postcard::to_extend(&self, vec![VERSION]).ok(),
+            _ => compat::as_time(self, at_ms),
+        }
+    }
+
+    /// `None` for a set of another version.
+    pub(crate) fn decode(set: &'a [u8]) -> Result<Option<Self>, BatchError> {
+        set.strip_prefix(&[VERSION]).map(batch::decode_whole).transpose()
+    }
+}
+
+impl Fingerprint {
+    /// The fingerprint in a set of any format level, and the edition that took it.
+    pub(crate) fn in_set(set: &[u8]) -> Option<(Edition, Self)> {
+        match Check::decode(set) {
+            Ok(Some(Check::State(edition, fingerprint))) => Some((edition, fingerprint)),
+            _ => compat::fingerprint_in(set),
+        }
+    }
+}
+
+/// CRC-32C of the compared replies, each behind its length. It detects accidents, not forgery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Digest(Option<u32>);
+
+impl Digest {
+    pub(crate) fn add(&mut self, reply: &[u8]) {
+        let len = (reply.len() as u64).to_le_bytes();
+        let with_len = crc32c::crc32c_append(self.0.unwrap_or(0), &len);
+        self.0 = Some(crc32c::crc32c_append(with_len, reply));
+    }
+
+    /// Whether no reply was compared.
+    pub(crate) fn is_empty(self) -> bool {
+        self.0.is_none()
+    }
+
+    /// It is 0 without replies.
+    pub(crate) fn checksum(self) -> u32 {
+        self.0.unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(replies: &[&str]) -> Digest {
+        let mut digest = Digest::default();
+        replies.iter().for_each(|reply| digest.add(reply.as_bytes()));
+        digest
+    }
+
+    #[test]
+    fn order_and_boundaries_of_replies_count() {
+        assert_ne!(of(&["a", "b"]), of(&["b", "a"]));
+        assert_ne!(of(&["a", "b"]), of(&["ab", ""]));
+        assert_ne!(of(&[]), of(&[""]));
+    }
+
+    #[test]
+    fn the_stored_form_stays() {
+        let state = |hash| Check::State(7, Fingerprint::Hash(hash));
+        let structure = StateHash::Structure {
+            ordered: 8,
+            unordered: 9,
+        };
+        let parting = Check::Parting {
+            is_first: true,
+            is_last: false,
+            bytes: Body(b"a"),
+        };
+        for (check, set) in [
+            (Check::Replies(7, 300), &[4, 0, 7, 0xac, 2][..]),
+            (Check::State(7, Fingerprint::Blank), &[4, 1, 7, 0]),
+            (state(StateHash::Bytes(8)), &[4, 1, 7, 1, 0, 8]),
+            (state(structure), &[4, 1, 7, 1, 1, 8, 9]),
+            (state(StateHash::Supplied(8)), &[4, 1, 7, 1, 2, 8]),
+            (parting, &[4, 2, 1, 0, 1, b'a']),
+            (Check::Initial(StateHash::Bytes(8)), &[4, 3, 0, 8]),
+        ] {
+            assert_eq!(check.encode(LEVEL, 1).as_deref(), Some(set));
+            assert_eq!(Check::decode(set).expect("a check"), Some(check));
+            assert!(Check::decode(&set[..set.len() - 1]).is_err());
+        }
+    }
+}

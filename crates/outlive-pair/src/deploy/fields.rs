@@ -1,0 +1,277 @@
+//! Finds what a snapshot has lost when other code has loaded it and written it again.
+//!
+//! In JSON and MessagePack, it counts how often each name of a field occurs. So fields may be
+//! added, reordered or moved. A renamed field cannot be told from a lost one.
+//!
+//! Both formats write a record like a map, whose keys may be users' data that no warning must
+//! show. So a lost key is named only among keys that the service's initial state has too.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+
+use super::structure::Format;
+
+/// Bounds on the names in a warning, which has to fit into a member's report.
+const NAMES: usize = 5;
+const NAME_BYTES: usize = 40;
+
+/// A snapshot is neither JSON nor MessagePack.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Opaque;
+
+/// The keys in the snapshot of the initial state. They come from the code, and not from requests.
+#[derive(Debug, Default)]
+pub(crate) struct Declared(Counts);
+
+/// The occurrences of each key, by its checksum.
+type Counts = HashMap<u32, u32>;
+
+impl Declared {
+    pub(crate) fn by(initial: &[u8]) -> Self {
+        Self(Census::default().walk(initial).unwrap_or_default().0.keys)
+    }
+}
+
+/// Describes what `loaded` has and `rewritten` lacks.
+pub(crate) fn lost(loaded: &[u8], rewritten: &[u8], declared: &Declared) -> Result<Option<String>, Opaque> {
+    let (mut census, _) = Census::default().walk(rewritten)?;
+    let kept_values = std::mem::take(&mut census.values);
+    census.declared = Some(declared);
+    let (mut census, has_unnamed_loss) = census.walk(loaded)?;
+    if has_unnamed_loss {
+        census.report("entries".to_owned());
+    }
+    let mut parts = Vec::from_iter(census.lost);
+    if parts.len() > NAMES {
+        parts[NAMES] = "more".to_owned();
+    }
+    Ok(match &parts[..] {
+        [] => (census.values > kept_values).then(|| "values without names".to_owned()),
+        [only] => Some(only.clone()),
+        [first @ .., last] => Some(format!("{} and {last}", first.join(", "))),
+    })
+}
+
+#[derive(Default)]
+struct Census<'a> {
+    keys: Counts,
+    /// Numbers, strings and the like, without the keys of maps.
+    values: u64,
+    /// Set for the second snapshot, in which each key uses up an occurrence.
+    declared: Option<&'a Declared>,
+    lost: BTreeSet<String>,
+    /// The last key that was a text, cut to [`NAME_BYTES`].
+    key: String,
+    is_key_declared: bool,
+}
+
+impl Census<'_> {
+    fn walk(mut self, bytes: &[u8]) -> Result<(Self, bool), Opaque> {
+        let format = match serde_json::from_slice(bytes) {
+            Ok(IgnoredAny) => Format::Json,
+            Err(_) => Format::MessagePack,
+        };
+        let has_unnamed_loss = format.walk(bytes, Walk::value(&mut self)).ok_or(Opaque)?;
+        Ok((self, has_unnamed_loss))
+    }
+
+    /// Returns whether the key is lost.
+    fn count(&mut self, key: &str) -> bool {
+        let checksum = crc32c::crc32c(key.as_bytes());
+        key[..key.floor_char_boundary(NAME_BYTES)].clone_into(&mut self.key);
+        self.is_key_declared = self.declared.is_some_and(|it| it.0.contains_key(&checksum));
+        let count = self.keys.entry(checksum).or_default();
+        let left = count.checked_add_signed(if self.declared.is_some() { -1 } else { 1 });
+        *count = left.unwrap_or(0);
+        left.is_none()
+    }
+
+    fn report(&mut self, loss: String) {
+        if self.lost.len() <= NAMES {
+            self.lost.insert(loss);
+        }
+    }
+}
+
+/// Visits a key or a value. Yields whether that key is lost, or whether that value has lost
+/// something that is not reported yet.
+struct Walk<'a, 'b> {
+    census: &'a mut Census<'b>,
+    is_key: bool,
+}
+
+impl<'a, 'b> Walk<'a, 'b> {
+    fn key(census: &'a mut Census<'b>) -> Self {
+        census.is_key_declared = false;
+        Self { census, is_key: true }
+    }
+
+    fn value(census: &'a mut Census<'b>) -> Self {
+        Self {
+            census,
+            is_key: false,
+        }
+    }
+
+    fn leaf<E>(self) -> Result<bool, E> {
+        self.census.values += u64::from(!self.is_key);
+        Ok(false)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Walk<'_, '_> {
+    type Value = bool;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<bool, D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Walk<'_, '_> {
+    type Value = bool;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
+        let census = self.census;
+        let (mut lost_keys, mut is_record, mut has_unnamed_loss) = (Vec::new(), None, false);
+        while let Some(is_lost) = map.next_key_seed(Walk::key(census))? {
+            if is_lost {
+                lost_keys.extend((lost_keys.len() <= NAMES).then(|| census.key.clone()));
+                map.next_value::<IgnoredAny>()?;
+                continue;
+            }
+            *is_record.get_or_insert(true) &= census.is_key_declared;
+            let field = census.is_key_declared.then(|| census.key.clone());
+            match (map.next_value_seed(Walk::value(census))?, field) {
+                (true, Some(field)) => census.report(format!("a part of the field {field:?}")),
+                (has_loss, _) => has_unnamed_loss |= has_loss,
+            }
+        }
+        if is_record == Some(true) {
+            for key in lost_keys.drain(..) {
+                census.report(format!("the field {key:?}"));
+            }
+        }
+        Ok(has_unnamed_loss || !lost_keys.is_empty())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<bool, A::Error> {
+        let mut has_unnamed_loss = false;
+        while let Some(has_loss) = elements.next_element_seed(Walk::value(self.census))? {
+            has_unnamed_loss |= has_loss;
+        }
+        Ok(has_unnamed_loss)
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<bool, E> {
+        if self.is_key {
+            Ok(self.census.count(text))
+        } else {
+            self.leaf()
+        }
+    }
+
+    fn visit_unit<E>(self) -> Result<bool, E> {
+        Ok(false)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<bool, E> {
+        self.leaf()
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<bool, E> {
+        self.leaf()
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<bool, E> {
+        self.leaf()
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<bool, E> {
+        self.leaf()
+    }
+
+    fn visit_bytes<E>(self, _: &[u8]) -> Result<bool, E> {
+        self.leaf()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_what_is_missing_counts() {
+        let loaded = json!({"note": "", "orders": [{"n": 1, "note": "x"}], "fees": {"ann": [1, 2.5]}});
+        let initial = json!({"note": "", "orders": [], "fees": {}});
+        let with = |key: &str, value| {
+            let mut changed = loaded.clone();
+            changed[key] = value;
+            changed
+        };
+        let encodings: [fn(&Value) -> Vec<u8>; 2] = [
+            |value| value.to_string().into_bytes(),
+            |value| rmp_serde::to_vec(value).expect("any value"),
+        ];
+        for (rewritten, expected) in [
+            (with("added", json!(null)), None),
+            (json!({"version": 2, "state": loaded}), None),
+            (
+                with("orders", json!([{"n": 1}])),
+                Some(r#"a part of the field "orders""#),
+            ),
+            (with("fees", json!({})), Some(r#"a part of the field "fees""#)),
+            (json!({}), Some("entries")),
+            (with("fees", json!({"ann": [1]})), Some("values without names")),
+            (
+                json!({"note": ""}),
+                Some(r#"the field "fees" and the field "orders""#),
+            ),
+        ] {
+            for encode in encodings {
+                assert_eq!(
+                    lost(
+                        &encode(&loaded),
+                        &encode(&rewritten),
+                        &Declared::by(&encode(&initial))
+                    ),
+                    Ok(expected.map(str::to_owned))
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_users_map_are_not_named() {
+        let (loaded, rewritten) = (
+            br#"{"bank":0,"a@x":{"b@x":1},"c@x":2}"#,
+            br#"{"bank":0,"a@x":{}}"#,
+        );
+        for initial in ["{}", r#"{"bank":0}"#] {
+            let found = lost(loaded, rewritten, &Declared::by(initial.as_bytes()));
+            assert_eq!(found, Ok(Some("entries".to_owned())));
+        }
+    }
+
+    #[test]
+    fn other_bytes_are_opaque() {
+        for bytes in [
+            &b""[..],
+            b"10 2",
+            b"{} x",
+            b"\x80\x04K\x01.",
+            b"\xdb\xff\xff\xff\xff",
+            &[b'['; 9999],
+            &[0x91; 9999],
+        ] {
+            assert_eq!(lost(bytes, b"{}", &Declared::default()), Err(Opaque));
+        }
+    }
+}

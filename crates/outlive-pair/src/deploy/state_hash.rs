@@ -1,0 +1,341 @@
+//! Hashes a service's state, so that two members can compare theirs.
+//!
+//! Equal states need not give equal bytes: the order of a hash map or a set differs between
+//! processes. So the structure of JSON and MessagePack is hashed, with each key bound to its value.
+//! In any other format, equal bytes show equal states, and other bytes show nothing.
+//!
+//! The hashes are journalled, so their calculation must not change. They detect accidents, not
+//! forgery.
+
+use std::fmt;
+use std::io::{self, Write};
+
+use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize};
+
+use super::COPIED_BYTES;
+use super::structure::Format;
+use crate::Service;
+use crate::guard::guard;
+
+/// The hash of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StateHash {
+    /// Of a snapshot in an unknown format, or of one that is too large for a copy.
+    Bytes(u32),
+    /// See [`Value`].
+    Structure { ordered: u64, unordered: u64 },
+    /// Of a [`Service::comparable_state`].
+    Supplied(u32),
+}
+
+/// What a comparison shows about two states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Likeness {
+    Equal,
+    /// They are equal if the arrays and texts that differ in their order stand for sets.
+    ButForOrder,
+    /// That is all that a [fingerprint of release 0.2.0](crate::compat) shows.
+    SameByteCounts,
+    Different,
+    Unknown,
+}
+
+impl Likeness {
+    pub(crate) fn is_match(self) -> bool {
+        !matches!(self, Self::Different | Self::Unknown)
+    }
+}
+
+impl StateHash {
+    /// The hash of the present state, and the number of bytes that were written for it. If these
+    /// exceed `limit_bytes`, the hash may cover only a part.
+    pub(crate) fn of(service: &dyn Service, limit_bytes: usize) -> io::Result<(Self, usize)> {
+        if let Some(state) = guard(|| service.comparable_state()).map_err(io::Error::other)? {
+            return Ok((Self::Supplied(crc32c::crc32c(&state)), state.len()));
+        }
+        let (mut copy, mut checksum) = (Some(Vec::new()), 0);
+        let length = read_snapshot(service, limit_bytes, |bytes| {
+            checksum = crc32c::crc32c_append(checksum, bytes);
+            copy.take_if(|copy| copy.len() + bytes.len() > COPIED_BYTES);
+            if let Some(copy) = &mut copy {
+                copy.extend_from_slice(bytes);
+            }
+        })?;
+        let hash = copy.map_or(Self::Bytes(checksum), |copy| {
+            Self::of_payload(service.payload(&copy))
+        });
+        Ok((hash, length))
+    }
+
+    pub(crate) fn of_payload(payload: &[u8]) -> Self {
+        match Format::ALL.iter().find_map(|format| format.walk(payload, Hasher)) {
+            Some(Value { ordered, unordered }) => Self::Structure { ordered, unordered },
+            None => Self::Bytes(crc32c::crc32c(payload)),
+        }
+    }
+
+    /// Compares the state of this hash with the present one.
+    pub(crate) fn compare_with(self, service: &dyn Service) -> Likeness {
+        Self::of(service, usize::MAX).map_or(Likeness::Unknown, |(own, _)| self.compare(own))
+    }
+
+    pub(crate) fn compare(self, other: Self) -> Likeness {
+        use StateHash::{Structure, Supplied};
+        match (self, other) {
+            _ if self == other => Likeness::Equal,
+            (Structure { unordered: a, .. }, Structure { unordered: b, .. }) if a == b => {
+                Likeness::ButForOrder
+            }
+            (Structure { .. }, Structure { .. }) | (Supplied(_), Supplied(_)) => Likeness::Different,
+            _ => Likeness::Unknown,
+        }
+    }
+}
+
+/// Whether two snapshots of this service [match](Likeness::is_match).
+pub(super) fn snapshots_match(service: &dyn Service, one: &[u8], other: &[u8]) -> bool {
+    let hash = |snapshot| StateHash::of_payload(service.payload(snapshot));
+    let header = |snapshot: &[u8]| snapshot.len() - service.payload(snapshot).len();
+    one == other || one[..header(one)] == other[..header(other)] && hash(one).compare(hash(other)).is_match()
+}
+
+/// Passes the service's snapshot to `take` in pieces, and returns its length. It stops as soon as
+/// that exceeds `limit_bytes`.
+pub(crate) fn read_snapshot(
+    service: &dyn Service,
+    limit_bytes: usize,
+    take: impl FnMut(&[u8]),
+) -> io::Result<usize> {
+    let mut sink = Sink {
+        take,
+        bytes: 0,
+        limit_bytes,
+    };
+    let written = guard(|| match service.freeze() {
+        Some(frozen) => frozen.write_to(&mut sink),
+        None => sink.write_all(&service.snapshot()),
+    });
+    if sink.bytes <= limit_bytes {
+        written.map_err(io::Error::other)??;
+    }
+    Ok(sink.bytes)
+}
+
+struct Sink<F> {
+    take: F,
+    bytes: usize,
+    limit_bytes: usize,
+}
+
+impl<F: FnMut(&[u8])> Write for Sink<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes += bytes.len();
+        if self.bytes > self.limit_bytes {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        (self.take)(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The hashes of one value. The order of a map's entries counts in neither.
+#[derive(Clone, Copy)]
+struct Value {
+    ordered: u64,
+    /// It also ignores the order within arrays and texts, as which sets are written.
+    unordered: u64,
+}
+
+/// Keeps values of different types apart.
+#[derive(Clone, Copy)]
+enum Kind {
+    Null = 1,
+    Bool = 2,
+    Natural = 3,
+    Negative = 4,
+    Float = 5,
+    Text = 6,
+    Array = 7,
+    Map = 8,
+}
+
+impl Value {
+    fn new(kind: Kind, ordered: u64, unordered: u64) -> Self {
+        Self {
+            ordered: bind(kind as u64, ordered),
+            unordered: bind(kind as u64, unordered),
+        }
+    }
+
+    fn scalar(kind: Kind, bits: u64) -> Self {
+        Self::new(kind, bits, bits)
+    }
+}
+
+/// The hash of two numbers in this order.
+fn bind(first: u64, second: u64) -> u64 {
+    mix(mix(first).wrapping_add(second))
+}
+
+/// One step of SplitMix64. Sums of its results are hashes of their inputs in any order.
+fn mix(number: u64) -> u64 {
+    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ number >> 31
+}
+
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Hasher)
+    }
+}
+
+struct Hasher;
+
+impl<'de> Visitor<'de> for Hasher {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let (mut ordered, mut unordered) = (0_u64, 0_u64);
+        while let Some((key, value)) = map.next_entry::<Value, Value>()? {
+            ordered = ordered.wrapping_add(bind(key.ordered, value.ordered));
+            unordered = unordered.wrapping_add(bind(key.ordered, value.unordered));
+        }
+        Ok(Value::new(Kind::Map, ordered, unordered))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Value, A::Error> {
+        let (mut ordered, mut unordered) = (0_u64, 0_u64);
+        while let Some(element) = elements.next_element::<Value>()? {
+            ordered = bind(ordered, element.ordered);
+            unordered = unordered.wrapping_add(element.unordered);
+        }
+        Ok(Value::new(Kind::Array, ordered, unordered))
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Value, E> {
+        let unordered = bytes
+            .iter()
+            .fold(0, |sum, byte| mix((*byte).into()).wrapping_add(sum));
+        Ok(Value::new(
+            Kind::Text,
+            unordered ^ u64::from(crc32c::crc32c(bytes)),
+            unordered,
+        ))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
+        self.visit_bytes(text.as_bytes())
+    }
+
+    /// An extension type of MessagePack.
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
+        Value::deserialize(from)
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::scalar(Kind::Null, 0))
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(Value::scalar(Kind::Bool, value.into()))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::scalar(Kind::Natural, number))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        let kind = if number < 0 { Kind::Negative } else { Kind::Natural };
+        Ok(Value::scalar(kind, number.unsigned_abs()))
+    }
+
+    /// A `restore` may turn 0 into 0.0, which is the same state.
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
+        #[allow(
+            clippy::cast_possible_truncation,
+            reason = "it is used only if nothing was cut off"
+        )]
+        let whole = number as i64;
+        match whole as f64 == number {
+            true => self.visit_i64(whole),
+            false => Ok(Value::scalar(Kind::Float, number.to_bits())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Likeness::*;
+    use super::*;
+
+    fn compare(one: &[u8], other: &[u8]) -> Likeness {
+        StateHash::of_payload(one).compare(StateHash::of_payload(other))
+    }
+
+    #[test]
+    fn each_key_is_bound_to_its_value_and_each_element_to_its_array() {
+        let packed = |json| {
+            let value: serde_json::Value = serde_json::from_str(json).expect("JSON");
+            rmp_serde::to_vec(&value).expect("any value")
+        };
+        for (one, other, expected) in [
+            (r#"{"a":1,"b":2}"#, r#" {"b": 2.0, "\u0061": 1}"#, Equal),
+            (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, Different),
+            (r#"{"ab":1,"ba":2}"#, r#"{"ab":2,"ba":1}"#, Different),
+            (
+                r#"{"free":[1,2],"taken":[3]}"#,
+                r#"{"free":[1,3],"taken":[2]}"#,
+                Different,
+            ),
+            (r#"[["a",1],["b",2]]"#, r#"[["a",2],["b",1]]"#, Different),
+            ("[1,1,2]", "[1,2,2]", Different),
+            ("[12,-1]", "[21,-1]", Different),
+            ("[1]", "[-1]", Different),
+            ("[[]]", "[{}]", Different),
+            (r#"{"set":[1,2]}"#, r#"{"set":[2,1]}"#, ButForOrder),
+            (r#"{"set":"a,b"}"#, r#"{"set":"b,a"}"#, ButForOrder),
+        ] {
+            assert_eq!(compare(one.as_bytes(), other.as_bytes()), expected, "{one}");
+            assert_eq!(compare(&packed(one), &packed(other)), expected, "{one}");
+        }
+        assert_eq!(compare(b"\x91\xd4\x01a", b"\x91\xd4\x01b"), Different);
+    }
+
+    #[test]
+    fn in_other_formats_only_equal_bytes_show_anything() {
+        for bytes in [
+            &b"a=1,b=2"[..],
+            b"\x80\x04K\x01.",
+            b"{} x",
+            &[b'['; 9999],
+            &[0x91; 9999],
+        ] {
+            assert_eq!(compare(bytes, bytes), Equal);
+            assert_eq!(compare(bytes, b"a=2,b=1"), Unknown);
+            assert_eq!(compare(bytes, b"{}"), Unknown);
+        }
+    }
+
+    #[test]
+    fn the_calculation_stays() {
+        let hash = StateHash::of_payload(br#"{"a":[null,true,1,-2,0.5,"text"]}"#);
+        assert_eq!(
+            hash,
+            StateHash::Structure {
+                ordered: 11_892_641_969_114_008_165,
+                unordered: 890_242_218_802_595_843
+            }
+        );
+    }
+}

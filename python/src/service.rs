@@ -1,0 +1,248 @@
+//! A Python object as the service of a pair.
+
+use std::cell::RefCell;
+use std::panic::resume_unwind;
+
+use outlive_pair::{Moment, RestoreError, Trials};
+use pyo3::exceptions::{PyException, PyMemoryError};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+/// First byte of a reply: what follows is the service's reply, or the text of its exception.
+pub(crate) const REPLY: u8 = 0;
+const EXCEPTION: u8 = 1;
+/// First byte of a snapshot, because no bytes stand for the state before the first request.
+const SNAPSHOT: u8 = 0;
+
+/// A service whose state is a Python object.
+pub(crate) struct Service {
+    pair: String,
+    /// An `outlive._snapshots.Snapshots`.
+    snapshots: Py<PyAny>,
+    state: Py<PyAny>,
+    compares: bool,
+    is_alike: bool,
+    undoes: bool,
+    is_stable: bool,
+    has_trials: bool,
+    /// The warning of the last trial, which the pair can read without the interpreter.
+    omission: RefCell<Option<String>>,
+    /// The request for which `is_read_only` has just raised, and the reply that says so.
+    refused: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
+    edition: u32,
+}
+
+impl Service {
+    /// `make` makes the state before the first request.
+    pub(crate) fn new(make: &Bound<'_, PyAny>, pair: &str) -> PyResult<Self> {
+        let (py, state) = (make.py(), make.call0()?);
+        let flag = |name, default| {
+            state
+                .getattr_opt(name)?
+                .map_or(Ok(default), |flag| flag.is_truthy())
+        };
+        let edition = py
+            .import("outlive._edition")?
+            .call_method1("of", (&state, make))?;
+        let snapshots = py
+            .import("outlive._snapshots")?
+            .call_method1("Snapshots", (make, &state))?;
+        Ok(Self {
+            pair: pair.to_owned(),
+            snapshots: snapshots.unbind(),
+            edition: edition.extract()?,
+            compares: flag("compare_replies", true)?,
+            is_alike: flag("replays_alike", false)?,
+            is_stable: flag("stable_snapshots", true)?,
+            undoes: flag("undo_exceptions", false)?,
+            has_trials: flag("try_snapshots", true)?,
+            omission: RefCell::default(),
+            refused: RefCell::default(),
+            state: state.unbind(),
+        })
+    }
+
+    /// Calls a method of the state. What it raises becomes the reply, since the other member meets
+    /// the same exception at the same place.
+    fn carry_out(&self, method: &str, request: &[u8], at: Moment) -> Vec<u8> {
+        #[allow(clippy::cast_precision_loss, reason = "exact for the next 200,000 years")]
+        let at = at.unix_ms as f64 / 1000.0;
+        Python::attach(|py| {
+            let reply = self
+                .state
+                .call_method1(py, method, (PyBytes::new(py, request), at));
+            let reply = reply.and_then(|reply| Ok(reply.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
+            match reply {
+                Ok(reply) => [&[REPLY], &reply[..]].concat(),
+                Err(error) => as_reply(py, &error),
+            }
+        })
+    }
+}
+
+impl outlive_pair::Service for Service {
+    fn is_read_only(&self, request: &[u8]) -> bool {
+        Python::attach(|py| {
+            let answer = self
+                .state
+                .call_method1(py, "is_read_only", (PyBytes::new(py, request),));
+            let answer = answer.and_then(|answer| answer.is_truthy(py));
+            // As a read, the request gets the exception for its reply, and uses up its number.
+            let refused = answer
+                .as_ref()
+                .err()
+                .map(|error| (request.to_vec(), as_reply(py, error)));
+            self.refused.replace(refused);
+            answer.unwrap_or(true)
+        })
+    }
+
+    fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
+        let reply = self.carry_out("apply", request, at);
+        if let (true, [EXCEPTION, text @ ..]) = (self.undoes, &reply[..]) {
+            fail(&String::from_utf8_lossy(text));
+        }
+        reply
+    }
+
+    /// The journal has requests that raised, if they were not undone at their time.
+    fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
+        Ok(self.carry_out("apply", request, at))
+    }
+
+    fn has_stable_snapshots(&self) -> bool {
+        self.is_stable
+    }
+
+    fn comparable_state(&self) -> Option<Vec<u8>> {
+        let state = Python::attach(|py| -> PyResult<_> {
+            let method = self.state.bind(py).getattr_opt("comparable_state")?;
+            method.map_or(Ok(None), |method| method.call0()?.extract())
+        });
+        state.unwrap_or_else(|error| fail(&format!("`comparable_state` fails: {error}")))
+    }
+
+    fn trials(&self) -> Option<&dyn Trials> {
+        self.has_trials.then_some(self)
+    }
+
+    fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
+        snapshot.get(1..).unwrap_or_default()
+    }
+
+    fn omission(&self) -> Option<String> {
+        self.omission.borrow().clone()
+    }
+
+    fn log(&self, problem: &str) {
+        // `outlive status` shows the problem too, if the interpreter cannot log it.
+        let _ = Python::try_attach(|py| -> PyResult<()> {
+            let logger = py.import("logging")?.call_method1("getLogger", ("outlive",))?;
+            logger
+                .call_method1("warning", ("pair %s: %s", &self.pair, problem))
+                .map(drop)
+        });
+    }
+
+    /// Of an exception only its class is compared: its text may hold an address, and differs
+    /// between versions of Python.
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        match reply {
+            [EXCEPTION, ..] => reply.split(|byte| *byte == b':').next(),
+            _ => self.compares.then_some(reply),
+        }
+    }
+
+    fn replays_alike(&self) -> bool {
+        self.is_alike
+    }
+
+    fn edition(&self) -> u32 {
+        self.edition
+    }
+
+    fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        match self.refused.take() {
+            Some((refused, reply)) if refused == request => reply,
+            _ => self.carry_out("query", request, at),
+        }
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let snapshot = Python::attach(|py| as_snapshot(&self.state.bind(py).call_method0("snapshot")?));
+        snapshot.unwrap_or_else(|error| fail(&error))
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.omission.take();
+        Python::attach(|py| {
+            let snapshots = self.snapshots.bind(py);
+            let state = snapshots
+                .call_method1("load", (snapshot.get(1..),))
+                .map_err(|error| {
+                    let why = snapshots.call_method1("describe", (error.into_value(py),));
+                    why.map_or_else(RestoreError::new, RestoreError::new)
+                })?;
+            self.state = state.unbind();
+            Ok(())
+        })
+    }
+}
+
+/// An exception in this process says nothing about a snapshot, so it counts as no result.
+impl Trials for Service {
+    fn try_snapshot(&self, snapshot: &[u8]) -> Result<bool, String> {
+        let tried = Python::attach(|py| -> PyResult<_> {
+            let snapshots = self.snapshots.bind(py);
+            let result = snapshots.call_method1("try_snapshot", (&self.state, snapshot.get(1..)))?;
+            self.omission
+                .replace(snapshots.call_method0("omission")?.extract()?);
+            Ok(result.extract().map_err(|_| result.to_string()))
+        });
+        tried.unwrap_or(Ok(false))
+    }
+
+    fn rewrite(&self, snapshot: &[u8]) -> Option<Vec<u8>> {
+        Python::attach(|py| {
+            as_snapshot(
+                &self
+                    .snapshots
+                    .bind(py)
+                    .call_method1("rewrite", (snapshot.get(1..),))?,
+            )
+        })
+        .ok()
+    }
+
+    fn omitted(&self) -> Vec<String> {
+        Python::attach(|py| self.snapshots.bind(py).getattr("omitted")?.extract()).unwrap_or_default()
+    }
+
+    fn saves_any(&self, names: &[String]) -> bool {
+        let saves = Python::attach(|py| {
+            self.snapshots
+                .bind(py)
+                .call_method1("saves_any", (&self.state, names))?
+                .is_truthy()
+        });
+        saves.unwrap_or(false)
+    }
+}
+
+fn as_snapshot(bytes: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
+    Ok([&[SNAPSHOT], bytes.cast::<PyBytes>()?.as_bytes()].concat())
+}
+
+/// The reply for an exception, unless that says something about this process and not the request.
+fn as_reply(py: Python<'_>, error: &PyErr) -> Vec<u8> {
+    if !error.is_instance_of::<PyException>(py) || error.is_instance_of::<PyMemoryError>(py) {
+        error.display(py);
+        fail(error);
+    }
+    [&[EXCEPTION], error.to_string().as_bytes()].concat()
+}
+
+/// Has the pair treat the exception like a panic of a service in Rust.
+fn fail(error: &impl ToString) -> ! {
+    resume_unwind(Box::new(error.to_string()))
+}
