@@ -207,9 +207,11 @@ impl Catalog {
 
 impl Stretch {
     /// Adds later times to a list.
-    fn add(all: &mut Vec<Self>, from_ms: u64, until_ms: u64) {
+    pub(crate) fn add(all: &mut Vec<Self>, from_ms: u64, until_ms: u64) {
         match all.last_mut() {
-            Some(last) if from_ms <= last.until_ms.saturating_add(1) => last.until_ms = until_ms,
+            Some(last) if from_ms <= last.until_ms.saturating_add(1) => {
+                last.until_ms = last.until_ms.max(until_ms)
+            }
             _ => all.push(Self { from_ms, until_ms }),
         }
     }

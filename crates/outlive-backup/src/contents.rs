@@ -1,8 +1,10 @@
 //! What a place holds: one region, or all regions of a site with its description.
 
-use crate::format::commit::{SITE, State};
+use bytes::Bytes;
+
+use crate::format::commit::{Heads, SITE, State};
 use crate::format::frame::{self, Kind};
-use crate::format::purpose::Purpose;
+use crate::format::purpose::{Copies, Purpose};
 use crate::format::{Entry, Head};
 use crate::store::{heads, index};
 use crate::{Catalog, Error, Result, Store, Stretch};
@@ -43,6 +45,15 @@ impl Contents {
 
     pub(crate) fn purpose(&self) -> Option<Purpose> {
         self.state.root.purpose.clone()
+    }
+
+    pub(crate) fn copies(&self) -> Option<Copies> {
+        self.state.copies
+    }
+
+    /// The heads of all names.
+    pub(crate) fn heads(&self) -> &Heads {
+        &self.state.heads
     }
 
     /// Every region that has a state, by name, also those that were removed since.
@@ -115,12 +126,40 @@ impl Contents {
     /// # Errors
     /// [`Error::Damaged`]; errors of the store.
     pub fn verify_descriptions(&self) -> Result<()> {
-        let Some(head) = self.state.heads.get(SITE) else {
+        self.each_description(|_, read| read.map(drop))
+    }
+
+    /// Gives every kept description to `visit` in order, with the times for which it holds.
+    pub(crate) fn each_description(
+        &self,
+        mut visit: impl FnMut(Stretch, Result<Bytes>) -> Result<()>,
+    ) -> Result<()> {
+        let Some(described) = self.described() else {
             return Ok(());
         };
-        let kept = index::leaves(&self.store, &head.earlier, &(head.kept_from_ms..=u64::MAX))?;
-        kept.into_iter()
-            .try_for_each(|entry| read_description(&self.store, entry).map(drop))
+        let kept = index::leaves(
+            &self.store,
+            &self.state.heads[SITE].earlier,
+            &(described.from_ms..=u64::MAX),
+        )?;
+        let reads = kept.iter().map(|&Entry { object, .. }| {
+            self.store.spawn(|view| async move {
+                frame::open(object, Kind::Description, &view.read(object, None).await?)
+            })
+        });
+        for (at, read) in self.store.ahead(reads).enumerate() {
+            let until_ms = kept
+                .get(at + 1)
+                .map_or(described.until_ms, |next| next.first.saturating_sub(1));
+            visit(
+                Stretch {
+                    from_ms: kept[at].first,
+                    until_ms,
+                },
+                read,
+            )?;
+        }
+        Ok(())
     }
 }
 

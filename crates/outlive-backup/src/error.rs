@@ -48,12 +48,15 @@ pub enum Error {
     Rejected(String),
     /// The object store refuses the credentials.
     #[error(
-        "the store denies access ({0}): check the credentials, which a backup uses to list, read, write and delete"
+        "the store denies access ({0}): check the credentials, which a backup uses to list, read and write, and with --keep-for to delete"
     )]
     Denied(String),
     /// Any other failure of the store, such as a full disk.
     #[error("the backup cannot be read or written: {0}")]
     Store(String),
+    /// The store has taken the commits, but keeps data that has expired.
+    #[error("new commits are stored, but --keep-for cannot delete old data")]
+    Undeleted(#[source] Box<Error>),
     /// An object is missing, or does not verify.
     #[error("the backup is damaged: {0}")]
     Damaged(String),

@@ -120,6 +120,11 @@ impl From<Error> for Failure {
                 };
                 return Self::from_error(Exit::NoSuchSet, &error).and(&advice);
             }
+            Error::Undeleted(ref cause) => match **cause {
+                Error::Denied(_) => Exit::NoAccess,
+                Error::Store(_) => Exit::Failure,
+                _ => Exit::Unreachable,
+            },
             Error::Refused(_) => Exit::Usage,
             Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
             Error::Shortens { .. } => Exit::NotConfirmed,

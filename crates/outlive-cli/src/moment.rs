@@ -302,6 +302,13 @@ mod tests {
     }
 
     #[test]
+    fn a_printed_time_is_read_back_to_the_millisecond() {
+        for unix_ms in (EVENING..EVENING + 60_000).step_by(13) {
+            assert_eq!(parse_moment(&time(unix_ms)), Ok(unix_ms));
+        }
+    }
+
+    #[test]
     fn moments_count_back_from_now() {
         let now = calendar("2026-12-20T18:00", None).unwrap().0;
         let hours = |text| (EVENING - Moment::parse_at(text, now).unwrap().unix_ms) / HOUR;

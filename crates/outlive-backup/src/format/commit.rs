@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::frame::{self, Kind};
 use super::pack::Loose;
-use super::purpose::Purpose;
+use super::purpose::{Copies, Purpose};
 use super::schedule::Schedule;
 use super::{Head, Id, optional};
 use crate::Result;
@@ -38,6 +38,18 @@ pub(crate) struct State {
     pub(crate) heads: Heads,
     pub(crate) loose: Loose,
     pub(crate) schedule: Schedule,
+    /// In the backup of one region: its copies when it was last seen.
+    pub(crate) copies: Option<Copies>,
+}
+
+/// What [`Id::FIRST_HEAD`] holds.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Hint {
+    /// A listing need not look for commits below this number.
+    pub(crate) first: u64,
+    /// So many commits below it may not be deleted yet.
+    #[serde(deserialize_with = "optional")]
+    pub(crate) backlog: u64,
 }
 
 /// What every commit says about its writer.
@@ -69,6 +81,8 @@ pub(crate) struct Commit {
     pieces: Vec<Piece>,
     #[serde(deserialize_with = "optional")]
     schedule: Schedule,
+    #[serde(deserialize_with = "optional")]
+    copies: Option<Copies>,
 }
 
 /// How many earlier commits a commit replaces.
@@ -107,6 +121,15 @@ struct Single {
     head: Head,
     #[serde(deserialize_with = "optional")]
     root: Root,
+    #[serde(deserialize_with = "optional")]
+    copies: Option<Copies>,
+}
+
+impl Hint {
+    /// The lowest number that a stored commit can have.
+    pub(crate) fn oldest(self) -> u64 {
+        self.first.saturating_sub(self.backlog)
+    }
 }
 
 impl State {
@@ -135,12 +158,13 @@ impl State {
             dropped: dropped.cloned().collect(),
             pieces: pieces.collect(),
             schedule: self.schedule,
+            copies: self.copies,
         }
     }
 
     /// Goes from the state of a commit's last base to that of the commit.
     pub(crate) fn apply(&mut self, number: u64, commit: Commit) -> Result<Base> {
-        (self.root, self.schedule) = (commit.root, commit.schedule);
+        (self.root, self.schedule, self.copies) = (commit.root, commit.schedule, commit.copies);
         self.heads.retain(|name, _| !commit.dropped.contains(name));
         for head in commit.heads {
             self.heads.insert(head.name.clone(), Arc::new(head));
@@ -179,7 +203,11 @@ impl Commit {
                 frame::decode(id, &frame::open(id, Kind::Commit, object)?)?,
             ));
         }
-        let Single { head, mut root } = frame::decode(id, &frame::open(id, Kind::Head, object)?)?;
+        let Single {
+            head,
+            mut root,
+            copies,
+        } = frame::decode(id, &frame::open(id, Kind::Head, object)?)?;
         (root.writer, root.is_closed) = (head.writer, head.is_closed);
         let heads = vec![head];
         Ok((
@@ -187,6 +215,7 @@ impl Commit {
             Self {
                 root,
                 heads,
+                copies,
                 ..Self::default()
             },
         ))
@@ -198,7 +227,7 @@ impl Commit {
         }
         let mut head = self.heads.pop().unwrap_or_default();
         (head.writer, head.is_closed) = (self.root.writer, self.root.is_closed);
-        frame::seal(id, Kind::Head, &frame::encode(&(head, self.root)))
+        frame::seal(id, Kind::Head, &frame::encode(&(head, self.root, self.copies)))
     }
 }
 

@@ -81,7 +81,8 @@ fn optional<'a, T: Deserialize<'a> + Default, D: Deserializer<'a>>(from: D) -> R
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checked {
     pub(crate) at_ms: u64,
-    /// The next check rereads the objects below this one.
+    /// In a folder, the next check rereads the objects below this one. In a bucket, all of those
+    /// were stored before this check.
     pub(crate) reread: Option<Id>,
     /// Some of the damaged objects that kept times need, each with what is wrong.
     pub(crate) damaged: Vec<(Id, String)>,

@@ -12,7 +12,7 @@ pub(crate) struct Presence {
     /// The region held nothing when it was last read.
     pub(crate) is_empty: bool,
     /// First and last times at which it held nothing, in order.
-    empty: Vec<(u64, u64)>,
+    pub(crate) empty: Vec<(u64, u64)>,
     /// When a site's backup found that no region has the name.
     pub(crate) removed_ms: Option<u64>,
     /// The regions that a restore or a resize has filled with the data of the one before.
@@ -32,11 +32,21 @@ impl Presence {
         self.heirs.truncate(MOST_REGIONS);
     }
 
+    /// Since when the region holds nothing, if it still does.
+    pub(crate) fn empty_since_ms(&self) -> Option<u64> {
+        self.empty
+            .last()
+            .filter(|_| self.is_empty)
+            .map(|(first, _)| *first)
+    }
+
+    /// A time after the last read counts as that read.
     pub(crate) fn was_empty(&self, at_ms: Option<u64>) -> bool {
         let has = |at_ms| {
             self.empty
                 .iter()
                 .any(|&(first, last)| (first..=last).contains(&at_ms))
+                || self.is_empty && at_ms > self.seen_ms
         };
         at_ms.map_or(self.is_empty, has)
     }

@@ -1,6 +1,6 @@
-//! What a region was declared to be for, with the codes of the catalog.
+//! What a region was declared to be for, with the codes of the catalog, and how it is mirrored.
 
-use outlive::{Content, Duty, PurposeView};
+use outlive::{Content, Duty, PurposeView, RegionView};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,6 +22,23 @@ impl From<&PurposeView> for Purpose {
             members: purpose.members,
             is_paused: purpose.is_paused,
             max_backup_age_s: purpose.max_backup_age.map_or(0, |age| age.as_secs()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Copies {
+    /// 0 for a single copy that nobody has asked for.
+    pub(crate) copies: u32,
+    pub(crate) min_copies: u32,
+}
+
+impl From<&RegionView> for Copies {
+    fn from(region: &RegionView) -> Self {
+        let is_chosen = region.copies > 1 || region.single_copy.as_ref().is_some_and(|it| it.is_intended);
+        Self {
+            copies: if is_chosen { region.copies } else { 0 },
+            min_copies: region.min_copies,
         }
     }
 }

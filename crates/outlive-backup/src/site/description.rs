@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::purpose::Purpose;
+use crate::format::purpose::{Copies, Purpose};
 use crate::{Contents, Error, Result};
 
 /// Nothing in it changes by itself, because each change is stored.
@@ -31,6 +31,7 @@ pub(super) struct Settings {
     pub(super) layout: Layout,
     /// 0 for a single copy that nobody has asked for.
     pub(super) copies: u32,
+    /// 0 if the backup does not record the copies.
     pub(super) min_copies: u32,
     pub(super) owners: Vec<String>,
     pub(super) readers: Vec<String>,
@@ -69,12 +70,15 @@ impl Description {
     /// The description at a time, or else the newest one. For a time that has none, the nearest.
     pub(super) fn at(contents: &Contents, at_ms: Option<u64>) -> Result<Self> {
         let Some(known) = contents.described() else {
-            // The backup of one region has only its purpose.
+            // The backup of one region has only its purpose and its copies.
+            let Copies { copies, min_copies } = contents.copies().unwrap_or_default();
             let only = contents.catalogs().zip(contents.purpose());
             let only = only.map(|(catalog, purpose)| {
                 (
                     catalog.name().to_owned(),
                     Settings {
+                        copies,
+                        min_copies,
                         purpose,
                         ..Settings::default()
                     },
@@ -90,8 +94,12 @@ impl Description {
 Error::Damaged(what) => Error::Damaged(format!("{what}; it has only settings and identities, so the regions that `outlive backup verify` lists can be restored by name")),
 error => error,
 })?;
+        Self::decode(&bytes)
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self> {
         // The parser's message may quote the key.
-        serde_json::from_slice(&bytes)
+        serde_json::from_slice(bytes)
             .map_err(|_| Error::Damaged("the site's description cannot be understood".to_owned()))
     }
 

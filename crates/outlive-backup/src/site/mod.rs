@@ -5,6 +5,7 @@ mod describe;
 mod description;
 mod restore;
 mod settings;
+mod times;
 
 pub use self::access::Access;
 pub use self::describe::Describer;

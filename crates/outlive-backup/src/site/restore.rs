@@ -15,6 +15,8 @@ use crate::{Contents, Error, Progress, Restore, Restored, Result, family, requir
 
 /// Hosts that a mirrored region needs, since a third one votes.
 const MIRROR_HOSTS: usize = 3;
+/// Ends the advice about missing copies, if a whole site is restored.
+const OR_REPEAT: &str = ", or repeat `restore --all`";
 
 /// A site onto which a backup is restored.
 pub struct Target<'a> {
@@ -78,8 +80,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Restores one region and its ranks as `name`. The caller owns them. The backup of a site also
-    /// gives them their copies and rights.
+    /// Restores one region and its ranks as `name`. They get the original's copies, and the caller
+    /// owns them. The backup of a site also gives them their rights.
     ///
     /// # Errors
     /// As for [`Restore::to_regions`].
@@ -94,8 +96,11 @@ impl<'a> Target<'a> {
             regions => regions?,
         };
         let is_site = self.contents.is_site();
-        let spec =
-            |original: &str, spec| self.mirrored(original, regions.get(original).filter(|_| is_site), spec);
+        let spec = |original: &str, spec| {
+            // The backup of one region records no copies for its ranks.
+            let region = regions.get(original).or(regions.get(restore.name()));
+            self.mirrored(&original.replacen(restore.name(), name, 1), region, spec, "")
+        };
         let finish = |original: &str, staged: &str| -> Result<()> {
             let Some(region) = regions.get(original) else {
                 return Ok(());
@@ -262,7 +267,14 @@ impl<'a> Target<'a> {
             }
             restore => restore?,
         };
-        let spec = |original: &str, spec| self.mirrored(original, regions.get(original), spec);
+        let spec = |original: &str, spec| {
+            self.mirrored(
+                original,
+                regions.get(original).or(regions.get(name)),
+                spec,
+                OR_REPEAT,
+            )
+        };
         let finish = |original: &str, staged: &str| match regions.get(original) {
             Some(region) => self.finish(region, staged, at_ms),
             // The description does not have this rank yet.
@@ -275,7 +287,10 @@ impl<'a> Target<'a> {
     fn create(&self, name: &str, region: &Settings, at_ms: Option<u64>) -> Result<Outcome> {
         let (spec, outcome) = match region.is_raw {
             true => (region.spec(), Outcome::Raw),
-            false => (self.mirrored(name, Some(region), region.spec()), Outcome::Empty),
+            false => (
+                self.mirrored(name, Some(region), region.spec(), OR_REPEAT),
+                Outcome::Empty,
+            ),
         };
         let mut staging = Staging::new(self.session, vec![name.to_owned()], None)?;
         self.finish(region, &staging.create_empty(0, &spec)?.name, at_ms)?;
@@ -291,28 +306,39 @@ impl<'a> Target<'a> {
     }
 
     /// `spec` with the copies that the user asks for, or else the original's, if they fit here.
-    fn mirrored(&self, name: &str, region: Option<&Settings>, spec: RegionSpec) -> RegionSpec {
+    fn mirrored(&self, name: &str, region: Option<&Settings>, spec: RegionSpec, or_else: &str) -> RegionSpec {
         let spec = (self.adjust)(spec);
-        match region.filter(|_| (spec.copies, spec.min_copies) == (0, 0)) {
-            Some(region) if region.copies <= self.most_copies => {
-                spec.copies(region.copies).min_copies(region.min_copies)
-            }
-            Some(Settings {
-                copies, min_copies, ..
-            }) => {
+        let Some(region) = region.filter(|it| it.min_copies > 0) else {
+            if spec.copies == 0 {
                 (self.warn)(&format!(
-                    "this site has too few hosts for the {copies} copies of {name}: when more have joined, repeat `restore --all`, or use `outlive region mirror` with --copies {copies} --min-copies {min_copies}"
+                    "the backup does not say how many copies the original had, so {name} gets this site's default: change that with `outlive region mirror {name} --copies N --min-copies N`"
                 ));
-                spec
             }
-            None => spec,
+            return spec;
+        };
+        let copies = region.copies;
+        // The stored numbers belong together, so each applies only beside a suitable option.
+        if ![0, copies].contains(&spec.copies) || spec.min_copies > copies {
+            return spec;
         }
+        let min_copies = if spec.min_copies == 0 {
+            region.min_copies
+        } else {
+            spec.min_copies
+        };
+        if spec.copies == 0 && copies > self.most_copies {
+            (self.warn)(&format!(
+                "this site has too few hosts for the {copies} copies of {name}: when more have joined, run `outlive region mirror {name} --copies {copies} --min-copies {min_copies}`{or_else}"
+            ));
+            return spec;
+        }
+        spec.copies(copies).min_copies(min_copies)
     }
 
     /// Mirrors a region that was restored before enough hosts had joined.
     fn add_mirrors(&self, found: &RegionView, region: &Settings) -> Result<()> {
         if found.single_copy.as_ref().is_some_and(|it| !it.is_intended) {
-            let wanted = self.mirrored(&found.name, Some(region), region.spec());
+            let wanted = self.mirrored(&found.name, Some(region), region.spec(), OR_REPEAT);
             let copies = if wanted.copies == 0 { 2 } else { wanted.copies };
             self.session.mirror_with(&found.name, copies, wanted.min_copies)?;
         }

@@ -8,11 +8,11 @@ use outlive_proto::v1::RegionPurpose;
 use super::description::{Layout, Settings};
 use crate::Result;
 use crate::format::layer;
+use crate::format::purpose::Copies;
 
 impl Settings {
     pub(super) fn of(region: &RegionView) -> Self {
-        let is_chosen = region.copies > 1 || region.single_copy.as_ref().is_some_and(|it| it.is_intended);
-
+        let Copies { copies, min_copies } = region.into();
         Self {
             id: region.id.0,
             is_raw: region.kind == RegionKind::Raw,
@@ -22,8 +22,8 @@ impl Settings {
                 max_snapshot: region.max_snapshot,
                 ..Layout::default()
             },
-            copies: if is_chosen { region.copies } else { 0 },
-            min_copies: region.min_copies,
+            copies,
+            min_copies,
             owners: region.may_own.clone(),
             readers: region.may_read.clone(),
             purpose: (&region.purpose).into(),

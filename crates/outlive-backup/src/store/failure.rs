@@ -31,9 +31,24 @@ pub(super) fn of_request(error: &object_store::Error) -> Error {
         {
             Error::Rejected(format!("{text}; set AWS_REGION to the bucket's region"))
         }
+        Generic { .. } if is_refused_key(&text) => Error::Denied(text),
         Generic { .. } => Error::Unreachable(text),
         _ => Error::Store(text),
     }
+}
+
+/// S3 answers a request to delete with 200, and a code for each object that stays. The client's
+/// type for that is private, so only its text has the code.
+fn is_refused_key(text: &str) -> bool {
+    let is_transient = [
+        "InternalError",
+        "ServiceUnavailable",
+        "SlowDown",
+        "OperationAborted",
+    ]
+    .iter()
+    .any(|code| text.ends_with(&format!("(code: {code})")));
+    text.starts_with("DeleteObjects request failed for key") && !is_transient
 }
 
 pub(super) fn of_folder(error: &object_store::Error) -> Error {
@@ -101,4 +116,53 @@ fn cause<'a, T: StdError + 'static>(mut error: &'a (dyn StdError + 'static)) -> 
         };
     }
     error.downcast_ref()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use object_store::aws::AmazonS3Builder;
+
+    use crate::format::Id;
+    use crate::{Error, Store};
+
+    /// The error of the real client, if S3 keeps an object for this reason.
+    fn refusal(code: &'static str) -> Error {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = AmazonS3Builder::new()
+            .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
+            .with_allow_http(true)
+            .with_bucket_name("bucket")
+            .with_access_key_id("key")
+            .with_secret_access_key("secret");
+        let id = Id::of_head(1);
+        std::thread::spawn(move || {
+            let body = format!(
+                "<DeleteResult><Error><Key>{id}</Key><Code>{code}</Code><Message>No</Message></Error></DeleteResult>"
+            );
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+            write!(
+                stream,
+                "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .unwrap();
+            // Closing with unread bytes would reset the connection.
+            drop(stream.read_to_end(&mut Vec::new()));
+        });
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let store = Store::over(Arc::new(client.build().unwrap()), Duration::ZERO, Arc::default()).unwrap();
+        store.wait(store.objects().delete(&[id])).unwrap_err()
+    }
+
+    #[test]
+    fn a_denied_deletion_is_told_from_one_that_is_worth_repeating() {
+        assert!(matches!(refusal("AccessDenied"), Error::Denied(_)));
+        assert!(matches!(refusal("OperationAborted"), Error::Unreachable(_)));
+    }
 }

@@ -4,7 +4,7 @@ use futures_util::{StreamExt, stream};
 
 use super::{IN_FLIGHT, Listed, Store};
 use crate::format::Id;
-use crate::format::commit::{Base, Commit, Format, State};
+use crate::format::commit::{Base, Commit, Format, Hint, State};
 use crate::format::frame::Kind;
 use crate::{Error, Result};
 
@@ -21,8 +21,7 @@ pub(crate) struct Newest {
     /// The commits that make up the state, oldest first.
     pub(super) chain: Vec<Base>,
     pub(super) spare: Vec<u64>,
-    /// What [`Id::FIRST_HEAD`] says.
-    pub(super) first: u64,
+    pub(super) hint: Hint,
 }
 
 /// One commit, without those that it builds on.
@@ -40,7 +39,7 @@ pub(crate) fn newest(store: &Store) -> Result<Option<Newest>> {
              commit,
              format,
          },
-         first| {
+         hint| {
             let (mut state, mut chain) = (
                 State {
                     format,
@@ -61,7 +60,7 @@ pub(crate) fn newest(store: &Store) -> Result<Option<Newest>> {
                 number,
                 chain,
                 spare,
-                first,
+                hint,
             })
         },
     )
@@ -105,13 +104,13 @@ pub(crate) fn vanished(store: &Store) -> Error {
 }
 
 /// Begins again if a writer has deleted a commit that `work` needs.
-fn with_newest<T>(store: &Store, work: impl Fn(Tip, u64) -> Result<T>) -> Result<Option<T>> {
+fn with_newest<T>(store: &Store, work: impl Fn(Tip, Hint) -> Result<T>) -> Result<Option<T>> {
     let mut located = locate(store)?;
     for _ in 0..ATTEMPTS {
-        let Some((first, number)) = located else {
+        let Some((hint, number)) = located else {
             return Ok(None);
         };
-        let what = match store.wait(read(store, number)).and_then(|tip| work(tip, first)) {
+        let what = match store.wait(read(store, number)).and_then(|tip| work(tip, hint)) {
             Err(Error::Damaged(what)) => what,
             done => return done.map(Some),
         };
@@ -129,7 +128,7 @@ fn with_newest<T>(store: &Store, work: impl Fn(Tip, u64) -> Result<T>) -> Result
 
 /// Where a listing may begin, and the highest number. In a bucket with versions, a listing from the
 /// start would step over a marker for each commit that was ever deleted.
-fn locate(store: &Store) -> Result<Option<(u64, u64)>> {
+fn locate(store: &Store) -> Result<Option<(Hint, u64)>> {
     let hint = match store
         .folder()
         .is_none()
@@ -138,9 +137,9 @@ fn locate(store: &Store) -> Result<Option<(u64, u64)>> {
         Some(Err(Error::Damaged(_))) => None,
         hint => hint.transpose()?,
     };
-    for first in hint.into_iter().chain([0]) {
-        if let Some(last) = list(store, first)?.pop() {
-            return Ok(Some((first, last.id.number)));
+    for hint in hint.into_iter().chain([Hint::default()]) {
+        if let Some(last) = list(store, hint.first)?.pop() {
+            return Ok(Some((hint, last.id.number)));
         }
     }
     Ok(None)

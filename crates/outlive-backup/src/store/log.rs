@@ -13,29 +13,26 @@ use bytes::Bytes;
 use object_store::PutMode;
 
 use super::heads::{self, ATTEMPTS, Newest};
-use super::{Listed, Store, Task, folder, keys};
+use super::pruner::Pruner;
+use super::{Listed, Store, folder, keys};
 use crate::format::Id;
 use crate::format::commit::{self, Format, Heads, Level, State};
-use crate::format::frame::{self, Kind};
+use crate::format::frame;
 use crate::format::pack::Loose;
-use crate::format::purpose::Purpose;
+use crate::format::purpose::{Copies, Purpose};
 use crate::{Error, Result};
 
-/// Commits that stay, in case the newest is damaged. Older ones go when there are as many.
+/// Commits that stay, in case the newest is damaged.
 const KEPT: usize = 4;
 /// How long routine commits go without a listing, and how long a commit stays for their sake.
 const CONFIRM_EVERY: Duration = Duration::from_secs(300);
 const RECENT_MS: u32 = 360_000;
-/// [`Id::FIRST_HEAD`] is written again when it is so many commits behind.
-const HINT_EVERY: u64 = 64;
 
 pub(crate) struct Log {
     store: Store,
     newest: Newest,
-    /// Where this writer's listings begin.
-    first: u64,
     confirmed: Instant,
-    pruning: Option<Task<()>>,
+    pruner: Pruner,
 }
 
 /// What a commit is for.
@@ -64,12 +61,13 @@ impl Log {
             (newest.state.root.writer, newest.state.root.is_closed) = (writer, false);
             let mut log = Self {
                 store: store.clone(),
-                first: newest
-                    .first
-                    .min(newest.chain.first().map_or(0, |base| base.number)),
+                pruner: Pruner::new(
+                    store,
+                    newest.hint,
+                    newest.chain.first().map_or(0, |base| base.number),
+                ),
                 newest,
                 confirmed: store.now(),
-                pruning: None,
             };
             let object = match log
                 .append(Level::Lean)
@@ -105,12 +103,14 @@ impl Log {
         &mut self,
         heads: Heads,
         loose: Loose,
-        purpose: Option<Purpose>,
+        settings: Option<(Purpose, Copies)>,
         occasion: Occasion,
     ) -> Result<()> {
         let state = &mut self.newest.state;
         (state.heads, state.loose) = (heads, loose);
-        state.root.purpose = purpose.or(state.root.purpose.take());
+        if let Some((purpose, copies)) = settings {
+            (state.root.purpose, state.copies) = (Some(purpose), Some(copies));
+        }
         state.root.is_closed = matches!(occasion, Occasion::End | Occasion::EndLean);
         self.append(match occasion {
             Occasion::Routine | Occasion::Expiry => Level::Single,
@@ -121,10 +121,13 @@ impl Log {
         if !is_routine || self.store.now() >= self.confirmed + CONFIRM_EVERY {
             self.confirm()?;
         }
-        if self.state().root.is_closed {
-            self.finish_pruning()?;
-        }
         Ok(())
+    }
+
+    /// Why old commits were not deleted since the last call.
+    pub(crate) fn take_pruning_failure(&mut self) -> Option<Error> {
+        self.pruner.poll();
+        self.pruner.take_failure()
     }
 
     fn keeps_recent(&self) -> bool {
@@ -187,9 +190,9 @@ impl Log {
 
     /// Fails unless the last commit is the newest one, and can be read.
     fn confirm(&mut self) -> Result<()> {
-        self.finish_pruning()?;
+        self.pruner.poll();
         let (number, began) = (self.number(), self.store.now());
-        let listed = heads::list(&self.store, self.first)?;
+        let listed = heads::list(&self.store, self.pruner.first())?;
         let has = |number| listed.binary_search_by_key(&number, |it| it.id.number).is_ok();
         if listed.last().is_none_or(|last| last.id.number != number) {
             return Err(Error::Superseded);
@@ -217,7 +220,7 @@ impl Log {
         Ok(())
     }
 
-    /// Begins to delete the commits that no process needs.
+    /// Has the commits deleted that no process needs.
     fn prune(&mut self, listed: &[Listed]) {
         let Newest { chain, spare, .. } = &self.newest;
         let mut kept: BTreeSet<_> = chain.iter().map(|base| base.number).collect();
@@ -233,34 +236,10 @@ impl Log {
                 .map(|it| it.id.number),
         );
         kept.extend(spare);
-        let old = Vec::from_iter(
-            listed
-                .iter()
-                .map(|it| it.id)
-                .filter(|id| !kept.contains(&id.number)),
-        );
-        if old.len() < KEPT {
-            return;
+        match self.state().root.is_closed {
+            true => self.pruner.finish(listed, &kept),
+            false => self.pruner.begin(listed, &kept),
         }
-        if self.store.folder().is_none() {
-            self.first = kept.first().copied().unwrap_or(0);
-        }
-        let hint = Some(self.first).filter(|first| first.abs_diff(self.newest.first) >= HINT_EVERY);
-        self.newest.first = hint.unwrap_or(self.newest.first);
-        self.pruning = Some(self.store.spawn(|view| async move {
-            view.objects.delete(&old).await?;
-            if let Some(first) = hint {
-                let object = frame::seal(Id::FIRST_HEAD, Kind::Number, &frame::encode(&first));
-                view.objects
-                    .write(Id::FIRST_HEAD, object.into(), PutMode::Overwrite)
-                    .await?;
-            }
-            Ok(())
-        }));
-    }
-
-    fn finish_pruning(&mut self) -> Result<()> {
-        self.pruning.take().map_or(Ok(()), |task| self.store.join(task))
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod keys;
 pub(crate) mod log;
 mod objects;
 pub(crate) mod outbox;
+mod pruner;
 mod requests;
 pub(crate) mod stripes;
 mod target;

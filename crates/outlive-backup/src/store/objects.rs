@@ -12,7 +12,7 @@ use super::keys::{self, Keys};
 use super::requests::Requests;
 use crate::format::cipher::Cipher;
 use crate::format::{Id, frame};
-use crate::{KeyError, Result};
+use crate::{Error, KeyError, Result};
 
 /// Objects for one request. A busy store cannot delete the 1,000 that S3 allows in time.
 const DELETE_BATCH: usize = 100;
@@ -50,7 +50,18 @@ impl Objects {
             Some(keys) => keys.encrypt(&self.requests, id, frames).await?,
             None => frames,
         };
-        self.requests.put(path(id), stored, mode).await
+        match self.requests.put(path(id), stored, mode).await {
+            // Some stores count overwriting as deleting. Data is written twice only after a lost
+            // answer, or if a killed writer has stored a pack that its commits still carry.
+            Err(Error::Denied(_)) if id.epoch > 0 && self.is_intact(id).await => Ok(true),
+            written => written,
+        }
+    }
+
+    async fn is_intact(&self, id: Id) -> bool {
+        self.read(id, None)
+            .await
+            .is_ok_and(|object| frame::check(id, &object).is_ok())
     }
 
     /// The objects below `heads` or `data`, in order: all, or those after one.

@@ -26,6 +26,7 @@ pub(crate) struct View {
     /// The one that was used last comes last.
     cached: Mutex<VecDeque<(Id, Arc<OnceCell<Bytes>>)>>,
     requests: AtomicU64,
+    fetched_bytes: AtomicU64,
 }
 
 impl View {
@@ -36,6 +37,7 @@ impl View {
             is_abandoned,
             cached: Mutex::default(),
             requests: 0.into(),
+            fetched_bytes: 0.into(),
         })
     }
 
@@ -64,9 +66,17 @@ impl View {
         self.requests.load(Ordering::Relaxed)
     }
 
+    /// The bytes that those reads have returned.
+    pub(crate) fn fetched_bytes(&self) -> u64 {
+        self.fetched_bytes.load(Ordering::Relaxed)
+    }
+
     async fn fetch(&self, id: Id, first_bytes: Option<usize>) -> Result<Bytes> {
         self.requests.fetch_add(1, Ordering::Relaxed);
-        self.objects.read(id, first_bytes).await
+        let object = self.objects.read(id, first_bytes).await?;
+        self.fetched_bytes
+            .fetch_add(object.len() as u64, Ordering::Relaxed);
+        Ok(object)
     }
 
     fn cell_of(&self, pack: Id) -> Arc<OnceCell<Bytes>> {

@@ -101,8 +101,8 @@ fn dollars_a_month(interval_s: u64, is_busy: bool) -> f64 {
             }
             if now >= sweep_at {
                 let swept = expiry::sweep(ledger, &ledger.store, Occasion::Expiry, false).unwrap();
-                swept.verdict().unwrap();
                 sweep_at = now + expiry::pause_after(ledger, Duration::ZERO, swept.reads);
+                swept.verdict().unwrap();
             }
         }
         bucket.take_requests()

@@ -32,7 +32,8 @@ pub(super) fn keep_sweeping(ledger: &Ledger<'_>, store: &Store) {
         if matches!(swept, Err(Error::Interrupted)) {
             return;
         }
-        ledger.report.facts().unswept = swept.as_ref().err().map(|error| with_causes(error));
+        let failure = swept.as_ref().map_or_else(Some, |swept| swept.undeleted.as_ref());
+        ledger.report.facts().unswept = failure.map(|error| with_causes(error));
         is_first &= swept.is_err();
         store.pause(pause_after(
             ledger,
@@ -63,11 +64,20 @@ pub(super) fn sweep(ledger: &Ledger<'_>, store: &Store, occasion: Occasion, is_f
         Some(keep_for) => expire(ledger, store, millis(keep_for))?,
         None => false,
     };
-    let swept = Swept {
+    let mut swept = Swept {
         has_expired,
         ..ledger.commit(occasion)?.run(store, is_first)?
     };
     ledger.heed(&swept);
+    match swept.undeleted.take() {
+        Some(Error::Interrupted) => return Err(Error::Interrupted),
+        Some(error) if ledger.plan.keep_for.is_some() => {
+            swept.undeleted = Some(Error::Undeleted(error.into()))
+        }
+        // Without a retention, the user has not asked for any deletion.
+        Some(error) => ledger.report.undeleted(ledger.plan, &error),
+        None => {}
+    }
     Ok(swept)
 }
 

@@ -12,7 +12,7 @@ use super::admission::Origin;
 use super::clock::Clock;
 use super::report::Report;
 use super::sweep::{Drafts, Sweep, Swept};
-use super::{Plan, Summary, millis};
+use super::{Event, Plan, Summary, common_time, millis};
 use crate::format::commit::{Heads, SITE};
 use crate::format::{Head, Id};
 use crate::store::heads;
@@ -61,6 +61,8 @@ struct Book {
     news_since: Option<Instant>,
     /// Whether a region has been read since.
     is_alive: bool,
+    /// The time up to which a single run tries to read all regions.
+    aim_ms: u64,
 }
 
 /// What was last published under one name.
@@ -90,7 +92,7 @@ impl<'a> Ledger<'a> {
     pub(super) fn claim(plan: &'a Plan<'a>, report: &'a Report) -> Result<Self> {
         let origin = Origin::of(plan)?;
         Clock::checked(plan)?;
-        report.learn_purpose(plan);
+        report.learn_settings(plan);
         let is_first = !report.facts().has_claimed;
         let log = Log::claim(plan.store, |state| {
             plan.admit(state, &origin, is_first)?;
@@ -130,6 +132,7 @@ impl<'a> Ledger<'a> {
             called: None,
             news_since: None,
             is_alive: false,
+            aim_ms: 0,
         };
         Ok(Self {
             plan,
@@ -171,9 +174,21 @@ impl<'a> Ledger<'a> {
         lock(&self.book).account(name).head.clone()
     }
 
-    /// What is committed.
+    /// What is committed. The user is told of each region that lacks the summary's time.
     pub(super) fn summary(&self) -> Option<Summary> {
-        Summary::of(&lock(&self.log).0.state().heads)
+        let state = lock(&self.log).0.state().clone();
+        let mut summary = Summary::of(&state.heads)?;
+        summary.until_ms = summary.until_ms.max(lock(&self.book).aim_ms);
+        let store = self.store.with_loose(state.loose);
+        for (name, nearest_ms) in common_time::lacking(&store, &state.heads, summary.until_ms) {
+            (self.plan.tell)(name, Event::Lacks(summary.until_ms, nearest_ms));
+        }
+        Some(summary)
+    }
+
+    /// Keeps the summary from naming an earlier time, which may restore the run before.
+    pub(super) fn aim_at(&self, at_ms: u64) {
+        lock(&self.book).aim_ms = at_ms;
     }
 
     /// How many names share this process's memory and time.
@@ -209,6 +224,7 @@ impl<'a> Ledger<'a> {
     pub(super) fn enlist(&self, names: &BTreeMap<&str, u64>) {
         let mut book = lock(&self.book);
         book.present = names.len();
+        let described_ms = book.account(SITE).head.presence.seen_ms;
         for (name, created_ms) in names {
             let Account { head, stage, .. } = book.account(name);
             if *stage == Stage::Absent {
@@ -221,7 +237,7 @@ impl<'a> Ledger<'a> {
         }
         for (name, Account { head, has_news, .. }) in &mut book.accounts {
             if name != SITE && !names.contains_key(name.as_str()) && head.presence.removed_ms.is_none() {
-                (Arc::make_mut(head).presence.removed_ms, *has_news) = (Some(now_ms()), true);
+                (Arc::make_mut(head).presence.removed_ms, *has_news) = (Some(described_ms), true);
             }
         }
     }
@@ -314,8 +330,8 @@ impl<'a> Ledger<'a> {
         let ((unpublished, below), loose) = (self.outbox.unpublished(), self.store.view().loose());
         drop(book);
 
-        let purpose = self.report.facts().purpose.clone();
-        if let Err(error) = log.commit(heads, loose, purpose, occasion) {
+        let settings = self.report.facts().settings.clone();
+        if let Err(error) = log.commit(heads, loose, settings, occasion) {
             let is_emptied =
                 matches!(error, Error::Damaged(_)) && heads::are_gone(&self.store).unwrap_or(false);
             let interrupted = self.fail(error);
@@ -323,6 +339,9 @@ impl<'a> Ledger<'a> {
                 self.remove_from(*stored_below)?;
             }
             return Err(interrupted);
+        }
+        if let Some(error) = log.take_pruning_failure() {
+            self.report.undeleted(self.plan, &error);
         }
         *stored_below = below;
         self.report.committed(&log.state().heads);

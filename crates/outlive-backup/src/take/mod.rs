@@ -5,13 +5,15 @@
 //! | `admission`, `following` | who may write to a store, and when |
 //! | `run`, `ledger` | one commit for all regions |
 //! | `survey`, `roster` | a site's description, and which regions it has |
+//! | `common_time` | a time that restores all of them |
 //! | `lane`, `writer`, `tail`, `capture`, `imaging`, `reach` | the head of one region |
-//! | `expiry`, `sweep`, `reread` | what is removed, and what is checked |
+//! | `expiry`, `sweep`, `reread`, `sample` | what is removed, and what is checked |
 //! | `report`, `clock` | what the manager is told and asked |
 
 mod admission;
 mod capture;
 mod clock;
+mod common_time;
 #[cfg(test)]
 mod cost_tests;
 mod expiry;
@@ -25,6 +27,7 @@ mod reread;
 mod retention;
 mod roster;
 mod run;
+mod sample;
 mod survey;
 mod sweep;
 mod tail;
@@ -128,6 +131,10 @@ pub enum Event {
     Failing(String),
     /// It works again.
     Recovered,
+    /// The region lacks the first time, which is that of the site's summary. It has the second.
+    Lacks(u64, u64),
+    /// Objects that no time needs stay in the store, for this reason. The backup goes on.
+    Undeleted(String),
 }
 
 /// What a backup has.

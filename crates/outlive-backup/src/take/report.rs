@@ -12,7 +12,7 @@ use outlive_proto::with_causes;
 
 use super::{Event, Plan, now_ms, spawn};
 use crate::format::commit::{Heads, SITE};
-use crate::format::purpose::Purpose;
+use crate::format::purpose::{Copies, Purpose};
 use crate::format::{Head, layer};
 use crate::{Error, Result, lock};
 
@@ -108,8 +108,10 @@ pub(super) struct Facts {
     /// Whether this process has claimed the store, and knows no successor.
     is_writer: bool,
     pub(super) has_claimed: bool,
-    /// In the backup of one region: its purpose, for the next commit.
-    pub(super) purpose: Option<Purpose>,
+    /// In the backup of one region: its purpose and its copies, for the next commit.
+    pub(super) settings: Option<(Purpose, Copies)>,
+    /// Whether the user knows that the store keeps what it should delete.
+    has_told_undeleted: bool,
     /// When the user was last told of a failure that has not ended.
     told: Option<Instant>,
     /// Reports in a row that the manager has not taken.
@@ -146,13 +148,13 @@ impl Report {
     }
 
     /// Asks only a manager that has taken the last report, so as not to wait for an absent one.
-    pub(super) fn learn_purpose(&self, plan: &Plan<'_>) {
+    pub(super) fn learn_settings(&self, plan: &Plan<'_>) {
         let is_heard = self.facts().unheard == 0;
         if is_heard
             && !self.is_site
             && let Ok(region) = plan.session.describe(plan.name())
         {
-            self.facts().purpose = Some((&region.purpose).into());
+            self.facts().settings = Some(((&region.purpose).into(), (&region).into()));
         }
     }
 
@@ -173,6 +175,19 @@ impl Report {
             failure += "; if it was recreated, this identity needs `outlive region grant` again";
         }
         self.facts().failures.insert(name.to_owned(), failure);
+    }
+
+    /// Tells the user once that objects stay which no time needs. The backup itself is well.
+    pub(super) fn undeleted(&self, plan: &Plan<'_>, error: &Error) {
+        let why = match error {
+            Error::Interrupted => return,
+            // The credentials may lack that right on purpose, so they need no advice.
+            Error::Denied(why) => why.clone(),
+            error => with_causes(error),
+        };
+        if !std::mem::replace(&mut self.facts().has_told_undeleted, true) {
+            (plan.tell)(plan.name(), Event::Undeleted(why));
+        }
     }
 
     pub(super) fn recover(&self, name: &str) {
@@ -204,7 +219,7 @@ impl Report {
                     report.send(plan, follows);
                     if follows {
                         report.tell(plan);
-                        report.learn_purpose(plan);
+                        report.learn_settings(plan);
                     }
                 }
             };

@@ -2,17 +2,19 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::ledger::Ledger;
 use super::report::Report;
-use super::{Event, Plan, Scope, Summary, expiry, join, lane, spawn, survey};
+use super::{Event, Plan, Scope, Summary, common_time, expiry, join, lane, spawn, survey};
 use crate::store::folder;
 use crate::store::log::Occasion;
 use crate::{Error, Result};
 
 /// How often the committer checks what is due, unless news wake it.
 const TEND_EVERY: Duration = Duration::from_millis(50);
+/// How long a follower's first summary waits for a time that all regions have.
+const COMMON_TIME_WITHIN: Duration = Duration::from_secs(5);
 
 /// Brings the backup up to date, and removes what has expired.
 pub(super) fn once(ledger: &Ledger<'_>) -> Result<Summary> {
@@ -101,9 +103,16 @@ fn copy(ledger: &Ledger<'_>) -> Result<()> {
 }
 
 fn keep_committing(ledger: &Ledger<'_>, has_ended: impl Fn() -> bool) -> Result<()> {
-    let mut must_tell = ledger.report.follows;
+    let (mut must_tell, mut aim) = (ledger.report.follows, None);
     while !has_ended() && !ledger.store.is_abandoned() {
-        if must_tell && ledger.has_caught_up() {
+        if must_tell && aim.is_none() && ledger.has_caught_up() {
+            aim = Some((common_time::earliest_ms(&ledger.heads()), Instant::now()));
+        }
+        let is_reached = |(at_ms, since): (u64, Instant)| {
+            since.elapsed() >= COMMON_TIME_WITHIN
+                || common_time::behind(&ledger.heads(), at_ms).next().is_none()
+        };
+        if must_tell && aim.is_some_and(is_reached) {
             must_tell = false;
             ledger.commit(Occasion::Routine)?;
             if let Some(summary) = ledger.summary() {

@@ -13,7 +13,7 @@ use super::clock::Clock;
 use super::ledger::{Ledger, Stage};
 use super::roster::{self, Roster};
 use super::sweep::Drafts;
-use super::{Describe, Event, join, lane, spawn};
+use super::{Describe, Event, common_time, join, lane, spawn};
 use crate::contents::description_at;
 use crate::format::commit::SITE;
 use crate::format::frame::Kind;
@@ -25,6 +25,8 @@ use crate::{Error, Result, lock, now_ms};
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 /// Regions that a single run copies at one time.
 const AT_ONCE: usize = 16;
+/// How often a single run reads regions again, to reach a time that all of them have.
+const CATCH_UPS: usize = 2;
 
 struct Survey<'a> {
     ledger: &'a Ledger<'a>,
@@ -79,14 +81,59 @@ impl<'a> Survey<'a> {
 
     fn once(mut self) -> Result<Vec<(String, Result<()>)>> {
         let (ledger, regions) = (self.ledger, self.look()?);
-        let (mut begun, mut ended) = (BTreeSet::new(), Vec::new());
+        let began_ms = self.head.presence.seen_ms;
+        let ended = self.read(&regions, |_| true)?;
+        let failed: BTreeSet<_> = ended
+            .iter()
+            .filter(|(_, it)| it.is_err())
+            .map(|(name, _)| &**name)
+            .collect();
+        for _ in 0..CATCH_UPS {
+            let heads = ledger.heads();
+            let aim_ms = common_time::earliest_ms(&heads).max(began_ms);
+            ledger.aim_at(aim_ms);
+            let behind: BTreeSet<_> = common_time::behind(&heads, aim_ms)
+                .filter(|name| !failed.contains(name))
+                .collect();
+            if behind.is_empty() || ledger.store.must_stop() {
+                break;
+            }
+            // The run has stored its regions, so a failure of the site no longer fails it. The
+            // summary names the regions that stay behind.
+            let regions = match self.look() {
+                Err(error) if error.spares_writer() => break,
+                regions => regions?,
+            };
+            let is_new = |name: &str| {
+                heads
+                    .get(name)
+                    .is_none_or(|head| head.presence.removed_ms.is_some())
+            };
+            for (name, read) in self.read(&regions, |name| behind.contains(name) || is_new(name))? {
+                if let Err(error) = read {
+                    tracing::warn!(region = name, %error, "the region's latest commits are left to the next run");
+                }
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Brings the wanted names among these regions up to date.
+    fn read(
+        &self,
+        regions: &[RegionView],
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(String, Result<()>)>> {
+        let (ledger, mut begun, mut ended) = (self.ledger, BTreeSet::new(), Vec::new());
         loop {
-            let roster = Roster::new(&regions, &ledger.heads(), |name| begun.contains(name));
+            let roster = Roster::new(regions, &ledger.heads(), |name| {
+                !is_wanted(name) || begun.contains(name)
+            });
             ledger.enlist(&roster.names);
             let waiting: Vec<_> = roster
                 .names
                 .into_keys()
-                .filter(|name| begun.insert(*name))
+                .filter(|name| is_wanted(name) && begun.insert(*name))
                 .collect();
             if waiting.is_empty() {
                 return Ok(ended);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::{now_ms, reread};
+use super::{now_ms, reread, sample};
 use crate::format::commit::{SITE, State};
 use crate::format::frame::{self, Kind};
 use crate::format::pack::Loose;
@@ -15,13 +15,15 @@ use crate::format::{Checked, Entry, Head, Id, Image, Span};
 use crate::store::{Listed, folder, heads, index, keys, stripes};
 use crate::{Error, Result, Store};
 
-/// The least that a writer's first sweep rereads in a folder, and in an object store.
-const FIRST_BYTES: (u64, u64) = (64 << 20, 4 << 20);
 /// Damaged objects that a head names.
 const MOST_NAMED: usize = 16;
 /// Objects on one page of a listing. A page costs as much as so many reads, and so does a write.
 const PAGE_OBJECTS: u64 = 1000;
 const READS_FOR_LISTING: u64 = 13;
+/// The download of so many bytes costs as much as a read.
+const BYTES_FOR_READ: u64 = 4400;
+/// About what S3 sends for each object in a listing.
+const LISTED_BYTES: u64 = 300;
 /// A sweep's commit, its confirmation, and the first page.
 const LEAST_REQUESTS: u64 = 3;
 
@@ -48,6 +50,8 @@ pub(super) struct Swept {
     /// What it cost to find the needed objects, in reads.
     pub(super) reads: u64,
     pub(super) has_expired: bool,
+    /// Why objects have stayed that are not needed.
+    pub(super) undeleted: Option<Error>,
 }
 
 /// What a sweep has found under one name.
@@ -78,10 +82,11 @@ struct Marks<'a> {
 }
 
 impl Swept {
-    pub(super) fn verdict(&self) -> Result<()> {
+    pub(super) fn verdict(self) -> Result<()> {
         self.findings
             .values()
-            .try_for_each(|found| found.checked.verdict())
+            .try_for_each(|found| found.checked.verdict())?;
+        self.undeleted.map_or(Ok(()), Err)
     }
 }
 
@@ -104,7 +109,7 @@ impl Sweep {
         let (store, at_ms) = (&store.with_loose(loose.clone()), now_ms());
         keys::keep(store)?;
         let mut listed = store.wait(store.objects().list("data", None))?;
-        let pages = listed.len() as u64 / PAGE_OBJECTS;
+        let objects = listed.len() as u64;
         listed.retain(|it| !loose.contains_key(&it.id));
         let mut marks = Marks {
             store,
@@ -119,12 +124,15 @@ impl Sweep {
             marks.all_of(head, drafts)?;
             marks.head += 1;
         }
-        let reads = store.view().requests() + (pages + LEAST_REQUESTS) * READS_FOR_LISTING;
+        let reads = store.view().requests()
+            + (objects / PAGE_OBJECTS + LEAST_REQUESTS) * READS_FOR_LISTING
+            + (store.view().fetched_bytes() + objects * LISTED_BYTES) / BYTES_FOR_READ;
         let mut unneeded = marks.take_unneeded();
         unneeded.retain(|id| *id < self.below && !self.unpublished.contains(id));
-        let reread = self.reread(&mut marks, is_first)?;
+        let reread = self.reread(&mut marks, at_ms, is_first)?;
+        let mut undeleted = None;
         if marks.damaged.is_empty() {
-            self.remove(store, &unneeded)?;
+            undeleted = self.remove(store, &unneeded).err();
         } else if heads::tip(store)?.is_some_and(|tip| tip.commit.root.writer != root.writer) {
             // A successor may have removed what these heads still have.
             marks.damaged.clear();
@@ -145,46 +153,40 @@ impl Sweep {
             findings: findings.collect(),
             reads,
             has_expired: false,
+            undeleted,
         })
     }
 
-    /// Reads the objects that are suspect or due, one at a time. Returns whose turn was the last.
-    fn reread(&self, marks: &mut Marks<'_>, is_first: bool) -> Result<Option<Id>> {
+    /// Reads the objects that are suspect or due, one at a time. Returns [`Checked::reread`].
+    fn reread(&self, marks: &mut Marks<'_>, at_ms: u64, is_first: bool) -> Result<Option<Id>> {
         let (store, checks) = (marks.store, self.state.heads.values().map(|head| &head.checked));
         let Some(last) = checks.clone().max_by_key(|checked| checked.at_ms) else {
             return Ok(None);
         };
-        let elapsed_ms = now_ms().saturating_sub(last.at_ms);
-        let least = match store.folder() {
-            _ if !is_first => 0,
-            Some(_) => FIRST_BYTES.0,
-            None => FIRST_BYTES.1,
-        };
         // Nothing is overdue in a new backup. Nor could a closed head record the work.
         let is_due = last.at_ms > 0 && !self.state.root.is_closed;
-        let bytes = least.max(reread::due_bytes(
-            &marks.listed,
-            if is_due { elapsed_ms } else { 0 },
-        ));
-        let in_turn = reread::in_turn(&marks.listed, last.reread, bytes);
-        let mut all = BTreeSet::from_iter(reread::touched(
-            &marks.listed,
-            elapsed_ms + heads::MOST_SKEW_MS,
-            bytes,
-        ));
-        all.extend(
-            checks
-                .flat_map(|it| &it.damaged)
-                .map(|(id, _)| id)
-                .chain(&in_turn),
-        );
+        let (mut all, next) = if store.folder().is_some() {
+            reread::choose(&marks.listed, last, at_ms, is_due, is_first)
+        } else {
+            let mut chosen = BTreeSet::new();
+            if is_due {
+                chosen.extend(sample::in_turn(&marks.listed, last.at_ms, at_ms));
+                chosen.extend(sample::overwritten(&marks.listed, last, at_ms));
+            }
+            if is_first {
+                chosen.extend(sample::newest_small(&marks.listed));
+            }
+            let unstored = self.unpublished.iter().chain(self.state.loose.keys());
+            (chosen, unstored.chain([&self.below]).min().copied())
+        };
+        all.extend(checks.flat_map(|it| &it.damaged).map(|(id, _)| id));
         for id in all {
             if let Some((head, need)) = marks.position(id).and_then(|at| marks.needs[at]) {
                 (marks.head, marks.at) = (head, (need, id));
                 marks.noting(|_| frame::check(id, &store.wait(store.objects().read(id, None))?))?;
             }
         }
-        Ok(in_turn.last().copied())
+        Ok(next)
     }
 
     fn remove(&self, store: &Store, unneeded: &[Id]) -> Result<()> {

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt,
+    PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 
 #[derive(Clone, Default)]
@@ -23,8 +23,21 @@ pub(crate) struct Hooked {
     pub(crate) conflict: Arc<Mutex<Option<Path>>>,
     /// Listings say that every object is very old.
     pub(crate) is_aged: bool,
+    pub(crate) deleting: Deleting,
     pub(crate) deleted: Arc<Mutex<Vec<Path>>>,
     pub(crate) requests: Arc<Mutex<Requests>>,
+}
+
+/// What becomes of a request to delete.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[allow(dead_code, reason = "the tests of costs include this file, too")]
+pub(crate) enum Deleting {
+    #[default]
+    Works,
+    Denied,
+    /// Overwriting is denied, too.
+    WriteOnce,
+    Hangs,
 }
 
 /// The requests that S3 charges for.
@@ -33,6 +46,10 @@ pub(crate) struct Requests {
     pub(crate) puts: u64,
     pub(crate) gets: u64,
     pub(crate) lists: u64,
+    pub(crate) put_bytes: usize,
+    pub(crate) got_bytes: u64,
+    /// The most objects in one listing.
+    pub(crate) most_listed: usize,
     /// The most deleted objects that one listing would step over in a bucket with versions.
     pub(crate) most_markers: usize,
 }
@@ -61,6 +78,13 @@ impl ObjectStore for Hooked {
     async fn put_opts(&self, path: &Path, bytes: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.ask()?;
         self.requests.lock().unwrap().puts += 1;
+        self.requests.lock().unwrap().put_bytes += bytes.content_length();
+        if self.deleting == Deleting::WriteOnce
+            && options.mode == PutMode::Overwrite
+            && self.objects.head(path).await.is_ok()
+        {
+            return Err(denied(path));
+        }
         if self.conflict.lock().unwrap().take_if(|it| it == path).is_some() {
             let (path, source) = (path.to_string(), "conflict".into());
             return Err(object_store::Error::AlreadyExists { path, source });
@@ -77,10 +101,17 @@ impl ObjectStore for Hooked {
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.ask()?;
         self.requests.lock().unwrap().gets += 1;
-        self.objects.get_opts(path, options).await
+        let found = self.objects.get_opts(path, options).await?;
+        self.requests.lock().unwrap().got_bytes += found.range.end - found.range.start;
+        Ok(found)
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        match self.deleting {
+            Deleting::Works => {}
+            Deleting::Denied | Deleting::WriteOnce => return paths.map(|path| Err(denied(&path?))).boxed(),
+            Deleting::Hangs => return stream::pending().boxed(),
+        }
         let (this, deleted) = (self.clone(), self.deleted.clone());
         let paths = paths.map(move |path| this.ask().and(path));
         let noted = paths.inspect_ok(move |path| deleted.lock().unwrap().push(path.clone()));
@@ -103,6 +134,13 @@ impl ObjectStore for Hooked {
         let markers = self.deleted.lock().unwrap().iter().filter(is_passed).count();
         let (mut requests, is_aged) = (self.requests.lock().unwrap(), self.is_aged);
         (requests.lists, requests.most_markers) = (requests.lists + 1, requests.most_markers.max(markers));
+        let listed = self
+            .objects
+            .list_with_offset(prefix, after)
+            .count()
+            .now_or_never()
+            .unwrap();
+        requests.most_listed = requests.most_listed.max(listed);
         let dated = move |object: ObjectMeta| ObjectMeta {
             last_modified: if is_aged {
                 UNIX_EPOCH.into()
@@ -124,6 +162,13 @@ impl ObjectStore for Hooked {
 
     async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
         unreachable!("objects keep their names")
+    }
+}
+
+fn denied(path: &Path) -> object_store::Error {
+    object_store::Error::PermissionDenied {
+        path: path.to_string(),
+        source: "it may not delete".into(),
     }
 }
 

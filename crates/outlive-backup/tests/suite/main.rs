@@ -1,6 +1,7 @@
 //! Backups of regions on a real server, to a store in memory whose requests can fail or wait.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod append_only;
 mod checkpoints;
 mod damage;
 mod directories;
@@ -13,3 +14,4 @@ mod ranks;
 mod retention;
 mod sites;
 mod support;
+mod traffic;

@@ -1,7 +1,8 @@
 //! One place holds all regions of a site, and belongs to that site.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -59,12 +60,16 @@ impl Site {
     fn await_backup(&self, name: &str, primary: &Primary) -> u64 {
         let at_ms = moment();
         append(primary, "more");
+        self.await_time(name, at_ms);
+        at_ms
+    }
+
+    fn await_time(&self, name: &str, at_ms: u64) {
         let (began, catalog) = (Instant::now(), || Contents::read(&self.store)?.region(name));
         while !catalog().is_ok_and(|it| it.until_ms() >= at_ms) {
             assert!(began.elapsed() < PATIENCE, "{name} is not backed up");
             thread::sleep(Duration::from_millis(20));
         }
-        at_ms
     }
 
     /// Follows the site while `work` runs, which sees the follower's requests.
@@ -296,4 +301,91 @@ fn listings_step_over_few_deleted_commits_however_old_the_backup_is() {
             "{deleted} {requests:?}"
         );
     }
+}
+
+#[test]
+fn the_time_of_a_run_restores_a_region_that_was_read_early_and_one_that_was_read_late() {
+    let (_server, site) = site();
+    let (early, _empty) = (site.add("early"), site.add("empty"));
+    site.session
+        .create("late", &outlive::RegionSpec::checkpoint(24 << 20))
+        .unwrap();
+    let late = site.own("late");
+    let printed = ["monday", "tuesday"].map(|day| {
+        save(&late, vec![0; 5 << 20]);
+        let (began_ms, once) = (save(&early, day), Once::new());
+        // The late region overwrites the snapshot that is being copied, after the other is stored.
+        let overwrite = |name: &str, event| {
+            assert!(!matches!(event, Event::Lacks(..)), "{name}");
+            if name == "late" {
+                once.call_once(|| {
+                    site.await_time("early", began_ms);
+                    (0..4).for_each(|_| _ = save(&late, day));
+                });
+            }
+        };
+        (day, site.plan_for_all(&overwrite).once().unwrap().until_ms)
+    });
+    for (day, at_ms) in printed {
+        for name in ["early", "late"] {
+            assert_eq!(site.state_of(name, Some(at_ms)).unwrap(), day.as_bytes());
+        }
+        assert!(
+            Contents::read(&site.store)
+                .unwrap()
+                .was_empty("empty", Some(at_ms))
+        );
+    }
+}
+
+#[test]
+fn a_run_names_a_region_that_it_cannot_read_up_to_its_time() {
+    let (_server, site) = site();
+    let early = site.add("early");
+    site.session
+        .create("late", &outlive::RegionSpec::checkpoint(24 << 20))
+        .unwrap();
+    let late = site.own("late");
+    save(&late, vec![0; 5 << 20]);
+    let (began_ms, once, told) = (save(&early, "whole"), Once::new(), Mutex::new(Vec::new()));
+    let spoil = |name: &str, event| match event {
+        Event::Lacks(at_ms, other_ms) => told.lock().unwrap().push((name.to_owned(), at_ms, other_ms)),
+        _ if name == "late" => once.call_once(|| {
+            site.await_time("early", began_ms);
+            let lacks_a_rank = SaveOptions::default().label("step 1, rank 0 of 2, save 0-ab");
+            for _ in 0..4 {
+                early
+                    .save_with(["half".into()], &lacks_a_rank)
+                    .unwrap()
+                    .wait()
+                    .unwrap();
+                save(&late, "newest");
+            }
+        }),
+        _ => {}
+    };
+    let until_ms = site.plan_for_all(&spoil).once().unwrap().until_ms;
+    assert_eq!(site.state_of("late", Some(until_ms)).unwrap(), b"newest");
+    let [(name, at_ms, other_ms)] = told.into_inner().unwrap().try_into().unwrap();
+    assert_eq!((&*name, at_ms), ("early", until_ms));
+    assert_eq!(site.state_of("early", Some(other_ms)).unwrap(), b"whole");
+}
+
+#[test]
+fn the_first_time_of_a_follower_restores_a_region_that_began_after_the_site_was_described() {
+    let (_server, site) = site();
+    site.session
+        .create("late", &outlive::RegionSpec::checkpoint(24 << 20))
+        .unwrap();
+    let (late, once, (sender, printed)) = (site.own("late"), Once::new(), channel());
+    save(&late, vec![0; 5 << 20]);
+    let overwrite = |_: &str, event| match event {
+        Event::Read(_) => once.call_once(|| (0..4).for_each(|_| _ = save(&late, "newest"))),
+        Event::Following(summary) => sender.send(summary.until_ms).unwrap(),
+        _ => {}
+    };
+    site.following(&overwrite, |_| {
+        let at_ms = printed.recv_timeout(PATIENCE).unwrap();
+        assert_eq!(site.state_of("late", Some(at_ms)).unwrap(), b"newest");
+    });
 }

@@ -65,6 +65,14 @@ impl Site {
         }
     }
 
+    /// The same backup, whose requests go to `bucket`.
+    pub(crate) fn through(&self, bucket: &Hooked) -> Self {
+        Self {
+            store: Store::over(Arc::new(bucket.clone()), Duration::ZERO, Arc::default()).unwrap(),
+            ..self.clone()
+        }
+    }
+
     /// With a copy of the backup.
     pub(crate) fn fork(&self) -> Self {
         Self {

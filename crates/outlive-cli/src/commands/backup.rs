@@ -34,7 +34,8 @@ const SITE: &str = "the site";
 /// commit. Without it, commits that a region overwrites between two runs cannot be restored.
 ///
 /// Of two commands with the same target, the later one writes, and an earlier one with --follow
-/// stands by. Stored objects are reread once a week, and a damaged newest state is copied again.
+/// stands by. A sample of the stored objects is reread, in a bucket a twelfth of them each month,
+/// and a damaged newest state is copied again. `outlive backup verify` reads all of them.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
@@ -235,6 +236,14 @@ impl Printer<'_> {
             }
             Event::Failing(why) if self.follows => format!("{why}; the backup{of} keeps trying"),
             Event::Failing(why) => format!("the backup{of} has failed: {why}"),
+            Event::Lacks(at_ms, other_ms) => format!(
+                "the backup lacks the state of {name} at {}: restore that region by name, with --at {}",
+                time(at_ms),
+                time(other_ms)
+            ),
+            Event::Undeleted(why) => format!(
+                "{place} keeps objects that are no longer needed ({why}); the backup goes on, and a run that may delete removes them"
+            ),
             Event::Recovered => format!("the backup{of} works again"),
         };
         self.warn(&warning);

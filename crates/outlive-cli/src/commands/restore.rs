@@ -1,9 +1,10 @@
 //! `outlive restore`: makes a region, a folder or a site from one moment of a backup.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use outlive_backup::{Catalog, Contents, Doubt, Outcome, Restore, Restored, Target};
+use outlive_backup::{Catalog, Contents, Doubt, Error, Outcome, Restore, Restored, Target};
 use serde_json::json;
 
 use super::backup::{chosen, with_ranks};
@@ -21,7 +22,8 @@ use crate::progress;
 /// The result is what a crash at that moment would have left. Everything is verified, nothing is
 /// replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or
 /// FOLDER.outlive-restoring, which the same command removes when it is run again. A single region
-/// belongs to you. Out of a site's backup, it also gets the original's copies and rights.
+/// belongs to you. It gets the original's copies and minimum, unless you name others. Out of a
+/// site's backup, it also gets the original's rights.
 #[derive(Debug, Args)]
 #[command(after_long_help = PLACES)]
 pub(crate) struct RestoreCommand {
@@ -110,7 +112,8 @@ impl RestoreCommand {
         if let Some(at_ms) = self.at_ms()
             && let Some((first_ms, name)) = contents.beginning_after(at_ms)?
         {
-            let first = time(first_ms.max(contents.described().map_or(0, |it| it.from_ms)));
+            let first_ms = first_ms.max(contents.described().map_or(0, |it| it.from_ms));
+            let first = time(next_whole_ms(contents, at_ms).unwrap_or(first_ms));
             return Err(Failure::new(
                 Exit::NoSuchSet,
                 format!(
@@ -136,6 +139,7 @@ impl RestoreCommand {
                 time(last.until_ms())
             ));
         }
+        self.warn_of_older(contents, &outcomes, warn);
         let (mut rows, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (name, outcome) in outcomes {
             let warn = |text: &str| warn(&format!("{name}: {text}"));
@@ -173,6 +177,32 @@ impl RestoreCommand {
         }
         output.note("unless this is a drill: run `outlive login --at HOST` on each client if the addresses are new, start the services, and run the backup once with --take-over");
         Ok(())
+    }
+
+    /// Names a better time if a region has got an earlier state than the one that was asked for.
+    fn warn_of_older(
+        &self,
+        contents: &Contents,
+        outcomes: &BTreeMap<String, outlive_backup::Result<Outcome>>,
+        warn: impl Fn(&str),
+    ) {
+        let Some(at_ms) = self.at_ms() else { return };
+        for (name, outcome) in outcomes {
+            if let Ok(Outcome::Restored(restored)) = outcome
+                && restored.at_ms < at_ms
+                && let Ok(catalog) = contents.region(name)
+                && let Err(Error::NoSuchTime {
+                    after_ms: Some(after_ms),
+                    ..
+                }) = Restore::at(&catalog, Some(at_ms))
+            {
+                warn(&format!(
+                    "{name} has its state of {}, and the next stored one is of {}: `outlive backup ls` lists the times that all regions have",
+                    time(restored.at_ms),
+                    time(after_ms)
+                ));
+            }
+        }
     }
 
     /// The word for an outcome, and the time that the region has.
@@ -250,4 +280,13 @@ impl RestoreCommand {
             )
         })
     }
+}
+
+/// The first time after this one that restores all regions.
+fn next_whole_ms(contents: &Contents, at_ms: u64) -> Option<u64> {
+    let stretches = contents.site_stretches().ok()?;
+    stretches
+        .iter()
+        .map(|it| it.from_ms)
+        .find(|from_ms| *from_ms > at_ms)
 }

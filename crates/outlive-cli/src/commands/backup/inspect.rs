@@ -158,13 +158,7 @@ fn list_site(contents: &Contents, store: &Store, output: Output) -> Result<(), F
             },
         );
     }
-    let mut whole = contents.described();
-    // Damage to the first description must not hide the other times.
-    if let Some(whole) = &mut whole
-        && let Ok(Some((first_ms, _))) = contents.beginning_after(whole.from_ms)
-    {
-        whole.from_ms = first_ms;
-    }
+    let whole = contents.site_stretches()?;
     let value = json!({
         "encrypted": store.is_encrypted(),
         "times": whole.iter().map(times).collect::<Vec<_>>(),
@@ -174,7 +168,11 @@ fn list_site(contents: &Contents, store: &Store, output: Output) -> Result<(), F
         let rows = all.iter().map(|(name, it)| it.row(name));
         let rows = table(["region", "content", "from", "until", "gaps", "remarks"], rows);
         let not = if store.is_encrypted() { "" } else { "not " };
-        let whole = whole.map(|it| line("with --all", &it)).unwrap_or_default();
+        let lines: Vec<_> = whole.iter().map(|it| line("with --all", it)).collect();
+        let whole = match lines.is_empty() {
+            true => "no time has all regions; without --at, each gets its newest state".to_owned(),
+            false => lines.join("\n"),
+        };
         format!(
             "backup of a site in {}, {not}encrypted\n{whole}\n{rows}",
             store.name()

@@ -429,3 +429,85 @@ fn clients_of_an_own_authority_use_a_site_that_is_restored_with_it() {
     out.ok(site, RESTORE);
     assert_eq!(out.ok(site, "--context ~/shop load shop").text(), "paid\n");
 }
+
+#[test]
+fn each_printed_or_listed_time_restores_all_regions_as_of_then() {
+    let (out, lost) = (Outside::new(), &World::new());
+    let _server = lost.serve();
+    for name in ["empty", "shop"] {
+        lost.create_small(name);
+    }
+    let json = |line: &str| serde_json::from_str::<Value>(&out.ok(lost, line).text()).unwrap();
+    let days = ["monday", "tuesday"];
+    let printed = days.map(|day| {
+        // The region overwrites some of these, which leaves a gap before each run.
+        for _ in 0..4 {
+            lost.ok_with_input(&["save", "shop"], day.as_bytes());
+        }
+        json("--json backup --all --to ~/site")["until_unix_ms"]
+            .as_u64()
+            .unwrap()
+    });
+    let restore = |ms: u64| {
+        let new = &World::new();
+        let _server = new.serve();
+        let said = out.ok(
+            new,
+            &format!("restore ~/site --all --at @{}.{:03}", ms / 1000, ms % 1000),
+        );
+        (new.run(&["load", "shop"]).text(), said.stderr)
+    };
+    let listed = json("--json backup ls ~/site");
+    let ends = |it: &Value| ["from_unix_ms", "until_unix_ms"].map(|end| it[end].as_u64().unwrap());
+    let listed: Vec<_> = listed["times"].as_array().unwrap().iter().map(ends).collect();
+    assert_eq!(listed.len(), days.len(), "{listed:?}");
+    for ((day, printed), &[from, until]) in days.into_iter().zip(printed).zip(&listed) {
+        assert!((from..=until).contains(&printed));
+        for (state, said) in [from, printed, until].map(restore) {
+            assert!(state == day && !said.contains("lacks"), "{day}: {state} {said}");
+        }
+    }
+    let (state, said) = restore(listed[1][0] - 1);
+    assert!(
+        state == "monday" && said.contains("the next stored one"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_single_region_returns_with_its_copies_and_its_minimum_or_a_warning() {
+    let (out, [a, b, c], small) = (Outside::new(), [1, 2, 3].map(Host::new), &World::new());
+    let _servers = (
+        [a.start(&["--site", &a.name]).0, join(&a, &b), join(&a, &c)],
+        small.serve(),
+    );
+    for line in [
+        "region create shop --size 1MiB --copies 3 --min-copies 3",
+        "save shop -- echo paid",
+        "backup shop --to ~/one",
+        "backup --all --to ~/site",
+    ] {
+        out.ok(&a.world, line);
+    }
+    for place in ["one", "site"] {
+        for (options, expected) in [
+            ("", [3, 3]),
+            (" --copies 3", [3, 3]),
+            (" --min-copies 2", [3, 2]),
+            (" --copies 2", [2, 1]),
+        ] {
+            out.ok(&a.world, &format!("restore ~/{place} shop --as again{options}"));
+            let region = a.world.json(&["region", "show", "again"]).remove(0);
+            let found = ["copies", "min_copies"].map(|field| region[field].as_u64().unwrap_or(1));
+            assert_eq!(found, expected, "{place}{options}");
+            out.ok(&a.world, "region rm again --yes");
+        }
+        let said = out
+            .ok(small, &format!("restore ~/{place} shop --as {place}"))
+            .stderr;
+        assert!(
+            said.contains(&format!("mirror {place} --copies 3 --min-copies 3")) && !said.contains("--all"),
+            "{said}"
+        );
+    }
+}

@@ -32,7 +32,12 @@ fn a_pair_a_directory_and_their_backups_open_whole() {
     let _server = world.serve();
     let path = |name| world.path(name).display().to_string();
 
-    world.ok(&["restore", &path("backups/shelf"), "--as", "restored"]);
+    let restored = world.run(&["restore", &path("backups/shelf"), "--as", "restored"]);
+    assert!(
+        restored.code == 0 && restored.stderr.contains("does not say how many copies"),
+        "{}",
+        restored.stderr
+    );
     for pair in ["shelf", "restored"] {
         let member =
             Process::start(world.command(["kv", "--json", "--pair", pair, "--listen", "127.0.0.1:0"]));
