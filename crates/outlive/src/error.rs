@@ -156,9 +156,10 @@ pub enum Error {
     /// The unit serves an older copy of its medium: its generation of the region is lower than the
     /// one that this process has seen. Nothing was changed. A process that holds the newer state
     /// can write it there.
-    #[error(
-        "the unit serves an older copy of its medium: region {region} is at generation {found} there and was at {known}"
-    )]
+    ///
+    /// If the two generations are equal, the copy has every commit, but is from before the owner
+    /// resized the region. The owner can [reopen](crate::Primary::reopen) it.
+    #[error("the unit serves an older copy of its medium: region {region} {}", how_older(*.known, *.found))]
     Older {
         /// The region's name.
         region: String,
@@ -295,6 +296,13 @@ pub enum Error {
         /// What was wrong.
         reason: String,
     },
+}
+
+fn how_older(known: u64, found: u64) -> String {
+    match known == found {
+        true => "has every commit there, but an earlier layout; open it again".to_owned(),
+        false => format!("is at generation {found} there and was at {known}"),
+    }
 }
 
 impl Error {

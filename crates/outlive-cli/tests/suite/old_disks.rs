@@ -215,3 +215,28 @@ fn an_owner_on_the_abandoned_mirror_cannot_write_into_a_promoted_region() {
         b"old"
     );
 }
+
+/// Each new connection reads the mirror that happens to answer last.
+#[test]
+fn growth_does_not_read_the_state_again_from_mirrors_that_stayed_in_sync() {
+    const STATE_BYTES: usize = 1 << 20;
+    let site = Site::new(3);
+    let _running = site.start();
+    site.world
+        .ok(&["region", "create", "orders", "--size", "6MiB", "--copies", "3"]);
+    let context = outlive::Context::load(&site.world.path("context.json")).unwrap();
+    let session = outlive::Session::connect(&context).unwrap();
+    let primary = session.primary("orders", &Default::default()).unwrap();
+    primary.save(vec![7; STATE_BYTES]).unwrap().wait().unwrap();
+    let bytes_read = || -> u64 {
+        let units = session.status().unwrap().units;
+        units.iter().map(|unit| unit.bytes_read).sum()
+    };
+    for _ in 0..12 {
+        eventually(|| primary.copies() == 3);
+        let before = bytes_read();
+        primary.resize(primary.room().size + 4096).unwrap();
+        let read = bytes_read() - before;
+        assert!(read < STATE_BYTES as u64, "{read}");
+    }
+}

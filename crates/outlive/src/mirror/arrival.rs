@@ -197,14 +197,9 @@ impl Arrival {
         self.endpoint.session().incarnation
     }
 
-    /// The incarnation, made to differ from that of every other unit. What was read from one unit
-    /// may be missing on another.
+    /// See [`unique_incarnation`].
     pub(super) fn unique_incarnation(&self) -> u64 {
-        let unit = self
-            .unit
-            .first_chunk()
-            .map_or(0, |begin| u64::from_le_bytes(*begin));
-        self.incarnation() ^ (unit | 1 << 63)
+        unique_incarnation(self.unit, self.incarnation())
     }
 
     /// The time since it last showed its view when [asked](Self::ask_for_view); zero before that.
@@ -351,4 +346,11 @@ fn decode_records(data: &AccessInfo, role: MemberRole, bytes: &[u8]) -> Records 
     let at = |offset| bytes.get(index_of(offset)..).unwrap_or_default();
     let views = VIEW_OFFSETS.map(|offset| View::decode(region, at(offset)));
     (views, FloorRecord::decode(region, at(floor_offset(role))))
+}
+
+/// A unit's incarnation, made to differ from that of every other unit. What was read from one unit
+/// may be missing on another.
+pub(super) fn unique_incarnation(unit: UnitId, incarnation: u64) -> u64 {
+    let unit = unit.first_chunk().map_or(0, |begin| u64::from_le_bytes(*begin));
+    incarnation ^ (unit | 1 << 63)
 }

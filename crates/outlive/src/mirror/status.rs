@@ -43,6 +43,8 @@ pub(crate) struct MirrorStatus {
     /// Changes with the state of any member.
     change: AtomicU64,
     members: Mutex<Vec<(UnitId, MemberState)>>,
+    /// The unique incarnations of the connected mirrors that have every committed set.
+    in_sync: Mutex<Vec<u64>>,
     reporting: Mutex<Reporting>,
     /// Held during a call to the manager, so that the newest report arrives last.
     call: Mutex<()>,
@@ -77,6 +79,7 @@ impl MirrorStatus {
             commits_persist: AtomicBool::new(true),
             change: AtomicU64::new(u64::MAX),
             members: Mutex::default(),
+            in_sync: Mutex::default(),
             reporting: Mutex::new(Reporting {
                 is_running: false,
                 last: Instant::now(),
@@ -160,6 +163,16 @@ impl MirrorStatus {
         self.copies.store(copies, Ordering::Relaxed);
         self.is_busy.store(is_busy, Ordering::Relaxed);
         *self.members() = members();
+    }
+
+    /// Whether the mirror with this [unique incarnation](super::arrival::unique_incarnation) has
+    /// every committed set.
+    pub(crate) fn is_in_sync(&self, incarnation: u64) -> bool {
+        lock(&self.in_sync).contains(&incarnation)
+    }
+
+    pub(super) fn set_in_sync(&self, incarnations: Vec<u64>) {
+        *lock(&self.in_sync) = incarnations;
     }
 
     pub(super) fn members(&self) -> MutexGuard<'_, Vec<(UnitId, MemberState)>> {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::bounds::{BLOCK, DROP_TIMEOUT, IDLE_TICK, WATCH};
 use super::engine::Engine;
+use super::pause::Phase;
 use super::reconnect;
 use super::shared::PrimaryShared;
 use crate::mirror::{self, MirrorStatus};
@@ -43,7 +44,7 @@ fn drive(shared: &Arc<PrimaryShared>) {
         if shared.closing.load(Ordering::Acquire) || engine.ended.is_some() {
             break;
         }
-        if !engine.is_connected() && engine.reconnects_itself {
+        if !engine.is_connected() && engine.phase == Phase::Paused {
             drop(engine);
             thread::park_timeout(tick);
             continue;

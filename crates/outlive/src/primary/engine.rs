@@ -23,6 +23,8 @@ use super::bounds::{APPENDS_GO_ON, CONFIRM_BYTES, CONFIRMS_IN_FLIGHT, LARGE_SET_
 use super::channel::{Channel, Op, SnapshotStep, broken};
 use super::flush_policy::FlushPolicy;
 use super::incarnations::Incarnations;
+use super::pause::Phase;
+use super::reconnect::CheckedLink;
 use super::resend_buffer::SetWrite;
 use super::target::{Reached, Target};
 use super::tenure::Tenure;
@@ -78,11 +80,7 @@ pub(super) struct Engine {
     /// How many operations have completed.
     completed: u64,
     pub(super) ended: Option<Error>,
-    /// Appends and saves wait: the region is being resized, or closed.
-    pub(super) paused: bool,
-    /// A resize makes the next connection itself. The driver must not make one, since a region has
-    /// one write connection at most.
-    pub(super) reconnects_itself: bool,
+    pub(super) phase: Phase,
 }
 
 /// How many ownership confirmations were asked for, posted, and done.
@@ -119,9 +117,13 @@ impl Engine {
             completions: Vec::new(),
             completed: 0,
             ended: None,
-            paused: false,
-            reconnects_itself: false,
+            phase: Phase::Running,
         }
+    }
+
+    /// Whether appends and saves may begin.
+    pub(super) fn is_running(&self) -> bool {
+        self.phase == Phase::Running
     }
 
     /// Whether there is a connection.
@@ -341,9 +343,14 @@ impl Engine {
         self.wake_decided();
     }
 
-    /// Goes on with a new connection. The unit has the sets before index `first_missing`; those
-    /// from there on are written again, in order.
-    pub(super) fn resume(&mut self, link: Link, first_missing: u64) {
+    /// Goes on with a new connection. The uncommitted sets that the unit lacks are written again,
+    /// in order.
+    pub(super) fn resume(&mut self, checked: CheckedLink) {
+        if self.ended.is_some() {
+            // An open connection would show the owner as alive.
+            return;
+        }
+        let (link, first_missing) = checked.into_parts();
         let next = self.window.committed() + 1;
         if self.incarnations.enter(link.incarnation, next)
             && let Some(run) = &mut self.saves.run
@@ -365,6 +372,8 @@ impl Engine {
         }
         self.attempt(Self::post_confirms);
         self.turn();
+        // The record may have been lost with the connection or the power.
+        self.record_epoch();
     }
 
     /// Takes the connection, without closing it. The outcome of what was in flight is unknown.

@@ -14,6 +14,10 @@ pub(super) struct LastSet {
     pub(super) head: u64,
     pub(super) sequence: u64,
     pub(super) snapshot: u64,
+    /// The sequence of the region's geometry, which each resize raises.
+    pub(super) geometry: u64,
+    /// The sequences of the pinned snapshots.
+    pub(super) pinned: Vec<u64>,
     /// What the device could not read, if anything.
     pub(super) unreadable: Option<String>,
 }
@@ -22,7 +26,7 @@ pub(super) struct LastSet {
 pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Result<LastSet> {
     // Accept damage, so that it does not hide how far the journal reaches. The caller judges what
     // is missing.
-    let (recovery, _) = read(link, None, None, Start::Everything, false, true)?;
+    let (recovery, pinned) = read(link, None, None, Start::Everything, false, true)?;
     tracing::debug!(region = name, %id, sequence = recovery.last_sequence, "read the region again");
     let whole = recovery
         .point
@@ -36,6 +40,8 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
         head: recovery.point.head,
         sequence: recovery.last_sequence,
         snapshot: snapshot.max().unwrap_or(0),
+        geometry: recovery.point.geometry.sequence,
+        pinned,
         unreadable: recovery
             .findings
             .iter()

@@ -36,6 +36,9 @@ impl Primary {
     /// primary ends only when that call returns, so a program that exits at its first failed commit
     /// does not take its state with it. `rescue` must not wait for this primary. It can open the
     /// region again with [`primary_holding`](crate::Session::primary_holding).
+    ///
+    /// It runs on the thread that reconnects, which may be one that grows the region or pins a
+    /// snapshot. That thread must not hold a lock that `rescue` needs.
     pub fn on_setback(&self, rescue: impl FnOnce(Setback) + Send + 'static) {
         self.shared.lock().tenure.rescue = Some(Box::new(rescue));
     }

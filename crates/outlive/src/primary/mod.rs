@@ -16,6 +16,7 @@ mod lineage;
 mod open;
 mod options;
 mod patience;
+mod pause;
 mod payload;
 mod pieces;
 mod pins;
@@ -56,6 +57,7 @@ use outlive_layout::{SetPlan, WriteError, Writer};
 
 use self::commit::Pending;
 use self::engine::Engine;
+use self::pause::Phase;
 use self::shared::PrimaryShared;
 use self::target::Target;
 use crate::{Error, Result, Sets};
@@ -330,7 +332,8 @@ impl Primary {
     ///
     /// # Errors
     /// [`Error::Invalid`] if the region would shrink, or grow by too little while the journal is
-    /// wrapped; [`Error::NoSpace`].
+    /// wrapped; [`Error::NoSpace`]. [`Error::Lost`] or [`Error::Older`] if the unit has returned
+    /// with an older state, which ends this primary.
     pub fn resize(&self, size: u64) -> Result<()> {
         resize::resize(&self.shared, size)
     }
@@ -436,7 +439,7 @@ impl Primary {
     /// # Errors
     /// As there.
     pub fn release(&mut self) -> Result<()> {
-        self.shared.lock().paused = true;
+        self.shared.lock().phase = Phase::Draining;
         self.await_turn(|engine| !engine.is_busy())?;
         self.shared.lock().beat_durably();
         self.confirm()?.wait()?;
@@ -478,9 +481,9 @@ impl Primary {
     ) -> Result<Commit> {
         let began = Instant::now();
         let mut engine = self.shared.lock();
-        while engine.ended.is_none() && (engine.paused || engine.window.is_full(payload.len())) {
+        while engine.ended.is_none() && (!engine.is_running() || engine.window.is_full(payload.len())) {
             drop(engine);
-            self.await_turn(|engine| !engine.paused && !engine.window.is_full(payload.len()))?;
+            self.await_turn(|engine| engine.is_running() && !engine.window.is_full(payload.len()))?;
             engine = self.shared.lock();
         }
         PrimaryShared::check(&engine)?;

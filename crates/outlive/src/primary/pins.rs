@@ -1,11 +1,10 @@
 //! Pins: snapshots that no owner overwrites until one of them releases them.
 
-use std::time::Instant;
-
 use outlive_layout::RegionWrite;
 
+use super::Primary;
+use super::pause::Pause;
 use super::shared::PrimaryShared;
-use super::{Primary, reconnect, resize};
 use crate::link::{Link, LinkError};
 use crate::{Error, Result};
 
@@ -54,50 +53,30 @@ impl Primary {
     }
 }
 
-fn set(shared: &std::sync::Arc<PrimaryShared>, sequences: &[u64], is_pinned: bool) -> Result<()> {
+fn set(shared: &PrimaryShared, sequences: &[u64], is_pinned: bool) -> Result<()> {
     if sequences.is_empty() {
         return PrimaryShared::check(&shared.lock());
     }
-    resize::while_quiet(shared, || {
-        let plan = |&sequence: &u64| {
-            let planned = shared.lock().writer.plan_pin(sequence, is_pinned);
-            let region = shared.name.clone();
-            planned.ok_or(Error::NoSuchSet { region, sequence })
-        };
-        let writes = sequences.iter().map(plan).collect::<Result<Vec<_>>>()?;
-        // The old connection stays open meanwhile, or backups would conclude that this owner died.
-        let before = shared.lock().part_link();
-        let written = write_again(shared, &writes);
-        drop(before);
-        // A snapshot whose pin is in doubt is not overwritten.
-        if is_pinned || written.is_ok() {
-            let mut engine = shared.lock();
-            for sequence in sequences {
-                engine.writer.note_pin(*sequence, is_pinned);
-            }
-        }
-        written
-    })
-}
-
-/// Writes over a new connection, with which the primary then goes on.
-fn write_again(shared: &PrimaryShared, writes: &[RegionWrite]) -> Result<()> {
-    let began = Instant::now();
-    loop {
-        let left = shared.retry_for.saturating_sub(began.elapsed());
-        let (mut link, first_missing) = reconnect::attempt(shared, left)?;
-        match write(&mut link, writes) {
-            Ok(()) => {
-                shared.lock().resume(link, first_missing);
-                return Ok(());
-            }
-            Err(LinkError::Lost(_)) if !left.is_zero() => {}
-            Err(error) => return Err(link.error(error)),
+    let pause = Pause::begin(shared)?;
+    let plan = |&sequence: &u64| {
+        let planned = shared.lock().writer.plan_pin(sequence, is_pinned);
+        let region = shared.name.clone();
+        planned.ok_or(Error::NoSuchSet { region, sequence })
+    };
+    let writes = sequences.iter().map(plan).collect::<Result<Vec<_>>>()?;
+    let written = pause.over_new_link(|link| write(link, &writes));
+    // A snapshot whose pin is in doubt is not overwritten.
+    if is_pinned || written.is_ok() {
+        let mut engine = shared.lock();
+        for sequence in sequences {
+            engine.writer.note_pin(*sequence, is_pinned);
         }
     }
+    written
 }
 
-fn write(link: &mut Link, writes: &[RegionWrite]) -> std::result::Result<(), LinkError> {
+/// Writes pins, and makes them persistent at every level.
+pub(super) fn write(link: &mut Link, writes: &[RegionWrite]) -> std::result::Result<(), LinkError> {
     for (offset, bytes) in writes {
         link.write(*offset, bytes)?;
     }

@@ -1,19 +1,36 @@
-//! After a lost connection: reconnects, reads what the unit holds, and compares. Nothing is
-//! repeated blindly.
+//! The only way in which an owner reconnects: it reads what the unit holds, and compares. Nothing
+//! is repeated blindly.
 
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::bounds::{RECONNECT_PAUSE, RECONNECT_SLICE, WRITE_BYTES};
-use super::inspect;
+use super::inspect::{self, LastSet};
 use super::lineage::{check_epoch, rescue};
 use super::resend_buffer::ResendBuffer;
 use super::shared::PrimaryShared;
-use outlive_layout::{Source as _, bugs};
+use outlive_layout::{RegionWrite, Source as _, bugs};
 
 use crate::link::Link;
 use crate::mirror::InFlight;
 use crate::{Error, Level, Result};
+
+/// A new connection to a unit that has every commit of this owner. Only [`attempt`] makes one.
+pub(super) struct CheckedLink {
+    link: Link,
+    first_missing: u64,
+}
+
+impl CheckedLink {
+    pub(super) fn link(&mut self) -> &mut Link {
+        &mut self.link
+    }
+
+    /// The connection, and the index of the first set that the unit lacks.
+    pub(super) fn into_parts(self) -> (Link, u64) {
+        (self.link, self.first_missing)
+    }
+}
 
 /// What the unit must still hold, and the uncommitted sets that it may hold.
 struct Expected {
@@ -24,6 +41,8 @@ struct Expected {
     committed_sequence: u64,
     /// The newest verified snapshot. Sets before it may be overwritten.
     snapshot: u64,
+    /// The sequence of the geometry with which sets are written.
+    geometry: u64,
     resend: ResendBuffer,
 }
 
@@ -33,35 +52,21 @@ pub(super) fn reconnect(shared: &PrimaryShared) {
     let mut began = Instant::now();
     while !shared.closing.load(Ordering::Acquire) {
         let left = shared.retry_left(&mut began);
-        let error = match attempt(shared, left.min(RECONNECT_SLICE)) {
-            Ok((link, first_missing)) => {
-                let mut engine = shared.lock();
+        match attempt(shared, left.min(RECONNECT_SLICE), None) {
+            Ok(checked) => {
                 tracing::info!(
                     region = shared.name,
-                    incarnation = link.incarnation,
-                    first_missing,
+                    incarnation = checked.link.incarnation,
+                    first_missing = checked.first_missing,
                     "reconnected"
                 );
-                engine.resume(link, first_missing);
-                // The record may have been lost with the connection or the power.
-                engine.record_epoch();
-                return;
+                return shared.lock().resume(checked);
             }
-            Err(error) => error,
-        };
-        let mut engine = shared.lock();
-        if !is_transient(&error) {
-            tracing::warn!(region = shared.name, %error, "the primary has ended");
-            engine.end(error);
-            return;
+            Err(error) if !is_transient(&error) => return,
+            Err(error) if left.is_zero() => return shared.lock().end(error.tried_for(began.elapsed())),
+            // Closing the primary ends the pause.
+            Err(_) => std::thread::park_timeout(RECONNECT_PAUSE),
         }
-        if left.is_zero() {
-            engine.end(error.tried_for(began.elapsed()));
-            return;
-        }
-        drop(engine);
-        // Closing the primary ends the pause.
-        std::thread::park_timeout(RECONNECT_PAUSE);
     }
 }
 
@@ -76,29 +81,57 @@ fn is_transient(error: &Error) -> bool {
     )
 }
 
-/// A new connection, and the index of the first set that the unit lacks.
-pub(super) fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, u64)> {
+/// Tries for `slice` to make a new connection. `replaced` is the last one, if it was not lost. An
+/// error that no retry can help ends the primary.
+pub(super) fn attempt(
+    shared: &PrimaryShared,
+    slice: Duration,
+    replaced: Option<&Link>,
+) -> Result<CheckedLink> {
+    connect_and_check(shared, slice, replaced).inspect_err(|error| {
+        if !is_transient(error) {
+            tracing::warn!(region = shared.name, %error, "the primary has ended");
+            shared.lock().end(error.clone());
+        }
+    })
+}
+
+fn connect_and_check(
+    shared: &PrimaryShared,
+    slice: Duration,
+    replaced: Option<&Link>,
+) -> Result<CheckedLink> {
     let mut link = shared
         .session
         .reconnect_primary(&shared.name, shared.id, (shared.generation, &shared.owner), slice)
         .inspect_err(|error| rescue(shared, error))?
         .link;
     let expected = expected(shared);
-    if link.incarnation != expected.incarnation {
+    // A new connection may read any mirror in sync. The check reads the whole state, so it is
+    // skipped for a mirror that had every commit and was not restarted since.
+    let mirrors = replaced.and_then(|replaced| replaced.mirrors.as_ref());
+    let is_known = link.incarnation == expected.incarnation
+        || mirrors.is_some_and(|mirrors| mirrors.is_in_sync(link.incarnation));
+    let mut pins = Vec::new();
+    if !is_known {
         // The link stays open during a rescue, so that no backup takes this owner for dead.
-        check_epoch(shared, &mut link)
+        let found = check_epoch(shared, &mut link)
             .and_then(|()| check_committed(shared, &mut link, &expected))
             .inspect_err(|error| rescue(shared, error))?;
+        pins = missing_pins(shared, &found);
     }
     let first_missing = first_missing(&mut link, &expected.resend, shared)?;
     link.keep_mirrors(|| in_flight(shared));
     link.own(expected.level, false)
         .map_err(|error| link.error(error))?;
-    Ok((link, first_missing))
+    if !pins.is_empty() {
+        super::pins::write(&mut link, &pins).map_err(|error| link.error(error))?;
+    }
+    Ok(CheckedLink { link, first_missing })
 }
 
 /// What this owner may have left on some mirrors only.
-pub(super) fn in_flight(shared: &PrimaryShared) -> InFlight {
+fn in_flight(shared: &PrimaryShared) -> InFlight {
     let engine = shared.lock();
     InFlight {
         geometry: engine.writer.geometry().clone(),
@@ -117,16 +150,17 @@ fn expected(shared: &PrimaryShared) -> Expected {
         committed_head: engine.window.committed_head(),
         committed_sequence: engine.writer.floor(),
         snapshot: engine.writer.floor_record(0).snapshot,
+        geometry: engine.writer.geometry().sequence,
         resend: engine.window.resend().clone(),
     }
 }
 
-/// Checks that the unit still holds every committed set. Another incarnation may have lost sets
-/// that were only placed.
-fn check_committed(shared: &PrimaryShared, link: &mut Link, expected: &Expected) -> Result<()> {
+/// Checks that the unit still holds every committed set, where this owner expects it. Another
+/// incarnation may have lost sets that were only placed, or may serve an older medium.
+fn check_committed(shared: &PrimaryShared, link: &mut Link, expected: &Expected) -> Result<LastSet> {
     let found = inspect::last_whole_set(link, &shared.name, shared.id)?;
     let is_whole = found.snapshot >= expected.snapshot && found.head >= expected.committed_head;
-    if let Some(reason) = found.unreadable.filter(|_| !is_whole) {
+    if let Some(reason) = found.unreadable.clone().filter(|_| !is_whole) {
         // Data that cannot be read is not necessarily lost.
         return Err(Error::Unreadable {
             region: shared.name.clone(),
@@ -140,14 +174,30 @@ fn check_committed(shared: &PrimaryShared, link: &mut Link, expected: &Expected)
             to: expected.snapshot,
         });
     }
-    if found.head >= expected.committed_head {
-        return Ok(());
+    if found.head < expected.committed_head {
+        return Err(Error::Lost {
+            region: shared.name.clone(),
+            from: found.sequence + 1,
+            to: expected.committed_sequence,
+        });
     }
-    Err(Error::Lost {
-        region: shared.name.clone(),
-        from: found.sequence + 1,
-        to: expected.committed_sequence,
-    })
+    // Readers would look for further sets in other places. A newer geometry is that of an
+    // interrupted resize, which is about to be repeated.
+    if found.geometry < expected.geometry {
+        return Err(Error::Older {
+            region: shared.name.clone(),
+            known: shared.generation,
+            found: shared.generation,
+        });
+    }
+    Ok(found)
+}
+
+/// The writes that restore the pins which an older medium lacks.
+fn missing_pins(shared: &PrimaryShared, found: &LastSet) -> Vec<RegionWrite> {
+    let writer = &shared.lock().writer;
+    let missing = writer.pinned().iter().filter(|pin| !found.pinned.contains(pin));
+    missing.filter_map(|pin| writer.plan_pin(*pin, true)).collect()
 }
 
 /// Index from which uncommitted sets must be written again. The unit holds every earlier one as it

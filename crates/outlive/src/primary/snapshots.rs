@@ -273,10 +273,10 @@ impl Primary {
         }
         let time_ns = options.unix_ms.map_or_else(now_ns, ns);
         loop {
-            self.await_turn(|engine| !engine.paused && engine.saves.run.is_none())?;
+            self.await_turn(|engine| engine.is_running() && engine.saves.run.is_none())?;
             let mut engine = self.shared.lock();
             PrimaryShared::check(&engine)?;
-            if engine.paused || engine.saves.run.is_some() {
+            if !engine.is_running() || engine.saves.run.is_some() {
                 continue;
             }
             let plan = match engine.writer.begin_snapshot(length, time_ns) {

@@ -29,6 +29,7 @@ mod clear_hides_the_sets;
 mod commits_are_futures;
 mod corruption_is_found;
 mod earlier_sets_are_kept;
+mod every_reconnect_is_checked;
 mod everybody_can_die;
 mod failure_is_noticed;
 mod many_threads_append;

@@ -11,6 +11,7 @@ use super::super::resync::{Resync, Step};
 use super::super::status::MemberState;
 use super::super::timeouts::LONG_SILENCE;
 use super::{Loss, Mirrors};
+use crate::mirror::arrival::unique_incarnation;
 
 impl Mirrors {
     /// Resyncs a mirror that is not in sync. R5: a view names it only when it gets every operation,
@@ -125,6 +126,7 @@ impl Mirrors {
             if (1..self.status.least_copies()).contains(&settled) && self.resync.is_none() {
                 tracing::warn!(region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");
             }
+            self.status.set_in_sync(self.incarnations_of(in_sync.without(self.late())));
             let member = |index: usize| {
                 let state = match &self.resync {
                     _ if !connected.contains(index) => MemberState::Unreachable,
@@ -140,5 +142,18 @@ impl Mirrors {
             let is_named = |index: &usize| settled == 0 || self.quorum.is_member(*index);
             (0..self.members.len()).filter(is_named).map(member).collect()
         });
+    }
+
+    /// The unique incarnations of those of `members` that are connected.
+    fn incarnations_of(&self, members: Members) -> Vec<u64> {
+        let incarnation = |index: usize| {
+            let connection = self.members[index].connection.as_ref()?;
+            Some(unique_incarnation(
+                self.quorum.unit(index),
+                connection.incarnation,
+            ))
+        };
+        let indices = (0..self.members.len()).filter(|index| members.contains(*index));
+        indices.filter_map(incarnation).collect()
     }
 }

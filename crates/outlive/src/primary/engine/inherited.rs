@@ -38,7 +38,7 @@ impl Inherited {
 impl Engine {
     /// Asks the unit for the checksums of the next `chunks`, unless earlier ones are in flight.
     pub(in crate::primary) fn verify_inherited(&mut self, chunks: usize) {
-        if self.inherited.is_waiting() || self.paused {
+        if self.inherited.is_waiting() || !self.is_running() {
             return;
         }
         let begun = self.inherited.check.take();
