@@ -112,6 +112,10 @@ fn text(plan: &Plan) -> String {
             },
         ),
         (
+            has(Condition::PossiblyBehind),
+            "A copy that verifies is complete up to its last commit. One medium cannot show whether later commits exist.",
+        ),
+        (
             true,
             "Commits, regions and revocations from after this medium was last in the site are not on it.",
         ),

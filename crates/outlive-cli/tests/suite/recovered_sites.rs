@@ -128,10 +128,10 @@ fn each_medium_lists_what_it_holds_and_one_serves_without_its_trust_folder() {
         .each_ref()
         .map(|host| host.world.json(&host.line(&["--recover", "--dry-run"])).remove(0));
     for (name, expected) in [
-        ("single", ["absent", "absent", "whole"]),
+        ("single", ["absent", "absent", "possibly_behind"]),
         ("double", ["absent", "possibly_behind", "possibly_behind"]),
-        ("strict", ["whole"; 3]),
-        ("rotten", ["damaged", "whole", "whole"]),
+        ("strict", ["possibly_behind"; 3]),
+        ("rotten", ["damaged", "possibly_behind", "possibly_behind"]),
     ] {
         let mut found = plans.each_ref().map(|plan| condition(plan, name));
         found.sort_unstable();
@@ -172,6 +172,24 @@ fn each_medium_lists_what_it_holds_and_one_serves_without_its_trust_folder() {
         ],
     );
     assert_eq!(ask(&alone.world, &["load", "double"]), "state of double");
+}
+
+#[test]
+fn a_mirror_that_every_commit_once_needed_is_only_complete_up_to_its_last_commit() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let ([first, second, third], [a, _, c]) = (site(&hosts), &hosts);
+    save(&a.world, "ledger", "--copies 3 --min-copies 3");
+    third.kill();
+    ask(&a.world, &["region", "mirror", "ledger", "--min-copies", "2"]);
+    a.world
+        .ok_with_input(&["--retry-for", "50s", "save", "ledger"], b"later");
+    [first, second].into_iter().for_each(Process::kill);
+
+    let [current, stale] =
+        [a, c].map(|host| host.world.json(&host.line(&["--recover", "--dry-run"])).remove(0));
+    assert_eq!(condition(&stale, "ledger"), "possibly_behind");
+    let last_commit = |plan| listed(plan, "ledger")["last_commit_unix_ms"].as_u64().unwrap();
+    assert!(last_commit(&stale) < last_commit(&current));
 }
 
 #[test]

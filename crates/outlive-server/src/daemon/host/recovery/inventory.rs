@@ -35,9 +35,10 @@ pub struct Found {
 /// What a medium has of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Every commit, unless the medium is an older copy of itself.
+    /// Never reported, because one medium cannot show that no later commit exists.
     Whole,
-    /// A copy that verifies. Other mirrors may have taken later commits.
+    /// A copy that is complete up to its [last commit](Found::last_commit_unix_ms). The site may
+    /// have gone on without this medium, or the medium may be an older copy of itself.
     PossiblyBehind,
     /// A copy that does not verify. It is kept as it is.
     Damaged,
@@ -58,8 +59,8 @@ pub(super) fn take(medium: &Arc<Medium>, catalog: &Catalog, unit: UnitId) -> Res
             }
             (RegionKind::Raw, None) => Found::new(
                 &entry.name,
-                Condition::Whole,
-                "this is its only copy; raw bytes cannot be verified",
+                Condition::PossiblyBehind,
+                "this was its only copy; raw bytes cannot be verified",
             ),
             (RegionKind::Checkpoint, _) => match verify(medium, catalog, entry, unit) {
                 Ok(found) => found,
@@ -155,8 +156,11 @@ fn verify(
     let damage = damage.map(ToString::to_string);
     let (condition, reason) = match (&damage, members) {
         (Some(damage), _) => (Condition::Damaged, damage.as_str()),
-        (None, None) => (Condition::Whole, "this is its only copy"),
-        (None, Some(_)) => judge(in_sync.as_ref(), catalog.copy_rule(region)),
+        (None, None) => (Condition::PossiblyBehind, "this was its only copy at that time"),
+        (None, Some(_)) => (
+            Condition::PossiblyBehind,
+            describe_mirror(in_sync.as_ref(), catalog.copy_rule(region)),
+        ),
     };
     let recorded = page.map_or(0, |page| page.generation).max(entry.generation);
     Ok(Found {
@@ -166,24 +170,16 @@ fn verify(
     })
 }
 
-/// Judges a mirror that verifies. `in_sync` is its view, if that names it as in sync. The other
-/// members may have settled a later view without it, so that alone does not make it whole.
-fn judge(in_sync: Option<&View>, rule: CopyRule) -> (Condition, &'static str) {
-    let Some(view) = in_sync else {
-        return (Condition::PossiblyBehind, "this mirror was not in sync");
-    };
-    if !view.persistent {
-        (
-            Condition::PossiblyBehind,
-            "its commits were only placed, and may not have reached the disk",
-        )
-    } else if rule.min_copies() == rule.copies() {
-        (Condition::Whole, "every commit needed this mirror")
-    } else {
-        (
-            Condition::PossiblyBehind,
-            "in sync, unless the other hosts went on without this one",
-        )
+/// Says how a mirror that verifies could lack commits. `in_sync` is its view, if that names it as
+/// in sync. The other members may have changed both the view and the `rule` without it.
+fn describe_mirror(in_sync: Option<&View>, rule: CopyRule) -> &'static str {
+    match in_sync {
+        None => "this mirror was not in sync",
+        Some(view) if !view.persistent => "its commits were only placed, and may not have reached the disk",
+        Some(_) if rule.min_copies() == rule.copies() => {
+            "every commit needed this mirror, unless it was replaced or --min-copies was lowered"
+        }
+        Some(_) => "in sync, unless the other hosts went on without this one",
     }
 }
 
