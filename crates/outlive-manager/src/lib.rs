@@ -78,7 +78,7 @@ pub use access::rights::RECOVERY;
 pub use api::observer::{Observer, Visible};
 #[cfg(feature = "etcd")]
 pub use directory::etcd::{EtcdOptions, EtcdTls};
-pub use directory::standby::Standby;
+pub use directory::standby::{ElectionBackoff, Standby};
 pub use error::AttachError;
 pub use manager::Manager;
 pub use membership::host_links::HostLinks;

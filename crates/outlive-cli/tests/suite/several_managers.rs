@@ -1,5 +1,6 @@
 //! Several managers of the same units: one is active, and the others are standbys.
 
+use std::cell::OnceCell;
 use std::io::{Read, Write};
 use std::net::{SocketAddrV4, TcpListener, TcpStream};
 use std::path::Path;
@@ -29,6 +30,8 @@ struct Managers {
     site: Site,
     addresses: Vec<SocketAddrV4>,
     running: Vec<Option<Process>>,
+    /// Where each manager has served metrics since its start.
+    metrics: [OnceCell<serde_json::Value>; 3],
     units: Vec<Process>,
 }
 
@@ -40,6 +43,7 @@ impl Managers {
             site,
             addresses,
             running: vec![None, None, None],
+            metrics: Default::default(),
             units: Vec::new(),
         };
         managers.start_on(0);
@@ -85,6 +89,7 @@ impl Managers {
             command.args(["--unit", &unit.to_string()]);
         }
         self.running[host] = Some(Process::start(command));
+        self.metrics[host].take();
         self.await_event(host, "standing_by");
     }
 
@@ -97,6 +102,9 @@ impl Managers {
             told = manager.json_line();
         }
         assert_eq!(told["event"], event, "host {host}");
+        // The system chooses the port, so a second bind would get another one.
+        let first = self.metrics[host].get_or_init(|| told["metrics"].clone());
+        assert_eq!(told["metrics"], *first, "the metrics have moved");
         let active = format!("\noutlive_manager_at_work {}\n", u8::from(event == "ready"));
         assert!(scrape(&told).contains(&active), "{}", scrape(&told));
     }

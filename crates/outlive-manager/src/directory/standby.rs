@@ -10,6 +10,8 @@
 //! standby that could. It also needs new connections, which a firewall may refuse while it lets the
 //! open ones go on, so a standby keeps trying both ports.
 
+mod backoff;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::future::pending;
@@ -26,6 +28,7 @@ use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
+pub use self::backoff::ElectionBackoff;
 use crate::limits::{self, UNMANAGED};
 use crate::site::certificates::ms_between;
 use crate::site::majority::are_most;
@@ -56,6 +59,7 @@ pub struct Standby {
     validity: Arc<dyn Fn() -> Option<Validity> + Send + Sync>,
     marks: Arc<dyn Fn() -> String + Send + Sync>,
     has_list: bool,
+    backoff: ElectionBackoff,
     /// For trying the units' ports. The simulation's units have none.
     tls: Option<ClientTls>,
 }
@@ -109,6 +113,7 @@ impl Standby {
             validity: Arc::new(|| None),
             marks: Arc::new(String::new),
             has_list: false,
+            backoff: ElectionBackoff::default(),
             tls: None,
         }
     }
@@ -143,6 +148,22 @@ impl Standby {
         Self { has_list, ..self }
     }
 
+    /// Makes this manager wait longer before it takes over, if its recent tenures were short.
+    #[must_use]
+    pub fn backing_off(self, backoff: ElectionBackoff) -> Self {
+        Self { backoff, ..self }
+    }
+
+    /// How much longer than usual this manager leaves a vacancy open now. An unfit one also gives
+    /// way to a fit one.
+    pub(crate) fn delay(&self, asked: &Asked) -> Duration {
+        let backoff = self.backoff.delay(Instant::now().into_std());
+        match asked.gives_way() {
+            true => backoff + limits::GIVE_WAY,
+            false => backoff,
+        }
+    }
+
     /// `obstacle` says why this manager could not serve clients, given how long the units have had
     /// no manager. It must not block.
     #[doc(hidden)]
@@ -173,12 +194,7 @@ impl Standby {
         let patience = patience();
         loop {
             asked.changed().await;
-            let grace = if asked.gives_way() {
-                limits::GIVE_WAY
-            } else {
-                Duration::ZERO
-            };
-            if asked.need_manager(patience + grace) {
+            if asked.need_manager(patience + self.delay(&asked)) {
                 // A unit whose host has just fallen silent can have said so once, but not for long.
                 return asked.generations(|state| is_vacant(&Seen::from(state), UNMANAGED));
             }
@@ -311,7 +327,7 @@ impl Asked {
     }
 
     /// Whether this standby could not serve, and another one could.
-    pub(crate) fn gives_way(&self) -> bool {
+    fn gives_way(&self) -> bool {
         let vacancy = vacancy(&self.answers.borrow());
         (self.obstacle)(vacancy).is_some() && self.has_fit_standby()
     }

@@ -1,7 +1,7 @@
 //! Shared by the daemons with a control listener: its addresses, its trust folder, and the first
 //! administrator's context file.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use outlive_proto::with_causes;
 use tokio::runtime::Runtime;
 
 use super::{AuditLog, ContextFile, Every, RENEW, Supervised, hosts, trust};
-use crate::ServerError;
 use crate::console::{Console, ConsoleOptions};
 use crate::node::{ActiveManager, ControlOptions, reachable};
+use crate::{ServerError, metrics};
 
 /// The certificates with which a manager serves and calls.
 pub(super) const IN_USE: [Party; 2] = [Party::Server, Party::Manager];
@@ -104,6 +104,8 @@ pub(super) struct ControlFiles<'a> {
     config: &'a ControlConfig,
     /// Serves with the folder's certificate, also while the manager is a standby.
     console: Option<Console>,
+    /// The listener for metrics and its thread, once the manager has been a standby.
+    metrics: OnceCell<(metrics::Endpoint, Runtime)>,
     parties: Vec<Party>,
     hosts: Vec<String>,
     /// The content of the context file; `None` if the administrator's key is not in this folder.
@@ -142,12 +144,26 @@ impl<'a> ControlFiles<'a> {
                 .transpose()?,
             trust,
             config,
+            metrics: OnceCell::new(),
             parties,
             hosts,
             published: RefCell::default(),
             renewal: Every::new(RENEW),
             upkeep,
         })
+    }
+
+    /// Serves metrics through all later roles, if they are wanted, and returns their address. Only
+    /// the first call binds the port, because a later attempt could fail and end the process. Call
+    /// it outside a tokio runtime.
+    pub(super) fn serve_metrics(&self) -> Result<Option<SocketAddr>, ServerError> {
+        if let (Some(address), None) = (self.config.metrics, self.metrics.get()) {
+            let runtime =
+                outlive::threads::runtime(1, "metrics").map_err(ServerError::system("start threads"))?;
+            let endpoint = runtime.block_on(async { metrics::Endpoint::bind(address) })?;
+            self.metrics.get_or_init(|| (endpoint, runtime));
+        }
+        Ok(self.metrics.get().map(|(endpoint, _)| endpoint.address()))
     }
 
     pub(super) fn contacts<'b>(
@@ -174,6 +190,7 @@ impl<'a> ControlFiles<'a> {
             audit: AuditLog::open(config.audit_log.as_ref(), trust.path().join(AUDIT_LOG))?,
             owners_grow: config.owners_grow,
             metrics: config.metrics,
+            metrics_endpoint: self.metrics.get().map(|(endpoint, _)| endpoint.clone()),
             console: self.console.clone(),
             ..ControlOptions::new(config.address, tls, administrator)
         })

@@ -1,9 +1,11 @@
 //! `outlive manager`: the manager of units in other processes, alone or as one of several.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 
 use outlive::Context;
 use outlive_identity::{Folder, Party};
+use outlive_manager::ElectionBackoff;
 use outlive_proto::KnownHosts;
 use outlive_proto::v1::{HostList, ManagerGroup};
 
@@ -59,6 +61,7 @@ struct Daemon<'a, R> {
     trust: UnitTrust,
     /// `None` for a single manager.
     group: Option<ManagerGroup>,
+    backoff: Cell<ElectionBackoff>,
     report: R,
 }
 
@@ -149,6 +152,7 @@ impl<'a, R> Daemon<'a, R> {
             trust: UnitTrust::new(&files.trust, site.unit_name.clone()),
             group: (!site.is_alone()).then(|| introduce(control.address, &site.managers)),
             files,
+            backoff: Cell::default(),
             report,
         })
     }
@@ -161,6 +165,7 @@ impl<'a, R> Daemon<'a, R> {
             files: &self.files,
             trust: &self.trust,
             process: self.group.as_ref()?.active.clone().unwrap_or_default(),
+            backoff: &self.backoff,
         })
     }
 

@@ -1,11 +1,13 @@
 //! One of several managers: how it stands by, and what it watches while it is active.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use outlive_identity::{ClientTls, ConnectError, Party, ServerTls, authority_marks};
-use outlive_manager::{Manager, Standby};
+use outlive_manager::{ElectionBackoff, Manager, Standby};
 use outlive_proto::v1::ManagerProcess;
 use outlive_proto::with_causes;
 use tokio::task::JoinSet;
@@ -18,7 +20,7 @@ use super::standby_port::{self, Port};
 use super::unit_trust::UnitTrust;
 use super::{ControlConfig, hosts, maintenance_ticks, probes};
 use crate::node::control_runtime;
-use crate::{ServerError, election, metrics};
+use crate::{ServerError, election};
 
 /// A manager that takes part in elections.
 pub(super) struct Peer<'a> {
@@ -27,6 +29,7 @@ pub(super) struct Peer<'a> {
     pub(super) files: &'a ControlFiles<'a>,
     pub(super) trust: &'a UnitTrust,
     pub(super) process: ManagerProcess,
+    pub(super) backoff: &'a Cell<ElectionBackoff>,
 }
 
 impl Peer<'_> {
@@ -41,6 +44,7 @@ impl Peer<'_> {
         announce: impl FnOnce(Option<SocketAddr>) -> Result<(), E>,
     ) -> Result<Option<HashMap<String, u64>>, E> {
         let site = self.site;
+        let metrics = self.files.serve_metrics()?;
         control_runtime()?.block_on(async {
             let mut signals = Signals::catch()?;
             let is_listed = !site.managers.is_empty();
@@ -52,7 +56,7 @@ impl Peer<'_> {
                 let fitness = fitness.clone();
                 move || fitness.flaw()
             });
-            announce(self.config.metrics.map(metrics::serve_standby).transpose()?)?;
+            announce(metrics)?;
             let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.
             tokio::spawn(port.answer(site.managers.clone(), probed));
@@ -63,6 +67,7 @@ impl Peer<'_> {
             let standby = Standby::new(&self.trust.tls(), &site.units)
                 .known_as(self.process.clone())
                 .listed(is_listed)
+                .backing_off(self.backoff.get())
                 .trusting({
                     let fitness = fitness.clone();
                     move || fitness.marks()
@@ -128,6 +133,20 @@ impl Peer<'_> {
             () = election::replaced(manager, another_is_active) => {}
             reason = standby.outdone() => tracing::error!(reason, "this manager gives way to a standby"),
             never = self.watch_certificate(tls, &fitness) => match never {},
+        }
+        self.back_off();
+    }
+
+    /// Records that this manager was replaced while it ran.
+    fn back_off(&self) {
+        let now = Instant::now();
+        self.backoff.set(self.backoff.get().replaced_at(now));
+        let delay = self.backoff.get().delay(now);
+        if !delay.is_zero() {
+            tracing::error!(
+                ?delay,
+                "this manager was replaced repeatedly, and now waits longer before it takes over: check the host's load and network"
+            );
         }
     }
 

@@ -10,7 +10,7 @@ mod tables;
 mod text;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
@@ -36,7 +36,7 @@ const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 const UNIT_ANSWER: Duration = Duration::from_secs(5);
 
 /// The sources of an answer.
-struct Source {
+pub(crate) struct Source {
     manager: Manager,
     /// The unit, if it runs in this process. Its medium shows how old copies are.
     unit: Option<Unit>,
@@ -44,38 +44,46 @@ struct Source {
     last_unit: Mutex<Vec<u8>>,
 }
 
-/// Serves metrics until the runtime ends. Returns the listening address. Call it inside a tokio
-/// runtime.
-pub(crate) fn serve(
+/// A listener for scrapes. It answers as a standby manager while it shows no active one. Clones
+/// share it.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
     address: SocketAddr,
-    manager: Manager,
-    unit: Option<Unit>,
-) -> Result<SocketAddr, ServerError> {
-    let source = Arc::new(Source {
-        manager,
-        unit,
-        last_unit: Mutex::default(),
-    });
-    let answer = || async move { respond(source.report().await) };
-    listen(
-        Listener::Metrics,
-        address,
-        Router::new().route("/metrics", get(answer)),
-    )
+    shown: Arc<Mutex<Weak<Source>>>,
 }
 
-/// As [`serve`], for a standby manager.
-#[cfg_attr(
-    not(feature = "daemon"),
-    expect(dead_code, reason = "only a daemon stands by")
-)]
-pub(crate) fn serve_standby(address: SocketAddr) -> Result<SocketAddr, ServerError> {
-    let answer = || async { respond(Standby { started: started() }) };
-    listen(
-        Listener::Metrics,
-        address,
-        Router::new().route("/metrics", get(answer)),
-    )
+impl Endpoint {
+    /// Serves until the runtime ends. Call it inside a tokio runtime.
+    pub(crate) fn bind(address: SocketAddr) -> Result<Self, ServerError> {
+        let shown = Arc::<Mutex<Weak<Source>>>::default();
+        let asked = Arc::clone(&shown);
+        let answer = || async move {
+            let source = lock(&asked).upgrade();
+            match source {
+                Some(source) => respond(source.report().await),
+                None => respond(Standby { started: started() }),
+            }
+        };
+        let routes = Router::new().route("/metrics", get(answer));
+        let address = listen(Listener::Metrics, address, routes)?;
+        Ok(Self { address, shown })
+    }
+
+    /// The address that was bound.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Shows this manager until the result is dropped.
+    pub(crate) fn show(&self, manager: Manager, unit: Option<Unit>) -> Arc<Source> {
+        let source = Arc::new(Source {
+            manager,
+            unit,
+            last_unit: Mutex::default(),
+        });
+        *lock(&self.shown) = Arc::downgrade(&source);
+        source
+    }
 }
 
 /// Serves `routes` until the runtime ends. Returns the listening address.

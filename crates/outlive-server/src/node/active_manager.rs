@@ -19,6 +19,8 @@ use super::{DRAIN, control_runtime};
 use crate::ServerError;
 #[cfg(feature = "console")]
 use crate::console::Console;
+#[cfg(feature = "metrics")]
+use crate::metrics;
 use crate::repair::{self, Repairs};
 
 /// How long the threads of an aborted manager may take to end.
@@ -47,6 +49,9 @@ pub struct ControlOptions {
     /// Address for metrics; `None` to serve none.
     #[cfg(feature = "metrics")]
     pub metrics: Option<SocketAddr>,
+    /// The listener for metrics, if the process has bound it already.
+    #[cfg(feature = "metrics")]
+    pub(crate) metrics_endpoint: Option<metrics::Endpoint>,
     /// The console that shows this manager.
     #[cfg(feature = "console")]
     pub console: Option<Console>,
@@ -67,6 +72,8 @@ impl ControlOptions {
             group: None,
             #[cfg(feature = "metrics")]
             metrics: None,
+            #[cfg(feature = "metrics")]
+            metrics_endpoint: None,
             #[cfg(feature = "console")]
             console: None,
         }
@@ -91,6 +98,8 @@ pub struct ActiveManager {
     pub(crate) options: ControlOptions,
     pub(crate) served: Served,
     repairs: Repairs,
+    #[cfg(feature = "metrics")]
+    metrics: Option<Arc<metrics::Source>>,
     stop: oneshot::Sender<()>,
 }
 
@@ -104,6 +113,8 @@ impl ActiveManager {
     ) -> Result<Self, ServerError> {
         let runtime = control_runtime()?;
         let (stop, stopped) = oneshot::channel();
+        #[cfg(feature = "metrics")]
+        let mut metrics = None;
         let (manager, served, repairs) = runtime.block_on(async {
             let listener = control::bind(options.address)?;
             options.address = listener.local_addr().unwrap_or(options.address);
@@ -116,7 +127,12 @@ impl ActiveManager {
             }
             #[cfg(feature = "metrics")]
             if let Some(address) = &mut options.metrics {
-                *address = crate::metrics::serve(*address, manager.clone(), unit)?;
+                let endpoint = match options.metrics_endpoint.clone() {
+                    Some(endpoint) => endpoint,
+                    None => metrics::Endpoint::bind(*address)?,
+                };
+                *address = endpoint.address();
+                metrics = Some(endpoint.show(manager.clone(), unit));
             }
             if let Some(trust) = &options.trust {
                 // It ends with the runtime.
@@ -132,6 +148,8 @@ impl ActiveManager {
             options,
             served,
             repairs,
+            #[cfg(feature = "metrics")]
+            metrics,
             stop,
         })
     }
@@ -151,6 +169,8 @@ impl ActiveManager {
         if let Some(console) = &self.options.console {
             console.detach();
         }
+        #[cfg(feature = "metrics")]
+        drop(self.metrics);
         drop(self.repairs);
         self.runtime.block_on(async {
             if !self.served.is_finished() {

@@ -1,8 +1,9 @@
 //! One of several managers: the election of `outlive manager`, over the simulated networks.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use outlive_manager::{Manager, Standby};
+use outlive_manager::{ElectionBackoff, Manager, Standby};
 use outlive_proto::v1::{ManagerGroup, ManagerProcess};
 use outlive_server::election::{self, Candidates, Obstacle, WaitLog};
 
@@ -32,17 +33,19 @@ pub(super) fn live(host: u8, networks: &Arc<Networks>) {
         active: Some(process.clone()),
         listed: (0..networks.units).map(address_of).collect(),
     };
+    let mut backoff = ElectionBackoff::default();
     loop {
         let calls = Arc::clone(networks);
         let connect = Arc::new(move |address: &str| channel(&calls, actor, number_of(address)));
         let standby = Standby::over(connect, &candidates.addresses).known_as(process.clone());
-        let vacant = runtime().block_on(standby.wait(|_, _| {}));
+        let vacant = runtime().block_on(standby.backing_off(backoff).wait(|_, _| {}));
         candidates.vacant = Some(vacant);
         runtime().block_on(async {
             match candidates.attach(WaitLog::default(), &attach_to).await {
                 Ok(manager) => {
                     manager.belongs_to(group.clone());
                     serve(actor, networks, &manager).await;
+                    backoff = backoff.replaced_at(Instant::now());
                 }
                 Err(error) if error.is_transient() => {
                     machine::trace(|| format!("cannot take over: {error:?}"))

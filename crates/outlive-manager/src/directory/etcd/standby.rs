@@ -116,7 +116,7 @@ impl Standby {
             waiting.depose_if_silent(cluster, seat.metadata().lease).await;
             return Ok(None);
         }
-        if waiting.held.elapsed() < limits::GIVE_WAY && waiting.units.gives_way() {
+        if waiting.held.elapsed() < self.delay(&waiting.units) {
             return Ok(None);
         }
         // A manager that the units still have takes its seat again, if it reaches etcd.

@@ -107,3 +107,15 @@ fn standby_managers_wait_for_different_times() {
     assert!(drawn.iter().all(|patience| *patience >= UNMANAGED));
     assert!(drawn.iter().any(|patience| *patience != drawn[0]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_backs_off_only_while_its_short_tenures_are_recent() {
+    let standby = Standby::over(Arc::new(|_| unreachable!("it has no units")), &[]);
+    let asked = Asked::every([limits::STANDBY_POLL; 2], &standby, &[]);
+    assert_eq!(standby.delay(&asked), Duration::ZERO);
+    let now = Instant::now().into_std();
+    let standby = standby.backing_off(ElectionBackoff::default().replaced_at(now).replaced_at(now));
+    assert!(standby.delay(&asked) > UNMANAGED);
+    tokio::time::advance(Duration::from_secs(3600)).await;
+    assert_eq!(standby.delay(&asked), Duration::ZERO);
+}

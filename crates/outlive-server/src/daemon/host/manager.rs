@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive_identity::{Party, Token};
-use outlive_manager::Manager;
+use outlive_manager::{ElectionBackoff, Manager};
 use outlive_proto::v1::{HostList, ManagerGroup, ManagerProcess};
 use tokio::sync::watch;
 
@@ -45,6 +45,7 @@ pub(super) struct HostManager<'a, R> {
     /// It outlasts a change of hosts. If the active one was removed, no further probe tells the
     /// standbys which of them are fit to follow it.
     pub(super) fitness: RefCell<Fitness>,
+    pub(super) backoff: Cell<ElectionBackoff>,
     pub(super) report: R,
     /// Whether it was active at the last report.
     pub(super) reported: Cell<Option<bool>>,
@@ -116,6 +117,7 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
             files: self.files,
             trust: &self.trust,
             process: self.process.clone(),
+            backoff: &self.backoff,
         }
     }
 

@@ -158,6 +158,7 @@ pub fn run<E: From<ServerError>>(
         unit: running.ready.clone(),
         unit_runs: unit_runs.clone(),
         fitness: RefCell::default(),
+        backoff: Cell::default(),
         report: &report,
         reported: Cell::new(None),
     };
