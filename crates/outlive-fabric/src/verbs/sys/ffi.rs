@@ -3,7 +3,7 @@
 //!
 //! Some structures are truncated after the last field that is used. They are never created here,
 //! only accessed through pointers. Compile-time assertions below check the field offsets against
-//! those that a C compiler uses for the headers (version 44, 64-bit Linux).
+//! those that a C compiler uses for the headers (version 44, Linux on x86-64 and aarch64).
 
 #![allow(unsafe_code, missing_docs)]
 
@@ -351,22 +351,34 @@ pub(crate) mod event {
 }
 
 macro_rules! placed {
-    ($($kind:ident { $($($field:ident).+ at $place:literal,)+ })+) => {
+    ($($kind:ident { $($($field:ident).+ at $place:expr,)+ })+) => {
         const _: () = { $($(assert!(offset_of!($kind, $($field).+) == $place);)+)+ };
     };
 }
 
+/// By how many bytes the fields behind a mutex are shifted. A mutex has 48 bytes with glibc on
+/// aarch64, and 40 on x86-64 or with musl.
+#[cfg(target_pointer_width = "64")]
+const MUTEX_EXTRA: usize = match cfg!(all(target_arch = "aarch64", target_env = "gnu")) {
+    true => 8,
+    false => 0,
+};
+
 #[cfg(target_pointer_width = "64")]
 placed! {
     Context { ops.alloc_mw at 64, ops.dealloc_mw at 80, ops.poll_cq at 96, ops.req_notify_cq at 104, ops.post_send at 208, }
+    Context { abi_compat at 320 + MUTEX_EXTRA, }
     Mr { addr at 16, length at 24, lkey at 36, rkey at 40, }
     Mw { rkey at 16, }
     CompChannel { fd at 8, }
     SendRequest { opcode at 28, send_flags at 32, invalidate_rkey at 36, remote_addr at 40, rkey at 48, bind.mw at 80, bind.rkey at 88, bind.mr at 96, bind.access at 120, }
     WorkCompletion { status at 8, vendor_err at 16, }
     QpInitAttr { cap at 32, qp_type at 52, comp_mask at 60, pd at 64, send_ops_flags at 128, }
-    QpEx { wr_id at 168, wr_flags at 176, wr_rdma_read at 216, wr_rdma_write at 224, wr_set_inline_data at 288, }
-    QpEx { wr_set_sge at 304, wr_start at 320, wr_complete at 328, wr_abort at 336, wr_atomic_write at 344, }
+    QpEx { wr_id at 168 + MUTEX_EXTRA, wr_flags at 176 + MUTEX_EXTRA, }
+    QpEx { wr_rdma_read at 216 + MUTEX_EXTRA, wr_rdma_write at 224 + MUTEX_EXTRA, }
+    QpEx { wr_set_inline_data at 288 + MUTEX_EXTRA, wr_set_sge at 304 + MUTEX_EXTRA, }
+    QpEx { wr_start at 320 + MUTEX_EXTRA, wr_complete at 328 + MUTEX_EXTRA, }
+    QpEx { wr_abort at 336 + MUTEX_EXTRA, wr_atomic_write at 344 + MUTEX_EXTRA, }
     Device { transport_type at 20, }
     CmId { channel at 8, qp at 24, }
     ConnParam { private_data_len at 8, responder_resources at 9, initiator_depth at 10, retry_count at 12, rnr_retry_count at 13, }
