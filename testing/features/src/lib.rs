@@ -1,1 +1,2 @@
-//! Turns on the features that a build of the whole workspace has. See this crate's `Cargo.toml`.
+//! Internal to Outlive: the features that a build of the whole workspace has, which are listed in
+//! `Cargo.toml`. Programs use `outlive`.
