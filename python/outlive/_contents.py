@@ -65,16 +65,18 @@ def steps_in(snapshots: Iterable[outlive.SnapshotInfo]) -> list[_steps.Kept]:
     return [kept for kept in found if kept is not None]
 
 
+def kept_by(session: outlive.Session, name: str, rank: int) -> list[_steps.Kept]:
+    """Return the steps in the region of one rank of a run."""
+    region = _steps.region_of(name, rank)
+    return steps_in(_room.read(session, region, lambda reader: reader.snapshots()))
+
+
 def complete(session: outlive.Session, name: str) -> list[_steps.Kept]:
     """Return the steps of a run that count, as rank 0 keeps them."""
-
-    def kept_by(rank: int) -> list[_steps.Kept]:
-        region = _steps.region_of(name, rank)
-        return steps_in(_room.read(session, region, lambda reader: reader.snapshots()))
-
     try:
-        first = kept_by(0)
-        of_ranks = [first, *map(kept_by, range(1, first[-1].ranks if first else 1))]
+        first = kept_by(session, name, 0)
+        others = range(1, first[-1].ranks if first else 1)
+        of_ranks = [first, *(kept_by(session, name, rank) for rank in others)]
     except outlive.NotFound:
         return []
     return _steps.complete(of_ranks)

@@ -27,6 +27,8 @@ MINOR = "minor: "
 """Marks a scalar or a numpy array that is not finite, which may only mean "no value"."""
 
 _GONE_BACK = ", gone back"
+# Stands for the token in a late rank's part of a step that rank 0 has saved without one.
+_LATE = "late"
 _LABEL = re.compile(rf"step (-?\d+)({_GONE_BACK})?(?:, rank (\d+) of (\d+), save (\d+)-(\w+))?")
 _RANK_REGION = re.compile(r"(.+)\+rank\d+")
 
@@ -78,7 +80,7 @@ def label(save: Save, rank: int = 0, ranks: int = 1) -> str:
     step = f"step {save.step}{_GONE_BACK if save.goes_back else ''}"
     if ranks == 1:
         return step
-    return f"{step}, rank {rank} of {ranks}, save {save.follows}-{save.token}"
+    return f"{step}, rank {rank} of {ranks}, save {save.follows}-{save.token or _LATE}"
 
 
 def parse(text: str, sequence: int = 0, *, pinned: bool = False) -> Kept | None:
@@ -87,7 +89,8 @@ def parse(text: str, sequence: int = 0, *, pinned: bool = False) -> Kept | None:
     if found is None:
         return None
     step, gone_back, rank, ranks, follows, token = found.groups()
-    save = Save(int(step), int(follows or 0), token or "", bool(gone_back))
+    token = "" if token in (None, _LATE) else token
+    save = Save(int(step), int(follows or 0), token, bool(gone_back))
     return Kept(save, int(rank or 0), int(ranks or 1), sequence, pinned)
 
 
@@ -126,6 +129,12 @@ def complete(of_ranks: Sequence[Sequence[Kept]], rank: int = 0) -> list[Kept]:
         if kept.save.goes_back:
             lowest = step if lowest is None else min(step, lowest)
     return list(reversed(steps.values()))
+
+
+def have_caught_up(of_ranks: Sequence[Sequence[Kept]]) -> bool:
+    """Tell whether all ranks have their part of the last step that rank 0 has saved."""
+    last = of_ranks[0][-1].save
+    return all(any(kept.save == last for kept in listed) for listed in of_ranks)
 
 
 def is_milestone(step: int, milestones: Sequence[int], options: Options) -> bool:

@@ -316,7 +316,7 @@ class Run(Closing):
 
         `group` is the process group whose ranks save together. By default it is that of a part
         under DDP or FSDP. With `False`, this process saves alone. Under DDP and without `group`,
-        rank 0 also does, with a warning, if no other rank makes the run within 30 seconds.
+        all ranks may make the run, at different times, or rank 0 alone may.
         """
         given = {"model": model, "optimizer": optimizer}
         parts = {**{key: part for key, part in given.items() if part is not None}, **parts}
@@ -346,15 +346,17 @@ class Run(Closing):
         self._has_saved = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
-        ranks, job = _join(self._session, name, group, self._parts, (step, abandon_pins, named))
-        history = History(self._session, _steps.region_of(name, ranks.rank), job, copies)
-        self._saver = Saver(history, ranks, job, named, lend=lend)
+        attendance = _join(self._session, name, group, self._parts, (step, abandon_pins, named))
+        region = _steps.region_of(name, attendance.rank)
+        history = History(self._session, region, attendance.job, copies)
+        self._saver = Saver(history, attendance, named, lend=lend)
         # The last save must end neither with the interpreter nor with this object.
         self._release = weakref.finalize(self, self._saver.release_unclosed)
         _exit.register(self._release)
         try:
-            self._begin(step, abandon_pins=abandon_pins)
+            self._begin(step, abandon_pins=abandon_pins, is_late=attendance.is_late)
         except BaseException as error:
+            attendance.report_start(is_new=False)
             if self._parts.changed:
                 error.add_note(
                     f"The run has begun to load {self._parts.changed}: make them anew before you "
@@ -363,6 +365,7 @@ class Run(Closing):
             with contextlib.suppress(outlive.Error):
                 self._end()
             raise
+        attendance.report_start(is_new=not self.resumed)
         _RUNS[id(self)] = self
         _exit.forgive(history.name)
 
@@ -412,6 +415,7 @@ class Run(Closing):
             history.wait()
             with _signals.deferred(interrupts=False):
                 if self._ended is None:
+                    self._saver.meet()
                     self._saver.ranks.together("settle", lambda: receipts.append(history.settle()))
         return receipts[0] if receipts else None
 
@@ -463,7 +467,7 @@ class Run(Closing):
                 self._saver.save(self._parts, step, pin=pin, back_to=back_to)
                 self.step, self._has_saved = step, back_to is None
 
-    def _begin(self, step: int | None, *, abandon_pins: bool) -> None:
+    def _begin(self, step: int | None, *, abandon_pins: bool, is_late: bool) -> None:
         history = self._saver.history
         # A notebook's cell that runs again: the last save of its old run counts.
         earlier = _await_own_save(self.name, warn=False)
@@ -476,7 +480,10 @@ class Run(Closing):
             gc.collect()
         start = Start(self.name, history, self._parts, self._saver.ranks, admit)
         with _loaders.undisturbed():
-            start.carry_out(step, abandon_pins=abandon_pins)
+            if is_late:
+                start.join_late()
+            else:
+                start.carry_out(step, abandon_pins=abandon_pins)
         for run in earlier:
             run._yield_to(history)  # noqa: SLF001
 

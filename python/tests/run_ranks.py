@@ -154,6 +154,7 @@ def ahead():
 
 
 def refused(rank, kind, says):
+    _attendance._RESUMED_SECONDS = 1e9  # noqa: SLF001
     with pytest.raises(kind, match=says):
         outlive.torch.Run(NAME, **parts(rank))
 
@@ -259,6 +260,99 @@ def save_on_rank_0(rank, begins):
 def alone():
     for begins in 0, 2:
         assert job(save_on_rank_0, begins, timeout=timedelta(seconds=60)) == [0, 0]
+
+
+def go_ahead_at_once():
+    _attendance._NEW_SECONDS = _attendance._RESUMED_SECONDS = 0  # noqa: SLF001
+
+
+def join_late(rank, name, early, trained, is_ahead):
+    """The other ranks make the run only when rank 0 has saved the `early` steps."""
+    go_ahead_at_once()
+    own, mark = parts(rank), random.Random()
+    assert rank == 0 or is_ahead.wait(300)
+    with outlive.torch.Run(name.format(rank), mark=mark, **own) as run:
+        assert not run.resumed
+        for step in early:
+            mark.seed(f"{rank} at {step}")
+            run.save(step, pin=True)
+            run.settle()
+        if not trained:
+            run.close()
+        is_ahead.set()
+        for step in trained:
+            own["model"](torch.ones(8)).sum().backward()
+            mark.seed(f"{rank} at {step}")
+            run.save(step)
+    dist.barrier()
+
+
+def resume_late(rank, name, step, expected, has_looked):
+    """The other ranks make the run only when rank 0 has decided whether it waits."""
+    grace = _attendance._Calls._grace  # noqa: SLF001
+
+    def observed(*arguments):
+        seconds = grace(*arguments)
+        has_looked.set()
+        assert (seconds == 0) == ("{}" in name)
+        return seconds
+
+    go_ahead_at_once()
+    _attendance._Calls._grace = observed  # noqa: SLF001
+    own, mark = parts(rank), random.Random()
+    assert rank == 0 or has_looked.wait(300)
+    with outlive.torch.Run(name.format(rank), mark=mark, step=step, **own) as run:
+        assert run.step == expected
+        assert mark.random() == random.Random(f"{rank} at {expected}").random()
+    dist.barrier()
+
+
+def latecomers():
+    for suffix, ranks, early, trained in (
+        ("usual", 2, [], [1, 2]),
+        ("early", 3, [0, 1], [2, 3, 4]),
+        ("closed", 2, [0], []),
+        ("own-{}", 2, [], [1]),
+    ):
+        name, succeeded = f"{NAME}-{suffix}", [0] * ranks
+        codes = job(join_late, name, early, trained, multiprocessing.Event(), ranks=ranks)
+        assert codes == succeeded, suffix
+        for step, expected in [(None, max(early + trained)), *((at, at) for at in early[-1:])]:
+            codes = job(resume_late, name, step, expected, multiprocessing.Event(), ranks=ranks)
+            assert codes == succeeded, (suffix, step)
+
+
+def come_after_training(rank):
+    go_ahead_at_once()
+    own = parts(rank)
+    for step in 1, 2:
+        if rank == 0:
+            with outlive.torch.Run(NAME, **own) as run:
+                run.save(step)
+        own["model"](torch.ones(8)).sum().backward()
+    if rank:
+        with pytest.raises(outlive.Invalid, match="steps of a single process"):
+            outlive.torch.Run(NAME, **own)
+        assert outlive.torch.steps(NAME) == [1, 2]
+
+
+def differ_late(rank, is_ahead):
+    go_ahead_at_once()
+    own = parts(rank)
+    if rank == 0:
+        outlive.torch.Run(f"{NAME}-differing", **own).close()
+        is_ahead.set()
+    else:
+        assert is_ahead.wait(300)
+        with pytest.raises(outlive.Invalid, match="names or options"):
+            outlive.torch.Run(f"{NAME}-differing", keep=5, **own)
+    dist.barrier()
+
+
+def misfits():
+    assert job(come_after_training) == [0, 0]
+    assert job(refused, outlive.Invalid, "world size of 1") == [0, 0]
+    assert job(differ_late, multiprocessing.Event()) == [0, 0]
 
 
 def save_shard(rank, context):
@@ -409,6 +503,8 @@ SCENARIOS = {
     "faults": faults,
     "ahead": ahead,
     "alone": alone,
+    "latecomers": latecomers,
+    "misfits": misfits,
     "short_room": short_room,
     "published": published,
     "composed": composed,

@@ -62,5 +62,13 @@ def test_rank_0_of_a_ddp_job_saves_alone_and_a_late_rank_is_told(play):
     play("alone")
 
 
+def test_ranks_join_a_run_that_rank_0_has_begun_and_each_resumes_its_own_state(play):
+    play("latecomers")
+
+
+def test_no_rank_joins_a_run_that_was_trained_without_it_or_has_other_options(play):
+    play("misfits")
+
+
 def test_the_ranks_of_a_checkpoint_share_a_small_unit(play):
     play("short_room")

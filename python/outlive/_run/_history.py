@@ -142,6 +142,11 @@ class History:
         self._reader = None
         self._slots = self._session.describe(self.name).slots
 
+    def refuse_other_job(self, leader: str) -> None:
+        """Raise `outlive.Fenced` if another job owns `leader`, the region of rank 0."""
+        if (info := self._session.describe(leader)).owner:
+            self._refuse_unless(info, f"{_OWNER} {self._job},")
+
     def refuse_if_replaced(self) -> None:
         """Raise `outlive.Fenced` if another job has the run. The next save reports other errors."""
         self.wait()

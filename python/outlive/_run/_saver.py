@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from outlive._run import _parts
+    from outlive._run._attendance import Attendance
     from outlive._run._history import History
-    from outlive._run._ranks import Ranks
     from outlive._run._start import Start
     from outlive._steps import Kept
 
@@ -29,25 +29,24 @@ class Saver:
     """What a run holds until it ends. It refers to no part, so a run that is dropped frees them."""
 
     def __init__(
-        self, history: History, ranks: Ranks, job: str, named: dict[str, int], *, lend: bool
+        self, history: History, attendance: Attendance, named: dict[str, int], *, lend: bool
     ) -> None:
         """`named` has the options that the user has given."""
         self.history = history
-        self.ranks = ranks
+        self.ranks = attendance.ranks
         self.pinned: set[int] = set()
         self.stalled_seconds = 0.0
         self.copied_models: list[str] = []
         """The parts that were loaded, and that the program must fill before it saves them."""
-        self._job = job
+        self._job = attendance.job
+        self._head_start = attendance.head_start
+        self._is_late = attendance.is_late
         self._named = named
         self._lend = lend
         self._options = _steps.Options()
         # A region may have more slots than it needs. Only other options take them away.
         self._shrinks = False
         self._is_cramped = False
-        # A rank's newest snapshot may be a save that another rank has missed. It does not count,
-        # and yet takes a slot until the next save is committed.
-        self._spare_slots = int(ranks.count > 1)
         self._milestones: list[int] = []
         self._doubtful: list[int] = []
         # The places where NaN or infinities are normal.
@@ -80,6 +79,9 @@ class Saver:
 
     def continue_from(self, start: Start, parts: _parts.Parts) -> None:
         """Take over the pins, options and milestones that the run has had."""
+        if start.resumed:
+            # Late ranks can join only a new run.
+            self._head_start = None
         self.pinned = start.pinned
         self._milestones = start.newest.get("milestones", [])
         self._doubtful = start.newest.get("doubtful", [])
@@ -94,10 +96,17 @@ class Saver:
                 for optimizer in parts.optimizers()
             ]
 
+    def meet(self) -> None:
+        """Begin a call that all ranks make. Ranks that began the run apart may meet in it."""
+        if self._head_start and (ranks := self._head_start.count_call()):
+            # The count is in the tokens, and a save may have failed on one rank only.
+            self.ranks, self._head_start, self._saves = ranks, None, 0
+
     def save(
         self, parts: _parts.Parts, step: int, *, pin: bool, back_to: outlive.Set | None
     ) -> None:
         """Begin a save on all ranks. The step before it stays on all until all have this one."""
+        self.meet()
         history, ranks, goes_back = self.history, self.ranks, back_to is not None
         state: dict[str, Any] = {}
         milestones = [at for at in self._milestones if at <= step or not goes_back]
@@ -147,7 +156,7 @@ class Saver:
             # Going back overwrites a step that it gives up, and not the one that it returns to.
             staying = [at for at in kept[:-1] if at.save.step <= step or not goes_back] + kept[-1:]
             self._make_room(staged.size, staying, staying_older, pin=pin)
-            history.begin(staged, step, _steps.label(this, ranks.rank, ranks.count), pin=pin)
+            history.begin(staged, step, self._label(this), pin=pin)
 
         ranks.together(call, begin)
         self.pinned |= {step} if pin else set()
@@ -177,6 +186,17 @@ class Saver:
             raise
         finally:
             self.release()
+
+    @property
+    def _spare_slots(self) -> int:
+        # A rank's newest snapshot may be a save that another rank has missed. It does not count,
+        # and yet takes a slot until the next save is committed.
+        return int(self.ranks.count > 1)
+
+    def _label(self, save: _steps.Save) -> str:
+        if self._is_late and (apart := self._head_start):
+            return _steps.label(_steps.Save(save.step), apart.rank, apart.count)
+        return _steps.label(save, self.ranks.rank, self.ranks.count)
 
     def _refuse_change(self, pinned: Kept, state: dict[str, Any]) -> None:
         """Let a pinned step be saved again only with the tensors that it has."""

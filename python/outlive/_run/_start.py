@@ -9,7 +9,7 @@ import outlive
 from outlive import _steps
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from outlive._run._history import Found, History
     from outlive._run._parts import Parts
@@ -72,6 +72,16 @@ class Start:
         if step is not None:
             self._keep_notes(step, first, found)
 
+    def join_late(self) -> None:
+        """Own this rank's region of a new run, which rank 0 has begun without waiting."""
+        history = self._history
+        if any(at.save.follows for at in history.look(goes_back=False).kept):
+            self._refuse_unrelated_regions()
+        self._parts.check()
+        history.follow_copies()
+        history.refuse_other_job(self._name)
+        history.take(goes_back=False)
+
     def _keep_notes(self, step: int, first: Found, found: Found) -> None:
         """Resume with the notes of a step that is named, if no later save has replaced them."""
         notes: list[bytes] = []
@@ -103,12 +113,12 @@ class Start:
         def look() -> tuple[list[Kept], dict[str, Any], bool]:
             found = self._history.look(goes_back=step is not None)
             own.append(found)
-            self._refuse_other_ranks(found.kept)
             keys = found.newest.keys() & {"options", "milestones", "doubtful", "infinite", "pinned"}
             newest = {key: found.newest[key] for key in keys}
             return found.kept, newest, found.is_in_use
 
         of_ranks, newest, in_use = zip(*self._ranks.together("Run", look), strict=True)
+        self._refuse_other_ranks(of_ranks)
         self._of_ranks, self.newest, self._is_in_use = list(of_ranks), newest[0], any(in_use)
         if "options" not in self.newest:
             # Such a run has its pins only in its states.
@@ -132,13 +142,26 @@ class Start:
             raise outlive.Invalid(message)
         self.pinned -= set(later)
 
-    def _refuse_other_ranks(self, listed: list[Kept]) -> None:
-        if listed and (listed[-1].rank, listed[-1].ranks) != (self._ranks.rank, self._ranks.count):
+    def _refuse_other_ranks(self, of_ranks: Sequence[list[Kept]]) -> None:
+        for rank, listed in enumerate(of_ranks):
+            if not listed or (listed[-1].rank, listed[-1].ranks) == (rank, self._ranks.count):
+                continue
+            # Rank 0 labels its steps as a single process does, until late ranks have met it.
+            if (rank, listed[-1].ranks) == (0, 1) and _steps.have_caught_up(of_ranks):
+                continue
             message = (
                 f"run {self._name} was saved with a world size of {listed[-1].ranks}, and this job "
-                f"has {self._ranks.count}: start as many ranks, or use outlive.dcp, which reshards"
+                f"has {self._ranks.count}: start as many ranks, or use outlive.dcp, which "
+                f"reshards. To begin anew, call outlive.torch.delete({self._name!r})"
             )
             raise outlive.Invalid(message)
+
+    def _refuse_unrelated_regions(self) -> NoReturn:
+        message = (
+            f"the ranks of run {self._name} have no step in common, since the region of one "
+            f"was deleted or replaced: call outlive.torch.delete({self._name!r}) to begin anew"
+        )
+        raise outlive.NotFound(message)
 
     def _load(self, found: Found, step: int | None) -> None:
         if step is not None:
@@ -157,11 +180,7 @@ class Start:
             # Any step shows whether the parts fit, and only the newest is not being overwritten.
             wanted = None
         else:
-            message = (
-                f"the ranks of run {self._name} have no step in common, since the region of one "
-                f"was deleted or replaced: call outlive.torch.delete({self._name!r}) to begin anew"
-            )
-            raise outlive.NotFound(message)
+            self._refuse_unrelated_regions()
         self._admit((wanted or found.kept[-1]).save.step)
         # The notes follow the newest snapshot, and may be what is damaged.
         has_notes = step is None and wanted is not None and wanted.save == found.kept[-1].save
