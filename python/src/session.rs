@@ -131,8 +131,9 @@ impl Session {
     /// With `since`, a result of `describe`, it raises `Fenced` and stops no owner if another
     /// process has opened or replaced the region since then.
     ///
-    /// A region that holds another `content`, such as a pair, a heap or a training run, raises
-    /// `Invalid`. "any" opens it all the same. `parent` names the region that it is a part of.
+    /// A region that holds another `content`, such as a pair or a heap, raises `Invalid`. That of a
+    /// training run or a group opens, for example to pin, and only a write to it raises `Invalid`.
+    /// "any" allows everything. `parent` names the region that it is a part of.
     #[pyo3(signature = (
         name, *, size=None, slots=0, max_snapshot=None, copies=0, min_copies=0, take_over=false, owner="",
         level=None, since=None, content="checkpoints", parent=""

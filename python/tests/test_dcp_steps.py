@@ -34,7 +34,7 @@ def _delete_regions(session, name):
     yield
     for region in session.regions():
         if region.name.startswith(name):
-            session.open(region.name, take_over=True, content="any").close()
+            session.open(region.name, take_over=True).close()
             session.delete(region.name)
 
 
@@ -542,7 +542,7 @@ def test_one_older_step_is_from_before_a_scalar_diverged(session, name, writer, 
 def test_a_load_goes_on_when_a_shard_grows(session, name, writer):
     class Disturbed(dcp.DefaultLoadPlanner):
         def commit_tensor(self, item, tensor):
-            with session.open(f"{name}+shard0", content="any") as region:
+            with session.open(f"{name}+shard0") as region:
                 region.reshape(max_snapshot=2 * region.max_snapshot)
 
     with writer() as first:

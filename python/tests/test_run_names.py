@@ -62,7 +62,7 @@ def test_an_open_whose_answer_was_lost_does_not_fence_its_own_job(session, name,
     take, lost = History.take, []
 
     def take_again(self, **options):
-        lost.append(session.open(name, owner=self.owner, content="training_run"))
+        lost.append(session.open(name, owner=self.owner))
         take(self, **options)
 
     monkeypatch.setattr(History, "take", take_again)
@@ -108,8 +108,10 @@ def test_a_plain_save_leaves_a_run_alone(session, name):
     go_on(session, name, 3, pin=[1])
     with pytest.raises(outlive.Exists, match="holds a run"):
         outlive.torch.save({"x": 1}, name, session=session)
-    with pytest.raises(outlive.Invalid, match="holds a training run"):
-        session.open(name)
+    with session.open(name) as region:
+        for write in lambda: region.save(b"x"), lambda: region.append(b"x"), region.clear:
+            with pytest.raises(outlive.Invalid, match="holds a training run"):
+                write()
     assert outlive.torch.steps(name, session=session) == [1, 2, 3]
     outlive.torch.delete(name, session=session)
     outlive.torch.save({"x": 1}, name, session=session, label="step 4")

@@ -37,6 +37,14 @@ def test_pins_are_in_the_region(session, name):
     assert go_on(session, name, 4).step == 4
 
 
+def test_a_plain_open_pins_a_step_of_a_stopped_run(session, name):
+    go_on(session, name, 3)
+    with session.open(name) as region:
+        region.pin(session.read(name).snapshot(label="step 2").sequence)
+    assert go_on(session, name, 12).pinned == [2]
+    assert 2 in outlive.torch.steps(name, session=session)
+
+
 def test_a_pinned_step_is_replaced_only_by_itself(session, name):
     run, _ = begin(session, name, keep=1, older=0)
     with run:

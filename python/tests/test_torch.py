@@ -239,7 +239,7 @@ def test_a_run_that_grows_during_a_read_is_found(session, name):
             reader = session.read(name)
             if self.reshapes:
                 self.reshapes -= 1
-                with session.open(name, content="any") as region:
+                with session.open(name) as region:
                     region.reshape(slots=session.describe(name).slots + 1)
             return reader
 

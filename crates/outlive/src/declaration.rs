@@ -20,6 +20,11 @@ enum Check {
     Due,
     /// The region had this declared content then.
     Passed(Option<Content>),
+    /// Plain checkpoints have met a run or a group. The owner may do all but overwrite it.
+    Protecting {
+        declared: Option<Content>,
+        holds: Content,
+    },
     Replacing,
     Maintenance,
 }
@@ -35,6 +40,9 @@ impl Default for Declaration {
 
 impl Declaration {
     /// The owner keeps this content. A region with another one is refused.
+    ///
+    /// An owner of plain checkpoints may open a training run or a group, for example to pin a step.
+    /// Only its calls that would overwrite the content are refused.
     pub fn of(content: Content) -> Self {
         Self::new(Some(content), Check::Due)
     }
@@ -81,6 +89,14 @@ impl Declaration {
         self.check == Check::Due
     }
 
+    /// The content that the owner must not overwrite.
+    pub(crate) fn protected(&self) -> Option<Content> {
+        match self.check {
+            Check::Protecting { holds, .. } => Some(holds),
+            _ => None,
+        }
+    }
+
     /// Whether this passes on a region with this declared content, whatever its bytes are.
     pub(crate) fn agrees_with(&self, declared: Option<Content>) -> bool {
         !self.is_unchecked() || declared == self.content
@@ -90,13 +106,22 @@ impl Declaration {
     pub(crate) fn checked(&self, declared: Option<Content>, holds: Option<Content>) -> Result<Self, Content> {
         let is_due = match self.check {
             Check::Due => true,
-            Check::Passed(checked) => checked != declared,
+            Check::Passed(checked)
+            | Check::Protecting {
+                declared: checked, ..
+            } => checked != declared,
             Check::Replacing | Check::Maintenance => false,
         };
         let content = match (holds, self.content) {
             _ if !is_due => return Ok(self.clone()),
             // Such a program opens its own directory like this, for `outlive_run::Owned`.
             (Some(Content::Directory), _) if self.is_default && declared != holds => None,
+            (Some(holds @ (Content::TrainingRun | Content::Group)), Some(Content::Checkpoints)) => {
+                return Ok(Self {
+                    check: Check::Protecting { declared, holds },
+                    ..self.clone()
+                });
+            }
             (Some(held), Some(wanted)) if held.excludes(wanted) => return Err(held),
             // The layer's decoder will probably refuse these bytes, so they stay their program's.
             (Some(held), wanted) if Some(held) != wanted => None,
@@ -117,7 +142,7 @@ impl Declaration {
             .or((self.check != Check::Maintenance).then_some(by_name));
         let (content, checked) = match self.check {
             // A raw region has no content, so it is opened unchecked.
-            Check::Due | Check::Maintenance => (None, None),
+            Check::Due | Check::Maintenance | Check::Protecting { .. } => (None, None),
             Check::Passed(checked) => (self.content.map(Content::code), Some(code(checked))),
             Check::Replacing => (Some(code(self.content)), None),
         };

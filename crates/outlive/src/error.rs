@@ -194,8 +194,8 @@ pub enum Error {
         /// What was found.
         reason: String,
     },
-    /// The region belongs to another kind of owner. Nothing was changed, and no owner was fenced.
-    /// See [`Declaration`](crate::Declaration).
+    /// The region belongs to another kind of owner. The call has changed nothing, and has fenced no
+    /// owner. See [`Declaration`](crate::Declaration).
     #[error("region {region} holds {holds}, which this would destroy: choose another name")]
     OtherContent {
         /// The region's name.

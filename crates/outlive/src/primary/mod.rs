@@ -392,6 +392,7 @@ impl Primary {
     /// [`Error::NoSuchRegion`]; [`Error::Owned`] while the other region's primary is alive. Both
     /// regions are then unchanged.
     pub fn replace_with(self, region: &str) -> Result<crate::RegionView> {
+        self.shared.session.check_may_overwrite(self.name())?;
         self.give_name_to(region)
     }
 
@@ -479,6 +480,7 @@ impl Primary {
         payload: &[u8],
         plan: impl FnOnce(&mut Writer, u64) -> std::result::Result<SetPlan, WriteError>,
     ) -> Result<Commit> {
+        self.shared.session.check_may_overwrite(self.name())?;
         let began = Instant::now();
         let mut engine = self.shared.lock();
         while engine.ended.is_none() && (!engine.is_running() || engine.window.is_full(payload.len())) {

@@ -266,6 +266,7 @@ impl Primary {
         payload: Payload,
         options: &SaveOptions,
     ) -> Result<Begun> {
+        self.shared.session.check_may_overwrite(self.name())?;
         if options.label.len() > MAX_LABEL_BYTES {
             let bytes = options.label.len();
             let reason = format!("a label of {bytes} bytes is too long: use at most {MAX_LABEL_BYTES}");

@@ -79,6 +79,14 @@ impl Session {
         }
     }
 
+    /// Fails if an owner with this session was admitted to a region that it must not overwrite.
+    pub(crate) fn check_may_overwrite(&self, region: &str) -> Result<()> {
+        self.declaration.protected().map_or(Ok(()), |holds| {
+            let region = region.to_owned();
+            Err(Error::OtherContent { region, holds })
+        })
+    }
+
     /// What an owner with this label tells the manager.
     pub(crate) fn declaration_of(&self, owner: &str) -> v1::Declaration {
         self.declaration.to_proto(label(owner) != label(""))

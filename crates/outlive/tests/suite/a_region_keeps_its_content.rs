@@ -1,8 +1,8 @@
 //! An owner of another content is refused before it fences anything.
 
 use outlive::{
-    BackupOptions, Content, Declaration, Duty, Error, OpenOptions, Place, Primary, RegionSpec, Session,
-    TakeoverOptions,
+    BackupOptions, Content, Declaration, Duty, Error, OpenOptions, Place, Primary, RegionSpec, Reshape,
+    Session, TakeoverOptions,
 };
 use outlive_testing::Server;
 
@@ -81,6 +81,55 @@ fn every_way_to_own_a_region_is_checked() {
     assert_eq!(declared(&session), Some(Content::Pair));
     saved(&session, Declaration::replacing(Some(Content::Heap)));
     assert_eq!(declared(&session), Some(Content::Heap));
+}
+
+#[test]
+fn a_plain_owner_pins_and_reshapes_a_run_or_a_group_and_cannot_overwrite_it() {
+    for content in [Content::TrainingRun, Content::Group] {
+        let (_server, session) = site();
+        session.create("other", &RegionSpec::checkpoint(1 << 20)).unwrap();
+        let job = saved(&session, Declaration::of(content).part_of("all"));
+        let open = || session.primary("r", &OpenOptions::default());
+        assert!(matches!(open(), Err(Error::Owned { .. })));
+        job.close().unwrap();
+
+        let is_refusal = |error| matches!(error, Some(Error::OtherContent { holds, .. }) if holds == content);
+        let assert_protected = |plain: &Primary| {
+            assert!(is_refusal(plain.save("x").err()));
+            assert!(is_refusal(plain.begin_save().err()));
+            assert!(is_refusal(plain.append("x").err()));
+            assert!(is_refusal(plain.clear().err()));
+        };
+        let mut plain = open().unwrap();
+        assert_protected(&plain);
+        let slots = Some(4);
+        plain
+            .reshape(&Reshape {
+                slots,
+                ..Reshape::default()
+            })
+            .unwrap();
+        assert_protected(&plain);
+        plain.pin(&[plain.newest_snapshot_sequence()]).unwrap();
+        plain.release().unwrap();
+        plain.reopen().unwrap();
+        assert_protected(&plain);
+        let taken = session
+            .backup("r")
+            .unwrap()
+            .takeover(&TakeoverOptions::default())
+            .unwrap();
+        assert_protected(&taken.primary);
+        assert!(is_refusal(taken.primary.replace_with("other").err()));
+
+        let purpose = session.describe("r").unwrap().purpose;
+        assert_eq!((purpose.content, &*purpose.parent), (Some(content), "all"));
+        let kept = session.backup("r").unwrap().snapshots().unwrap();
+        assert!(
+            matches!(&kept[..], [state] if state.pinned && state.bytes == 5),
+            "{kept:?}"
+        );
+    }
 }
 
 #[test]
