@@ -40,10 +40,16 @@ impl Upgrade {
         let session = invocation.session()?;
         let before = session.format_level()?;
         // The manager may be newer than this command.
-        let newest = session
-            .status()?
-            .build
-            .map_or(formats::NEWEST, |it| it.format_level);
+        let manager = session.status()?.build;
+        let newest = manager.as_ref().map_or(formats::NEWEST, |it| it.format_level);
+        // An older manager knows of nothing to finish, although the site lacks this build's level.
+        if let Some(older) = manager.filter(|_| before == newest && newest < formats::NEWEST) {
+            let reason = format!(
+                "the upgrade cannot be finished yet: the active manager runs {}",
+                older.version
+            );
+            return Err(Failure::new(Exit::Found, reason).and("start all hosts with the new release"));
+        }
         if before < newest {
             confirm::destroying("giving up the way back to the previous release", yes)?;
         }
