@@ -1,7 +1,12 @@
-"""The heap and the training run that release 0.1.0 (commit 0b392c33) stored open whole."""
+"""What the releases 0.1.0 (commit 0b392c33) and 0.2.0 (commit 131cdd08) stored opens whole."""
 
+import contextlib
 import hashlib
+import json
+import os
+import runpy
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,38 +15,106 @@ import pytest
 import outlive.testing
 from outlive import _command
 
-ARCHIVE = Path(__file__).parents[2] / "crates/outlive-cli/tests/released/0b392c33-layers.tar.xz"
+ARCHIVES = Path(__file__).parents[2] / "crates/outlive-cli/tests/released"
+HEAPS = {"0b392c33": "a2431ca745c7f059", "131cdd08": "f9560285e7c99d80"}
+WEIGHTS = {"0b392c33": "dbaaa7809771db02", "131cdd08": "2f9871b0a0b63b2f"}
+
+
+@contextlib.contextmanager
+def serving(archive: str, size: str, folder: Path) -> Iterator[outlive.testing.Server]:
+    subprocess.run(["tar", "-xf", ARCHIVES / f"{archive}.tar.xz"], cwd=folder, check=True)
+    medium = folder / "unit.media"
+    with outlive.testing.server(size, file=medium) as server:
+        yield server
+    medium.unlink()
 
 
 @pytest.fixture
-def released(tmp_path: Path) -> Iterator[outlive.testing.Server]:
-    subprocess.run(["tar", "-xf", ARCHIVE], cwd=tmp_path, check=True)
-    medium = tmp_path / "unit.media"
-    with outlive.testing.server("400MiB", file=medium) as server:
+def layers(release: str, tmp_path: Path) -> Iterator[outlive.testing.Server]:
+    with serving(f"{release}-layers", "400MiB", tmp_path) as server:
         yield server
-    medium.unlink()
+
+
+@pytest.fixture
+def programs(tmp_path: Path) -> Iterator[outlive.testing.Server]:
+    with serving("131cdd08-programs", "64MiB", tmp_path) as server:
+        yield server
 
 
 def digest(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()[:16]
 
 
-def test_a_heap_and_its_backup(released: outlive.testing.Server, tmp_path: Path) -> None:
-    restore = [_command.find(), "restore", tmp_path / "backups/grid", "--as", "restored"]
-    subprocess.run([*restore, "--context", released.context], check=True)
+def command(server: outlive.testing.Server, *words: str | Path) -> None:
+    subprocess.run([_command.find(), *words, "--context", server.context], check=True)
+
+
+@pytest.mark.parametrize("release", HEAPS)
+def test_a_heap_and_its_backup(
+    layers: outlive.testing.Server, release: str, tmp_path: Path
+) -> None:
+    command(layers, "restore", tmp_path / "backups/grid", "--as", "restored")
     for name in ("grid", "restored"):
-        with released.connect().heap(name, size="8MiB") as heap:
-            assert digest(heap.array("rows", (1024, 64), "float64").tobytes()) == "a2431ca745c7f059"
-            with pytest.raises(outlive.Full, match="larger max_size"):
-                heap.array("more", 8000 << 10, "uint8")
+        with layers.connect().heap(name, size="8MiB") as heap:
+            assert digest(heap.array("rows", (1024, 64), "float64").tobytes()) == HEAPS[release]
+            if release == "0b392c33":
+                with pytest.raises(outlive.Full, match="larger max_size"):
+                    heap.array("more", 8000 << 10, "uint8")
 
 
-def test_a_training_run(released: outlive.testing.Server) -> None:
+@pytest.mark.parametrize("release", WEIGHTS)
+def test_a_training_run(layers: outlive.testing.Server, release: str) -> None:
     torch = pytest.importorskip("torch")
     runs = pytest.importorskip("outlive.torch")
     model = torch.nn.Conv2d(3, 4, 3).to(memory_format=torch.channels_last)
-    session = released.connect()
+    session = layers.connect()
     with runs.Run("training", model=model, session=session) as run:
-        assert run.step == 5
+        assert (run.step, run.pinned) == (5, [2])
     assert runs.steps("training", session=session) == [1, 2, 3, 4, 5]
-    assert digest(model.weight.detach().contiguous().numpy().tobytes()) == "dbaaa7809771db02"
+    assert digest(model.weight.detach().contiguous().numpy().tobytes()) == WEIGHTS[release]
+
+
+def ask(
+    server: outlive.testing.Server, program: Path, requests: str
+) -> subprocess.CompletedProcess[str]:
+    environment = os.environ | {"OUTLIVE_CONTEXT": str(server.context)}
+    line = [sys.executable, program]
+    return subprocess.run(
+        line, input=requests, env=environment, capture_output=True, text=True, check=False
+    )
+
+
+def test_a_killed_pair_serves_its_state(programs: outlive.testing.Server, tmp_path: Path) -> None:
+    for balance in 20, 30:
+        said = ask(programs, tmp_path / "account.py", "cy\n?\n")
+        assert said.returncode == 0, said.stderr
+        assert json.loads(said.stdout.splitlines()[-1]) == {"ann": 40, "bob": 20, "cy": balance}
+        command(programs, "--retry-for", "50s", "upgrade", "finish", "--yes")
+
+
+def test_a_killed_pair_refuses_code_that_reaches_another_state(
+    programs: outlive.testing.Server, tmp_path: Path
+) -> None:
+    program = tmp_path / "account.py"
+    program.write_text(program.read_text().replace("FEE = 0", "FEE = 1"))
+    said = ask(programs, program, "?\n")
+    assert (said.returncode, said.stdout) == (1, "")
+    assert "OUTLIVE_ACCEPT_REPLAY" in said.stderr
+
+
+def test_a_lora_run_ends_like_one_that_was_not_killed(
+    programs: outlive.testing.Server, tmp_path: Path
+) -> None:
+    pytest.importorskip("peft")
+    torch, files = pytest.importorskip("torch"), pytest.importorskip("safetensors.torch")
+    trainer_in = runpy.run_path(str(ARCHIVES / "programs/tune.py"))["trainer_in"]
+    session, trainer = programs.connect(), trainer_in(tmp_path)
+    saved = outlive.torch.load("lora", session=session)
+    assert saved["step"] == 2
+    assert {"lora_" in key for key in saved["parts"]["trainer"]["model"]} == {True}
+    folder = outlive.transformers.resume(trainer, "lora", session=session)
+    assert folder
+    trainer.train(folder)
+    expected = files.load_file(tmp_path / "tuned.safetensors")
+    # Another processor rounds differently. A step moves a weight by 0.02 or more.
+    torch.testing.assert_close(trainer.model.state_dict(), expected, rtol=0, atol=1e-3)

@@ -10,52 +10,73 @@ use crate::step::{self, Failure, Verdict, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::Tier;
 
-/// The commit of the previous release.
-const PREVIOUS: &str = "0b392c33";
-/// The tests look here for its sources, and for its command `outlive`.
-const FOLDER: &str = "target/previous-release";
-/// Its Python tests that fail by intent, each with the reason. All commands of its guides work.
-const INTENDED_DIFFERENCES: &[&str] = &[
-    // Tied weights are exported under every name, so there is nothing to warn of.
-    "tests/test_torch.py::test_weights_that_other_tools_would_miss_are_named",
-    // The primary leaves with a snapshot, from which its diverged backup serves the right state.
-    "tests/test_service.py::test_a_member_that_has_diverged_is_reported_and_does_not_serve",
-    // These open the region of a run or a group as plain checkpoints, the first after each test.
-    "tests/test_dcp_steps.py",
-    "tests/test_run_names.py::test_an_open_whose_answer_was_lost_does_not_fence_its_own_job",
-    "tests/test_run_steps.py::test_pins_are_in_the_region",
-    "tests/test_torch.py::test_a_run_that_grows_during_a_read_is_found",
-    "tests/trainer/test_resume.py::test_a_replaced_job_leaves_its_successors_files_alone",
-];
+/// A release whose Python tests run against today's package.
+struct Release {
+    commit: &'static str,
+    /// Where its sources are unpacked.
+    folder: &'static str,
+    /// Its Python tests that expect a wrong result, each with what has corrected it.
+    intended_differences: &'static [&'static str],
+}
+
+/// The tests look in its folder for its guides, and for its command `outlive`.
+const PREVIOUS: Release = Release {
+    commit: "131cdd08",
+    folder: "target/previous-release",
+    intended_differences: &[
+        // A plain open of a run is no longer refused, but only a write that would destroy the run.
+        "tests/test_run_names.py::test_a_plain_save_leaves_a_run_alone",
+    ],
+};
+const EARLIER: Release = Release {
+    commit: "0b392c33",
+    folder: "target/earlier-release",
+    intended_differences: &[
+        // Tied weights are exported under every name, so there is nothing to warn of.
+        "tests/test_torch.py::test_weights_that_other_tools_would_miss_are_named",
+        // The primary leaves with a snapshot, so its diverged backup serves the right state.
+        "tests/test_service.py::test_a_member_that_has_diverged_is_reported_and_does_not_serve",
+        // These save plain bytes into a run. That overwrote its steps, and is refused.
+        "tests/test_run_steps.py::test_pins_are_in_the_region",
+        "tests/trainer/test_resume.py::test_a_replaced_job_leaves_its_successors_files_alone",
+    ],
+};
+const RELEASES: [Release; 2] = [PREVIOUS, EARLIER];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
-    let (folder, heading) = (root().join(FOLDER), "the previous release");
-    let found = git(&["cat-file", "-e", PREVIOUS]).output();
-    if !found.is_ok_and(|output| output.status.success()) {
-        let why = format!("git does not have commit {PREVIOUS} here: use a clone with the whole history");
-        return step::run_if_possible(heading, || Ok(Verdict::Skipped(why)));
+    let heading = "the previous releases";
+    for Release { commit, .. } in RELEASES {
+        let found = git(&["cat-file", "-e", commit]).output();
+        if !found.is_ok_and(|output| output.status.success()) {
+            let why = format!("git does not have commit {commit} here: use a clone with the whole history");
+            return step::run_if_possible(heading, || Ok(Verdict::Skipped(why)));
+        }
     }
     step::run(heading, || {
-        unpack(&folder)?;
+        RELEASES.iter().try_for_each(unpack)?;
+        let folder = root().join(PREVIOUS.folder);
         let linked = symlink(command(&folder)?, folder.join("outlive"));
-        linked.map_err(|error| Failure::check(format!("cannot write to {FOLDER}"), error))
+        linked.map_err(|error| Failure::check(format!("cannot write to {}", PREVIOUS.folder), error))
     })?;
     step::run("upgrades, and the previous guides", || {
         test_runner::run(Tier::Upgrade, summary)
     })?;
-    step::run_if_possible("Python: the previous tests", || {
-        python::test_from(&folder, INTENDED_DIFFERENCES)
+    RELEASES.iter().try_for_each(|release| {
+        step::run_if_possible(&format!("Python: the tests of {}", release.commit), || {
+            python::test_from(&root().join(release.folder), release.intended_differences)
+        })
     })
 }
 
 /// The files get the commit's time, so unpacking them again causes no new build.
-fn unpack(folder: &Path) -> Result<(), Failure> {
+fn unpack(release: &Release) -> Result<(), Failure> {
+    let folder = &root().join(release.folder);
     // If it exists and cannot be removed, creating it fails.
     let _ = fs::remove_dir_all(folder);
     let created = fs::create_dir_all(root().join("target")).and_then(|()| fs::create_dir(folder));
-    created.map_err(|error| Failure::check(format!("cannot create {FOLDER}"), error))?;
+    created.map_err(|error| Failure::check(format!("cannot create {}", release.folder), error))?;
     let archive = folder.join("sources.tar");
-    shown(git(&["archive", PREVIOUS, "--output"]).arg(&archive))?;
+    shown(git(&["archive", release.commit, "--output"]).arg(&archive))?;
     shown(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))
 }
 
@@ -65,7 +86,7 @@ fn command(sources: &Path) -> Result<PathBuf, Failure> {
         let what = format!("cannot use OUTLIVE_PREVIOUS={}", built.display());
         return fs::canonicalize(built).map_err(|error| Failure::check(what, error));
     }
-    let target = root().join("target").join(PREVIOUS);
+    let target = root().join("target").join(PREVIOUS.commit);
     let mut build = cargo(&["build", "--locked", "--package=outlive-cli", "--target-dir"]);
     shown(
         build

@@ -24,6 +24,8 @@ pub(crate) struct Site {
     pub(crate) hosts: Vec<SocketAddrV4>,
     /// What each unit is started with, beside its addresses, medium and trust.
     pub(crate) unit_arguments: Vec<&'static str>,
+    /// The size of each unit's medium.
+    pub(crate) size: &'static str,
 }
 
 impl Site {
@@ -32,6 +34,7 @@ impl Site {
             world: World::new(),
             hosts: (1..=hosts).map(vacant).collect(),
             unit_arguments: Vec::new(),
+            size: "64MiB",
         }
     }
 
@@ -74,7 +77,10 @@ impl Site {
         let medium = self.world.path(&format!("{host}.media"));
         let data = SocketAddrV4::new(*self.hosts[host].ip(), 0).to_string();
         let mut command = self.world.command(["unit", "--json", "--data", &data]);
-        command.args(["--media", &format!("file:{},size=64MiB", medium.display())]);
+        command.args([
+            "--media",
+            &format!("file:{},size={}", medium.display(), self.size),
+        ]);
         command.args(["--admin", &self.address(host)]);
         command.args(&self.unit_arguments);
         command.arg("--trust").arg(trust);

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::page::blocks;
 use super::shell::Shell;
-use super::{shell_with_c_library, shell_with_order_book};
+use super::{shell_with_c_library, shell_with_mpi, shell_with_order_book};
 use crate::run::can_run_programs;
 use crate::upgrade::previous_release;
 
@@ -16,6 +16,11 @@ fn follow(guide: &str, shell: Option<Shell>) {
     if let Some(shell) = shell {
         shell.run(&blocks(&text));
     }
+}
+
+#[test]
+fn a_first_pair_survives_its_primary() {
+    follow("../start.md", Shell::with(&["redis-cli"]));
 }
 
 #[test]
@@ -44,6 +49,16 @@ fn a_server_for_python_starts() {
 #[test]
 fn a_heap_survives_its_process() {
     follow("heap.md", shell_with_c_library());
+}
+
+#[test]
+fn a_job_resumes_with_all_ranks() {
+    follow("mpi.md", shell_with_mpi());
+}
+
+#[test]
+fn a_site_that_has_burnt_down_is_restored() {
+    follow("lost-site.md", Shell::with(&["redis-cli"]));
 }
 
 #[test]

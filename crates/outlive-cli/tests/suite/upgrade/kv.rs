@@ -1,4 +1,4 @@
-//! The commands of `kv` that the previous release lacks wait for the end of the upgrade.
+//! The commands of `kv` that release 0.1.0 lacks wait for the end of the upgrade.
 
 use std::ffi::OsStr;
 use std::process::Command;
@@ -26,7 +26,7 @@ fn new_commands_work_once_the_upgrade_is_finished() {
 }
 
 /// Has the member refuse each kind of new request, and then add 1 to the key `n`.
-pub(super) fn assert_refuses_new_commands(client: &mut Connection) {
+fn assert_refuses_new_commands(client: &mut Connection) {
     ask(client, "OUTLIVE SESSION").unwrap();
     for line in [
         "XADD s * a 1",
@@ -52,7 +52,7 @@ pub(super) fn member(world: &World, program: impl AsRef<OsStr>, role: &str) -> (
     (process, client.get_connection().unwrap())
 }
 
-fn ask(client: &mut Connection, line: &str) -> RedisResult<()> {
+pub(super) fn ask(client: &mut Connection, line: &str) -> RedisResult<()> {
     let words = Vec::from_iter(line.split(' '));
     cmd(words[0]).arg(&words[1..]).exec(client)
 }

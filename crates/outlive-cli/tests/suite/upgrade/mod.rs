@@ -4,6 +4,7 @@ mod joining;
 mod kv;
 mod newer_formats;
 mod previous_release;
+mod released_level_2;
 mod released_media;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use serde_json::{Value, json};
 use crate::support::site::eventually;
 use crate::support::{Process, World};
 
+/// The format level of release 0.2.0.
+const PREVIOUS_LEVEL: u32 = 2;
 const NO_ACCESS: i32 = 9;
 const MEDIA_FAILED: i32 = 12;
 const FOUND: i32 = 13;

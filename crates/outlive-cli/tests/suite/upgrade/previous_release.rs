@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use outlive_proto::formats::FIRST;
 use redis::cmd;
 use rustix::process::Signal;
 
@@ -49,7 +48,10 @@ fn three_hosts_are_upgraded_under_load_taken_back_and_upgraded_for_good() {
         world.path("alice.json").to_str().unwrap(),
     ]);
     let status = await_ok(world);
-    assert!(has_notice(&status) && status["format_level"] == FIRST, "{status}");
+    assert!(
+        has_notice(&status) && status["format_level"] == PREVIOUS_LEVEL,
+        "{status}"
+    );
 
     site.restart_members(old);
     site.restart_hosts(old);
@@ -94,13 +96,12 @@ fn a_snapshot_that_brings_the_previous_release_back_loses_nothing() {
         drop(servers);
         copy(&[snapshot.medium(), snapshot.trust()], &a.world);
         let _servers = [(a, &**old), (b, new), (c, new)].map(|(host, program)| serve(host, program, &[]));
-        // An old manager knows no builds.
         eventually(|| {
             let status = world.run(&["status"]).text();
             status.matches(" in sync").count() >= 2
                 && status
                     .lines()
-                    .any(|line| line.contains(&a.ip()) && line.contains("runs 0.1.0"))
+                    .any(|line| line.contains(&a.ip()) && line.contains("runs 0.2.0"))
         });
         assert_eq!(world.ok(&["load", "orders"]), b"new");
         let append = ["--retry-for", "50s", "append", "orders", "--", "echo", "more"];
@@ -115,7 +116,7 @@ fn a_snapshot_that_brings_the_previous_release_back_loses_nothing() {
 }
 
 #[test]
-fn the_previous_release_follows_and_reopens_a_pair_whose_clients_try_new_commands() {
+fn the_previous_release_follows_and_reopens_a_pair_that_this_build_has_written() {
     let Some(old) = &previous_release().map(|it| it.join("outlive")) else {
         return;
     };
@@ -123,13 +124,20 @@ fn the_previous_release_follows_and_reopens_a_pair_whose_clients_try_new_command
     let (world, _server) = (&host.world, serve(&host, old.as_ref(), &["--site", &host.name]));
     let (primary, mut client) = kv::member(world, env!("CARGO_BIN_EXE_outlive"), "primary");
     let (backup, mut old_client) = kv::member(world, old, "backup");
-    kv::assert_refuses_new_commands(&mut client);
-    // The previous release does not accept so long a request from its own clients.
+    for line in [
+        "OUTLIVE SESSION",
+        "OUTLIVE REQ 1 INCR n",
+        "XADD s * a 1",
+        "EVAL redis.call('XADD','s','*','a','2') 0",
+    ] {
+        kv::ask(&mut client, line).expect(line);
+    }
     let long = "x".repeat(3 << 19);
     cmd("SET").arg("long").arg(&long).exec(&mut client).unwrap();
     let assert_whole = |client: &mut redis::Connection| {
         let found = cmd("MGET").arg(&["n", "long"]).query(client);
         assert!(found == Ok((1, long.clone())));
+        assert_eq!(cmd("XLEN").arg("s").query(client), Ok(2));
     };
     drop(primary);
     backup.await_role("primary");

@@ -3,11 +3,13 @@
 //!
 //! - `0b392c33-layers.tar.xz` has one medium with a heap, a training run, a pair and a program's
 //!   directory, and three backups. `python/tests/test_released.py` reads the heap and the run.
+//!   `131cdd08-layers.tar.xz` has the same of release 0.2.0.
 //! - `0b392c33-site.tar.xz` has the media and the `site.json` of three joined hosts.
 
 use std::fs;
+use std::io::Write;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use outlive_identity::Folder;
 use outlive_proto::formats::FIRST;
@@ -26,9 +28,22 @@ pub(super) fn unpacked(archive: &str) -> World {
     world
 }
 
+/// SHA-256 in hexadecimal.
+pub(super) fn digest(bytes: &[u8]) -> String {
+    let mut sum = Command::new("sha256sum");
+    let mut sum = sum.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    sum.stdin.take().unwrap().write_all(bytes).unwrap();
+    String::from_utf8_lossy(&sum.wait_with_output().unwrap().stdout[..64]).into_owned()
+}
+
 #[test]
 fn a_pair_a_directory_and_their_backups_open_whole() {
-    let world = unpacked("0b392c33-layers.tar.xz");
+    assert_layers("0b392c33", "40f3afeb8fc85636", "0.44852520573686705\n");
+    assert_layers("131cdd08", "c0884e036dfa6e99", "0.7598481418510179\n");
+}
+
+fn assert_layers(release: &str, digest_of_value: &str, ordered: &str) {
+    let world = unpacked(&format!("{release}-layers.tar.xz"));
     let _server = world.serve();
     let path = |name| world.path(name).display().to_string();
 
@@ -44,10 +59,8 @@ fn a_pair_a_directory_and_their_backups_open_whole() {
         let mut client = redis::Client::open(format!("redis://{}", member.member_address())).unwrap();
         member.await_role("primary");
         assert_eq!(cmd("DBSIZE").query(&mut client), Ok(300));
-        assert_eq!(
-            cmd("GET").arg("k17").query(&mut client),
-            Ok("0.7107730052370773".repeat(600))
-        );
+        let value: Vec<u8> = cmd("GET").arg("k17").query(&mut client).unwrap();
+        assert_eq!(&digest(&value)[..16], digest_of_value);
     }
 
     // A new backup reads the directory from the medium, and needs no mount.
@@ -55,7 +68,7 @@ fn a_pair_a_directory_and_their_backups_open_whole() {
     for (backup, folder) in [("backups/files", "then"), ("backups/today", "now")] {
         world.ok(&["restore", &path(backup), "--into", &path(folder)]);
         let order = fs::read_to_string(world.path(folder).join("order")).unwrap();
-        assert_eq!(order, "0.44852520573686705\n");
+        assert_eq!(order, ordered);
     }
 }
 
@@ -130,9 +143,12 @@ fn released_layers_are_recognised_until_they_declare_themselves() {
         let mut found = Vec::new();
         for region in session.regions().unwrap() {
             let name = region.name.as_str();
-            let Err(Error::OtherContent { holds, .. }) = session.primary(name, &options) else {
+            let opened = session.primary(name, &options);
+            let has_opened = opened.is_ok();
+            let Err(Error::OtherContent { holds, .. }) = opened.and_then(|plain| plain.save("x")) else {
                 panic!("{name} was not refused");
             };
+            assert_eq!(has_opened, holds == Content::TrainingRun);
             world.fails_with_input(
                 &["save", name, "--take-over"],
                 b"x",
