@@ -23,6 +23,7 @@ import outlive
 from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
 from outlive._run import _exit, _loaders, _parts, _ranks, _sharing, _signals
+from outlive._run._attendance import Attendance
 from outlive._run._attendance import join as _join
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
@@ -346,7 +347,9 @@ class Run(Closing):
         self._has_saved = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
-        attendance = _join(self._session, name, group, self._parts, (step, abandon_pins, named))
+        joined = _join(self._session, name, group, self._parts, (step, abandon_pins, named))
+        # Tests, also those of earlier releases, replace `_join` and give only ranks and a job.
+        attendance = Attendance(*joined)
         region = _steps.region_of(name, attendance.rank)
         history = History(self._session, region, attendance.job, copies)
         self._saver = Saver(history, attendance, named, lend=lend)
