@@ -84,7 +84,7 @@ def _elements(old: Any, new: Any) -> _Parts:  # noqa: ANN401
     if isinstance(old, list | tuple | deque):
         return zip(old, new, strict=True)
     # An object that equals only itself cannot be looked up.
-    keys = [key for key in old if key in new or type(key).__eq__ is not object.__eq__]
+    keys = [key for key in old if key in new or _defines(key, "__eq__")]
     if any(key not in new for key in keys):
         return None
     return [(old[key], new[key]) for key in keys] if isinstance(old, dict) else ()
@@ -93,8 +93,8 @@ def _elements(old: Any, new: Any) -> _Parts:  # noqa: ANN401
 def _state(old: object, new: object, service: object) -> _Parts:
     """Pair the parts of two other objects. Return None if they cannot be equal."""
     kind = type(old)
-    is_ordinary = all(getattr(kind, it) is getattr(object, it) for it in _COPYING)
-    if is_ordinary and kind.__eq__ is object.__eq__ and _is_of_library(kind, service):
+    is_ordinary = not any(_defines(old, method) for method in _COPYING)
+    if is_ordinary and not _defines(old, "__eq__") and _is_of_library(kind, service):
         # A handle, such as a thread or a client. Its parts differ between any two.
         return ()
     if not is_ordinary and _are_equal(old, new):
@@ -108,6 +108,10 @@ def _state(old: object, new: object, service: object) -> _Parts:
         # It cannot be copied, which classes say with any exception.
         return ()
     return parts if type(new).__name__ == kind.__name__ or isinstance(new, kind) else None
+
+
+def _defines(value: object, method: str) -> bool:
+    return getattr(type(value), method) is not getattr(object, method)
 
 
 def _are_equal(old: Any, new: Any) -> bool:  # noqa: ANN401

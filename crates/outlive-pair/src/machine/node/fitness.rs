@@ -89,7 +89,7 @@ impl<S: Service> Node<S> {
         self.is_wrong() && self.following.unread_final.is_none()
     }
 
-    /// Keeps a wrong state out of the pair's region. It may be all that is left, so it is set aside.
+    /// Keeps a wrong state out of the region. It may be all that is left, so it is set aside.
     fn withhold(&mut self, now: Clock, is_owner: bool) -> Vec<Effect> {
         let why = format!(
             "its state is not written to the pair's region, because it has diverged: {}",
