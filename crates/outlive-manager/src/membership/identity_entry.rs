@@ -9,6 +9,7 @@ use outlive_proto::ControlError;
 use crate::catalog::now_ms;
 use crate::error::invalid;
 use crate::site::certificates::{between, ms_between};
+use crate::site::spans::{span, spans_of};
 
 /// The entry that makes `name` an administrator at start, with `serial` as a valid certificate: a
 /// new entry for an unknown name, or an administrator's entry with one more certificate. `None` if
@@ -94,15 +95,6 @@ pub(crate) fn issued_to(
     entry
 }
 
-/// An entry with one certificate has its span in other fields.
-pub(crate) fn spans_of(entry: &IdentityEntry) -> Vec<CertificateSpan> {
-    let mut spans = entry.spans.clone();
-    if let ([], [only]) = (&spans[..], &entry.serials[..]) {
-        spans.extend(between(entry.issued_ms, entry.expires_ms).map(|it| span(only, it)));
-    }
-    spans
-}
-
 /// The entry after a certificate was renewed. Copies of one context renew one after the other, and
 /// only the first changes it.
 pub(crate) fn renewed(known: &IdentityEntry, serial: &Serial, validity: Validity) -> IdentityEntry {
@@ -150,14 +142,6 @@ pub(crate) fn restored(
             administrator: stored.administrator && known.is_none_or(|it| it.administrator),
             ..stored
         },
-    }
-}
-
-fn span(serial: &[u8], validity: Validity) -> CertificateSpan {
-    CertificateSpan {
-        serial: serial.to_vec(),
-        from_ms: ms_between(UNIX_EPOCH, validity.from),
-        until_ms: ms_between(UNIX_EPOCH, validity.until),
     }
 }
 

@@ -11,9 +11,9 @@ use outlive_identity::{Caller, NOTICE, fixed_end};
 use outlive_proto::v1::{CertificateEnd, CertificateHolder};
 
 use super::certificates::{InUse, REPORTS, between};
+use super::spans::spans_of;
 use super::units::Units;
 use crate::locks::lock;
-use crate::membership::identity_entry::spans_of;
 
 /// A member tries a login every minute, and repeats its report then. An older report is about a
 /// file that has been replaced since.

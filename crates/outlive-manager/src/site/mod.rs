@@ -14,6 +14,7 @@ pub(crate) mod parts;
 pub(crate) mod pending_names;
 pub(crate) mod placement;
 pub(crate) mod purpose;
+pub(crate) mod spans;
 pub(crate) mod store;
 pub(crate) mod trust_faults;
 mod trust_status;

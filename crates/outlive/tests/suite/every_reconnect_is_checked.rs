@@ -164,6 +164,8 @@ fn a_pin_that_the_medium_has_lost_is_written_again() {
 fn changes_and_appends_of_several_threads_take_turns() {
     const ROUNDS: usize = 10;
     let (site, primary, snapshot) = Site::start();
+    // The manager refuses one of two requests for space that overlap, before either takes its turn.
+    primary.extender().extend(2 << 20).unwrap();
     let primary = &primary;
     std::thread::scope(|scope| {
         for change in CHANGES {
