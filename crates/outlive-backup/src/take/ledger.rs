@@ -35,6 +35,8 @@ const LARGE_COPIES: usize = 4;
 pub(super) struct Ledger<'a> {
     pub(super) plan: &'a Plan<'a>,
     pub(super) report: &'a Report,
+    /// When the store was claimed.
+    pub(super) began_ms: u64,
     /// It is abandoned at a [failure](Self::fail).
     pub(super) store: Store,
     pub(super) outbox: Arc<Outbox>,
@@ -137,6 +139,7 @@ impl<'a> Ledger<'a> {
         Ok(Self {
             plan,
             report,
+            began_ms: now_ms(),
             store,
             log: (log, outbox.next_id()).into(),
             outbox,

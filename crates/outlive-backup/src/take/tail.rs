@@ -32,6 +32,8 @@ pub(super) struct Tail {
     pub(super) losses: Vec<(u64, u64)>,
     /// What the last read has put in doubt about the time since the read before.
     pub(super) doubts: Vec<Doubt>,
+    /// The unit of the read before still runs, although the last read may have used another mirror.
+    pub(super) has_former_unit: bool,
     session: Session,
     pub(super) name: String,
     region: Option<Backup>,
@@ -59,6 +61,7 @@ impl Tail {
             must_begin: false,
             losses: Vec::new(),
             doubts: Vec::new(),
+            has_former_unit: false,
             session: session.clone(),
             name: format!("{name}{}", track.suffix),
             region: None,
@@ -128,6 +131,8 @@ impl Tail {
             // `is_same_unit` was wrong. The next read decides again.
             return Ok(None);
         }
+        let has_former_unit = region.incarnations().any(|it| it == position.incarnation);
+        self.has_former_unit = has_former_unit;
         self.doubts.extend((!is_same_unit).then_some(Doubt::Restart));
         let (known, newest) = (self.track.newest, look.newest());
         match followed {

@@ -17,7 +17,7 @@ use crate::format::frame::Kind;
 use crate::format::{Content, Entry, Head, History, Id, Part, Track};
 use crate::store::index;
 use crate::store::uploads::Uploads;
-use crate::{Error, Result};
+use crate::{Doubt, Error, Result};
 
 /// Longest turn of the journals, and of the snapshots.
 const TURNS: (Duration, Duration) = (Duration::from_millis(400), Duration::from_millis(100));
@@ -206,8 +206,14 @@ impl<'a> Writer<'a> {
     /// spans advance over it.
     fn note_losses(&mut self, at: usize) {
         let known_ms = self.head.current.as_ref().map_or(0, |span| span.until_ms);
+        // Each single run picks any mirror. It may have missed a promotion only before it began.
+        let is_by_chance = self.tails[at].has_former_unit && !self.ledger.report.follows;
         for doubt in self.tails[at].doubts.drain(..) {
-            self.head.doubt(known_ms + 1, now_ms(), doubt);
+            if !(doubt == Doubt::Restart && is_by_chance) {
+                self.head.doubt(known_ms + 1, now_ms(), doubt);
+            } else if known_ms + 1 < self.ledger.began_ms {
+                self.head.doubt(known_ms + 1, self.ledger.began_ms - 1, doubt);
+            }
         }
         for (before_ms, after_ms) in std::mem::take(&mut self.tails[at].losses) {
             let before_ms = before_ms.max(known_ms);

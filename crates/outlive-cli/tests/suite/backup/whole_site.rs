@@ -511,3 +511,20 @@ fn a_single_region_returns_with_its_copies_and_its_minimum_or_a_warning() {
         );
     }
 }
+
+#[test]
+fn a_printed_time_is_not_in_doubt_because_its_run_has_read_another_mirror() {
+    let (out, [a, b, c]) = (Outside::new(), [1, 2, 3].map(Host::new));
+    let _servers = [a.start(&["--site", &a.name]).0, join(&a, &b), join(&a, &c)];
+    out.ok(&a.world, "region create shop --size 1MiB --copies 3");
+    out.ok(&a.world, "save shop -- echo paid");
+    for round in 0..8 {
+        let printed = out.ok(&a.world, "backup --all --to ~/site").text();
+        let time = printed.split(' ').find(|word| word.ends_with('Z')).unwrap();
+        let said = out.ok(
+            &a.world,
+            &format!("restore ~/site shop --at {time} --as again{round}"),
+        );
+        assert!(!said.stderr.contains("the unit restarted"), "{}", said.stderr);
+    }
+}
