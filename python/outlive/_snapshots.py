@@ -72,9 +72,9 @@ class Snapshots:
             return None
         names = ", ".join(f"`{name}`" for name in self.omitted[:_MOST_NAMES])
         return (
-            f"`snapshot` and `restore` change the value or type of {names}. Correct them (JSON "
-            "turns numeric keys into strings), or list what need not survive in the service's "
-            "`transient`. It is lost when the journal fills up, or with a deploy"
+            f"`snapshot` and `restore` lose or change the value of {names}. Correct them, minding "
+            "types and numeric keys, or list what need not survive in the service's `transient`. "
+            "It is lost with a deploy, or when three quarters of the journal are used"
         )
 
     def rewrite(self, snapshot: bytes) -> bytes | None:
@@ -86,11 +86,22 @@ class Snapshots:
         snapshot = service.snapshot()
 
         def saves() -> bool:
-            changed = set(names).intersection(_attributes.differing(service, self._blank))
+            changed = self._changed(service, names)
             omitted = self._trial(service, snapshot)
             return isinstance(omitted, list) and not changed.issubset(omitted)
 
         return bool(_in_copy(saves, snapshot))
+
+    def rescue(self, service: Service, names: list[str]) -> bytes | None:
+        """Return those of these attributes that requests have changed, as a pickled dict."""
+        values = {name: getattr(service, name) for name in self._changed(service, names)}
+        try:
+            return pickle.dumps(values) if values else None
+        except Exception:  # noqa: BLE001
+            return pickle.dumps({name: repr(value) for name, value in values.items()})
+
+    def _changed(self, service: Service, names: list[str]) -> set[str]:
+        return set(names).intersection(_attributes.differing(service, self._blank))
 
     def _trial(self, service: Service, snapshot: bytes) -> list[str] | str:
         given = {name for name, it in self._constants.items() if getattr(service, name, None) is it}

@@ -83,6 +83,7 @@ fn run(work: &Bound<'_, PyAny>, without_waits: &BpfProgram, to: File) -> Option<
     apply_filter(without_waits).ok()?;
     process::set_parent_process_death_signal(Some(Signal::KILL)).ok()?;
     let last_inherited = disconnect_files(to.as_raw_fd())?;
+    apply_filter(&filters::keeping_open(last_inherited).ok()?).ok()?;
     hide_shared_memory()?;
     // If memory runs out, the kernel then ends the copy first. It may run without that.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");

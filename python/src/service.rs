@@ -227,6 +227,25 @@ impl Trials for Service {
         });
         saves.unwrap_or(false)
     }
+
+    fn rescue(&self, names: &[String]) -> Option<Vec<u8>> {
+        Python::attach(|py| {
+            self.snapshots
+                .bind(py)
+                .call_method1("rescue", (&self.state, names))?
+                .extract()
+        })
+        .ok()
+    }
+
+    fn inherit(&self, omitted: &[String]) {
+        let omission = Python::attach(|py| {
+            let snapshots = self.snapshots.bind(py);
+            snapshots.setattr("omitted", omitted)?;
+            snapshots.call_method0("omission")?.extract()
+        });
+        self.omission.replace(omission.ok());
+    }
 }
 
 fn as_snapshot(bytes: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {

@@ -88,9 +88,9 @@ def ask(process, line):
     return process.stdout.readline().strip()
 
 
-def command(server, *words):
+def command(server, *words, text=True):
     words = [sys.executable, "-m", "outlive", "--context", server.context, *words]
-    return subprocess.run(words, capture_output=True, text=True, check=False)
+    return subprocess.run(words, capture_output=True, text=text, check=False)
 
 
 def warns(server, name, text):
@@ -492,11 +492,24 @@ def test_a_cache_stops_no_deploy(join, server, name, declared):
 
     old, new = join(Cached, "primary"), join(lambda: Next(fee=1), "backup")
     old.call(b"10").wait()
-    command(server, "switchover", name).check_returncode()
+    said = command(server, "switchover", name)
+    assert (said.returncode, "`last`" in said.stderr) == (0, not declared)
     assert new.call(b"10").wait() == b"19"
     old.leave().wait()
     new.leave().wait()
     assert join(Cached, "primary").call(b"10").wait() == b"29"
+
+
+def test_what_only_a_handover_finds_omitted_stays_known_and_is_set_aside(join, server, name):
+    old = join(Large, "primary", "8MiB")
+    join(Large, "backup")
+    old.call(b"5").wait()
+    assert "`notes`. Correct" in command(server, "switchover", name).stderr
+    old.leave().wait()
+    join(lambda: Large(fee=1), "backup")
+    said = command(server, "switchover", name).stderr
+    aside = re.search(r"dropped the unsaved `notes`.*`outlive load (\S+)`", said)[1]
+    assert pickle.loads(command(server, "load", aside, text=False).stdout) == {"notes": "5"}
 
 
 def test_code_that_corrects_an_omission_can_recover_it(join, monkeypatch):

@@ -28,6 +28,7 @@ def test_a_copy_computes_reads_and_logs_without_effect(tmp_path):
     def work():
         state.append(1)
         log.emit(logging.makeLogRecord({"msg": "restoring"}))
+        log.close()  # The next file must not pass for an inherited one.
         return (tmp_path / "prices").read_bytes() * len(state)
 
     (tmp_path / "prices").write_text("7")

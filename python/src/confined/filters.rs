@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::{c_int, c_long};
 use std::os::fd::RawFd;
 
-use seccompiler::SeccompCmpOp::{self, Eq, Gt, MaskedEq};
+use seccompiler::SeccompCmpOp::{self, Eq, Gt, Le, MaskedEq};
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCondition, SeccompFilter, SeccompRule,
 };
@@ -79,6 +79,12 @@ pub(super) fn without_waits() -> Result<BpfProgram, BackendError> {
         SeccompAction::Trap,
         SeccompAction::Allow,
     )
+}
+
+/// Makes closing an inherited descriptor succeed without effect, so that no file gets its number.
+pub(super) fn keeping_open(last_inherited: RawFd) -> Result<BpfProgram, BackendError> {
+    let closes = [(libc::SYS_close, vec![rule(0, Le, last_inherited)?])];
+    compile(closes.into(), SeccompAction::Errno(0), SeccompAction::Allow)
 }
 
 /// Lets the copy compute, and read files that it opens itself.

@@ -35,7 +35,7 @@ pub(crate) struct Basis {
 pub(crate) struct Dropped {
     /// For example `the field "fees"`.
     pub(crate) what: String,
-    /// The [payload](Service::payload) of that snapshot.
+    /// The [payload](Service::payload) of that snapshot, or the values that it omits.
     pub(crate) state: Vec<u8>,
 }
 
@@ -81,6 +81,19 @@ impl Basis {
                 what,
                 state: old.to_vec(),
             });
+        }
+    }
+
+    /// The snapshot that was just loaded omits these attributes, which had these `values`. Only one
+    /// state is set aside, and a dropped field of the snapshot itself comes first.
+    pub(crate) fn drop_attributes(&mut self, names: &[String], values: Vec<u8>) {
+        let what = format!(
+            "the unsaved `{}`",
+            names[..names.len().min(fields::NAMES)].join("`, `")
+        );
+        match &mut self.dropped {
+            Some(field) => field.what = format!("{what} (not set aside) and {}", field.what),
+            None => self.dropped = Some(Dropped { what, state: values }),
         }
     }
 

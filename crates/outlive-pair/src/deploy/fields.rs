@@ -14,7 +14,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use super::structure::Format;
 
 /// Bounds on the names in a warning, which has to fit into a member's report.
-const NAMES: usize = 5;
+pub(super) const NAMES: usize = 5;
 const NAME_BYTES: usize = 40;
 
 /// A snapshot is neither JSON nor MessagePack.

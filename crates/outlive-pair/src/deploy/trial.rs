@@ -24,6 +24,13 @@ pub trait Trials {
 
     /// Whether a snapshot of the present state brings back any of these attributes.
     fn saves_any(&self, names: &[String]) -> bool;
+
+    /// The values of those of these attributes that requests have changed, unless all of them are
+    /// declared to be transient.
+    fn rescue(&self, names: &[String]) -> Option<Vec<u8>>;
+
+    /// Takes the result of a trial from another member of the same edition.
+    fn inherit(&self, omitted: &[String]);
 }
 
 /// Why a snapshot is saved. Until one is needed, a journal that may hold more than it is kept.

@@ -148,19 +148,23 @@ impl<S: Service> Replica<S> {
     }
 
     fn apply_parting(&mut self, parting: &Parting<'_>) -> Result<(), ReplicaError> {
+        let (trials, omitted) = (self.service.trials(), &parting.omitted);
         if self.replay.has_reached(parting.hash.compare_with(&self.service)) {
+            if let Some(trials) = trials.filter(|_| !self.replay.is_foreign()) {
+                trials.inherit(omitted);
+            }
             self.trust();
-        } else if self
-            .service
-            .trials()
-            .is_some_and(|it| it.saves_any(&parting.omitted))
-        {
+        } else if trials.is_some_and(|it| it.saves_any(omitted)) {
             // This code has corrected the omission, so the snapshot would lose a part of its state.
             self.replay.diverge(Divergence::Omitted);
         } else {
+            let rescued = trials.and_then(|it| it.rescue(omitted));
             self.restore(Some(parting.snapshot.0))?;
             // The journal before it is of no more use.
             self.basis.is_outdated = true;
+            if let Some(values) = rescued {
+                self.basis.drop_attributes(omitted, values);
+            }
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 
 use crate::Service;
 use crate::config::ACCEPT_REPLAY;
+use crate::deploy::replay::Divergence;
 use crate::guard::guard;
 
 use super::{Aside, Cause, Clock, Effect, Node, Transfer};
@@ -40,7 +41,7 @@ impl<S: Service> Node<S> {
         let advice = if replay.is_alike() {
             "The service declares that its editions replay alike, so a switchover would fail too"
         } else if replay.is_foreign() {
-            "It needs the primary's final snapshot, so finish the deploy with `outlive switchover`. Do not stop a primary that cannot write a snapshot"
+            "It needs the primary's final snapshot: if its code is to serve, finish the deploy with `outlive switchover`, and otherwise replace it. Do not stop a primary that cannot write a snapshot"
         } else {
             "Give the members the same settings, change nothing in queries, and make `apply` deterministic (the order of a set or hash map may differ between processes)"
         };
@@ -124,10 +125,16 @@ impl<S: Service> Node<S> {
     }
 
     fn stop_diverged(&mut self, effect: Effect) -> Vec<Effect> {
+        let advice = match self.replica.replay().divergence() {
+            Some(Divergence::Omitted) => "To get them back, stop the other members and",
+            _ => {
+                "Start the code that served last once, with its settings, and switch over or stop it cleanly. \
+                 If that code is gone, cannot write a whole snapshot or is not deterministic,"
+            }
+        };
         let why = format!(
-            "this member has diverged: {}. Start the code that served last once, with its settings, and \
-             switch over or stop it cleanly. If that code is gone, cannot write a snapshot or is not \
-             deterministic, start this member with {ACCEPT_REPLAY}={}, which may change what clients were told",
+            "this member has diverged: {}. {advice} start this member with {ACCEPT_REPLAY}={}, which may \
+             change what clients were told",
             self.cause().unwrap_or_default(),
             self.replica.at_ms()
         );

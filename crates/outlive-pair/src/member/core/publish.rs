@@ -155,11 +155,15 @@ impl<S: Service> Core<S> {
         let replica = self.node.replica();
         let failure = self.node.snapshot_failure();
         let dropped = replica.basis.dropped.as_ref();
+        let repeats_primary = self.node.role() == Role::Backup && !replica.basis.is_outdated;
         let findings = [
             failure.map(|why| {
                 format!("it cannot write a snapshot, so the journal fills up and a deploy would fail: {why}")
             }),
-            replica.service().omission().filter(|_| failure.is_none()),
+            replica
+                .service()
+                .omission()
+                .filter(|_| failure.is_none() && !repeats_primary),
             dropped.map(|it| format!("if it takes over, its code drops {} of the state", it.what)),
             (replica.replay().is_in_doubt() && !replica.has_diverged()).then(|| IN_DOUBT.to_owned()),
         ];
