@@ -115,6 +115,8 @@ def test_a_lora_run_ends_like_one_that_was_not_killed(
     folder = outlive.transformers.resume(trainer, "lora", session=session)
     assert folder
     trainer.train(folder)
+    # All accelerators of a process share this, so later tests would find the training's end in it.
+    trainer.accelerator.gradient_state._reset_state()  # noqa: SLF001
     expected = files.load_file(tmp_path / "tuned.safetensors")
     # Another processor rounds differently. A step moves a weight by 0.02 or more.
     torch.testing.assert_close(trainer.model.state_dict(), expected, rtol=0, atol=1e-3)
