@@ -40,7 +40,8 @@ pub(crate) const FOREIGN_CODE_TOOLS: &[&str] =
 
 /// The only files that may allow `unsafe`. Each gives the reason at its top.
 pub(crate) const UNSAFE_FILES: &[&str] = &[
-    // Test-only. The reason is at the top of the file.
+    // Test-only. The reason is at the top of each file.
+    "testing/chaos/src/disk/loop_device.rs",
     "testing/costs/tests/costs/ptrace.rs",
     "crates/outlive-c/src/arguments.rs",
     "crates/outlive-c/src/groups.rs",

@@ -4,11 +4,19 @@
 //! It is ext4 on a loop device whose backing file is in memory. Commits on it count as persistent,
 //! as on any disk, but no flush waits for real hardware. Without loop devices it is a tmpfs, on
 //! which commits are only placed.
+//!
+//! The hosts of a rig have a [`volume`] instead, which is as slow as a cloud disk.
+
+pub(crate) mod loop_device;
+pub(crate) mod throttle;
+pub(crate) mod volume;
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use crate::tool::succeed;
 
 /// Prefix of the name of a run's folder. The process id follows.
 pub(crate) const FOLDER_PREFIX: &str = "outlive-chaos-";
@@ -69,6 +77,7 @@ impl Disk {
                 .args(["-o", "loop"])
                 .args([&image, &self.path]),
         )
+        .map(drop)
     }
 
     /// Fills the disk to the last byte.
@@ -108,16 +117,7 @@ fn mount_memory(path: &Path, bytes: u64) -> io::Result<()> {
     std::fs::create_dir_all(path)?;
     let size = format!("size={bytes},mode=700");
     let mount = ["-t", "tmpfs", "-o", &size, "outlive-chaos"];
-    succeed(Command::new("mount").args(mount).arg(path))
-}
-
-fn succeed(command: &mut Command) -> io::Result<()> {
-    let output = command.output()?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(io::Error::other(why))
+    succeed(Command::new("mount").args(mount).arg(path)).map(drop)
 }
 
 fn mounted() -> Vec<PathBuf> {

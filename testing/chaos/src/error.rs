@@ -16,6 +16,9 @@ pub enum ChaosError {
     /// A program that the run needs is not there.
     #[error(transparent)]
     Program(#[from] MissingProgram),
+    /// This machine lacks these things for a rig.
+    #[error("this machine cannot run the rig:\n  {}", .0.join("\n  "))]
+    Lacks(Vec<String>),
     /// A disk that can be filled cannot be created here.
     #[error("a small file system could not be mounted")]
     Disk(#[source] io::Error),
@@ -41,6 +44,9 @@ pub enum ChaosError {
 impl ChaosError {
     /// Whether the run could not start because this machine lacks something.
     pub fn is_missing_something(&self) -> bool {
-        matches!(self, Self::Lab(_) | Self::Program(_) | Self::Disk(_))
+        matches!(
+            self,
+            Self::Lab(_) | Self::Program(_) | Self::Lacks(_) | Self::Disk(_)
+        )
     }
 }

@@ -12,6 +12,8 @@ use outlive_harness::{ChildProcess, Event, bound_to_this_thread};
 
 use crate::error::ChaosError;
 use crate::lab::{Host, Lab, Link};
+use crate::rig::Rig;
+use crate::tool;
 
 /// A server that does not serve within this time is given up.
 const SERVES_WITHIN: Duration = Duration::from_secs(60);
@@ -46,14 +48,39 @@ impl Hosts {
             delay: self.delay,
             ..Link::default()
         });
-        let [a, b, c, client] = lab.hosts() else {
-            unreachable!("there are four")
-        };
         let site = Site {
             program: &self.program,
             folder: folder.path(),
         };
-        // Killed when this returns.
+        let _servers = self.start(&site, &Vec::from_iter(lab.hosts()))?;
+        let Some((program, arguments)) = command.split_first() else {
+            return Err(ChaosError::Setup("no command is given".to_owned()));
+        };
+        let program = match program.to_str() {
+            Some("outlive") => site.program,
+            _ => Path::new(program),
+        };
+        Ok(site.command(&lab.hosts()[3], program).args(arguments).status()?)
+    }
+
+    /// Starts the units and their manager in a rig, which has its own delay. The client's host gets
+    /// the context file. Dropping the result kills the servers.
+    ///
+    /// # Errors
+    /// If the rig does not have three servers, or one does not start.
+    pub fn start_in(&self, rig: &Rig) -> Result<Vec<ChildProcess>, ChaosError> {
+        let site = Site {
+            program: &self.program,
+            folder: &rig.client().folder(),
+        };
+        let machines = rig.servers().chain([rig.client()]);
+        self.start(&site, &Vec::from_iter(machines.map(|machine| machine.host())))
+    }
+
+    fn start(&self, site: &Site<'_>, hosts: &[&Host]) -> Result<Vec<ChildProcess>, ChaosError> {
+        let &[a, b, c, client] = hosts else {
+            return Err(ChaosError::Setup("the units need three hosts".to_owned()));
+        };
         let mut servers = Vec::new();
         for (host, media) in [(a, &self.media), (b, &self.media), (c, &WITNESS_MEDIA.into())] {
             let [admin, data] = [7782, 7781].map(|port| address(host, port));
@@ -76,14 +103,7 @@ impl Hosts {
         if let Some(rate) = self.rate_mbit {
             limit(client, &[a, b, c], rate)?;
         }
-        let Some((program, arguments)) = command.split_first() else {
-            return Err(ChaosError::Setup("no command is given".to_owned()));
-        };
-        let program = match program.to_str() {
-            Some("outlive") => site.program,
-            _ => Path::new(program),
-        };
-        Ok(site.command(client, program).args(arguments).status()?)
+        Ok(servers)
     }
 }
 
@@ -114,18 +134,22 @@ impl Site<'_> {
     fn start(&self, host: &Host, arguments: Vec<OsString>) -> Result<ChildProcess, ChaosError> {
         let mut command = self.command(host, self.program);
         command.arg("--json").args(arguments);
-        let (ready, is_ready) = channel();
-        let log = self.folder.join(format!("{}.log", host.address()));
-        let mut command = bound_to_this_thread(&command);
-        let server = ChildProcess::start_reporting(&mut command, &log, move |line| {
-            if matches!(serde_json::from_str(&line), Ok(Event::Ready)) {
-                let _ = ready.send(());
-            }
-        })?;
-        match is_ready.recv_timeout(SERVES_WITHIN) {
-            Ok(()) => Ok(server),
-            Err(_) => Err(ChaosError::Setup(server.last_lines(3, "; "))),
+        start_server(&command, &self.folder.join(format!("{}.log", host.address())))
+    }
+}
+
+/// Starts a server whose command has `--json`, and waits until it serves.
+pub(crate) fn start_server(command: &Command, log: &Path) -> Result<ChildProcess, ChaosError> {
+    let (ready, is_ready) = channel();
+    let mut command = bound_to_this_thread(command);
+    let server = ChildProcess::start_reporting(&mut command, log, move |line| {
+        if matches!(serde_json::from_str(&line), Ok(Event::Ready)) {
+            let _ = ready.send(());
         }
+    })?;
+    match is_ready.recv_timeout(SERVES_WITHIN) {
+        Ok(()) => Ok(server),
+        Err(_) => Err(ChaosError::Setup(server.last_lines(3, "; "))),
     }
 }
 
@@ -156,10 +180,6 @@ fn limit(from: &Host, to: &[&Host], rate_mbit: u32) -> Result<(), ChaosError> {
 }
 
 fn succeed(what: &str, command: &mut Command) -> Result<(), ChaosError> {
-    let output = command.output()?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(ChaosError::Setup(format!("{what}: {why}")))
+    let done = tool::succeed(command).map(drop);
+    done.map_err(|why| ChaosError::Setup(format!("{what}: {why}")))
 }

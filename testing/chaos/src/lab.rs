@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde::{Deserialize, Serialize};
 use tappers::{Interface, Tap};
 
 pub use crate::wire::Link;
@@ -63,7 +64,7 @@ pub struct Lab {
 }
 
 /// One host: a namespace with one interface.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Host {
     namespace: String,
     number: usize,
@@ -76,10 +77,7 @@ impl Lab {
     /// # Errors
     /// [`LabError`] if this machine cannot have a lab. Nothing is left behind.
     pub fn new(hosts: usize, seed: u64) -> Result<Self, LabError> {
-        if !rustix::process::geteuid().is_root() {
-            return Err(LabError::NotRoot);
-        }
-        install("ip", "-V", "iproute2")?;
+        check_machine()?;
         remove_stale();
         let lab_number = LABS.fetch_add(1, Ordering::Relaxed);
         let own = format!("{PREFIX}{}n{lab_number}", std::process::id());
@@ -123,6 +121,29 @@ impl Lab {
             ..Link::default()
         });
     }
+
+    /// The bytes of IP packets from each host to each other one, including lost packets.
+    pub(crate) fn sent_bytes(&self) -> Vec<Vec<u64>> {
+        self.wire.as_ref().map(Wire::sent_bytes).unwrap_or_default()
+    }
+
+    /// Makes the hosts behave as if routers were between them: no failure of ARP reveals a silent
+    /// host. They also use CUBIC, the usual congestion control, whatever this machine prefers.
+    pub(crate) fn imitate_routed_network(&self) -> Result<(), LabError> {
+        for host in &self.hosts {
+            let inside = |words: &str| {
+                let arguments = ["-n", &host.namespace].into_iter().chain(words.split(' '));
+                ip(&arguments.collect::<Vec<_>>())
+            };
+            inside("link set eth0 txqueuelen 5000")?;
+            inside(&format!("route replace {NETWORK}.0/24 dev eth0 congctl cubic"))?;
+            for other in self.hosts.iter().filter(|other| other.number != host.number) {
+                let (address, ethernet) = (other.address(), ethernet_address(other.number));
+                inside(&format!("neighbour replace {address} lladdr {ethernet} dev eth0"))?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Lab {
@@ -141,6 +162,10 @@ impl Host {
     /// Its address, which all of its services share.
     pub fn address(&self) -> String {
         format!("{NETWORK}.{}", self.number)
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        &self.namespace
     }
 
     /// A command that runs on this host. `ip netns exec` replaces itself with the program, so the
@@ -195,6 +220,14 @@ impl Host {
         ip(&["-n", inside, "link", "set", "eth0", "up"])?;
         Ok(tap)
     }
+}
+
+/// Checks for root, and installs `ip` if it is missing.
+pub(crate) fn check_machine() -> Result<(), LabError> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(LabError::NotRoot);
+    }
+    install("ip", "-V", "iproute2")
 }
 
 /// Removes namespaces of processes of this program that were killed. They are found by their

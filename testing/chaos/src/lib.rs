@@ -8,6 +8,8 @@
 //! [plan()] to its processes, hosts and disk, and judges by the clients' requests and replies
 //! ([`History`], [`Adds`]), which any user could observe.
 //!
+//! The [rig] adds the distance and the disks of a cloud to a lab, for measurements.
+//!
 //! Limits: the power never fails, and clocks are not changed. No member dies while the pair's state
 //! is only in the memory of its members; the simulation covers that. Histories are checked key by
 //! key, so anomalies across keys are not found.
@@ -32,9 +34,11 @@ pub mod packages;
 mod process;
 mod random;
 mod report;
+pub mod rig;
 mod run;
 mod sets;
 mod system;
+mod tool;
 mod wire;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -5,17 +5,15 @@
 //! packet filters nor a kernel with `netem`, and the network disappears with the process. The hosts
 //! use the kernel's own TCP.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::VecDeque;
 use std::io;
-use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use tappers::Tap;
 
 use crate::lock;
@@ -25,14 +23,16 @@ use crate::random::{permille, seeded};
 const ADDRESS_PREFIX: [u8; 5] = [0x02, 0x6f, 0x6c, 0x00, 0x00];
 /// Longer than any frame: the devices' MTU is smaller.
 const LONGEST_FRAME: usize = 16 << 10;
+const ETHERNET_HEADER: usize = 14;
+/// The last two bytes of the header of a frame that carries IPv4.
+const IPV4: [u8; 2] = [0x08, 0x00];
 /// Most frames in transit. A full switch drops frames, as real switches do. This is about a second
 /// of all traffic of a test.
 const FRAMES_UNDER_WAY: usize = 20_000;
-/// How long a port may take to notice that the switch has ended.
-const NOTICE_END: Timespec = Timespec {
-    tv_sec: 0,
-    tv_nsec: 50_000_000,
-};
+/// How long the switch may take to notice that it was dropped.
+const NOTICE_END: Duration = Duration::from_millis(50);
+/// Most frames that are taken from one port before the others have their turn.
+const FRAMES_PER_TURN: usize = 32;
 
 /// What happens to frames in one direction between two hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,24 +66,30 @@ impl Link {
 /// A running switch. Dropping it stops all frames.
 pub(crate) struct Wire {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    thread: Option<JoinHandle<()>>,
 }
 
 struct Shared {
     ports: Vec<Tap>,
     /// The link from host `a` to host `b` (numbers from 0) is at `a * hosts + b`.
     links: Mutex<Vec<Link>>,
-    waiting: Mutex<BinaryHeap<Reverse<Waiting>>>,
-    arrived: Condvar,
+    /// The bytes of IP packets that were sent into each link, in the same order.
+    sent: Vec<AtomicU64>,
     ended: AtomicBool,
-    order: AtomicU64,
+}
+
+/// The switch's only thread. More threads would spend most of their time on waking each other.
+struct Switch<'a> {
+    shared: &'a Shared,
+    /// The random choices for the frames of each host.
+    random: Vec<Rng>,
+    /// In the order in which they are due.
+    waiting: VecDeque<Waiting>,
 }
 
 /// A frame in transit.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Waiting {
     due: Instant,
-    order: u64,
     to: usize,
     frame: Vec<u8>,
 }
@@ -105,20 +111,22 @@ impl Wire {
         let shared = Arc::new(Shared {
             ports,
             links: Mutex::new(vec![Link::default(); hosts * hosts]),
-            waiting: Mutex::default(),
-            arrived: Condvar::new(),
+            sent: (0..hosts * hosts).map(|_| AtomicU64::new(0)).collect(),
             ended: AtomicBool::new(false),
-            order: AtomicU64::new(0),
         });
-        let mut threads = Vec::new();
-        for from in 0..hosts {
-            let shared = shared.clone();
-            let random = seeded(seed, from as u64);
-            threads.push(std::thread::spawn(move || shared.take(from, random)));
-        }
-        let later = shared.clone();
-        threads.push(std::thread::spawn(move || later.deliver_in_time()));
-        Ok(Self { shared, threads })
+        let switched = shared.clone();
+        let thread = Some(std::thread::spawn(move || Switch::new(&switched, seed).run()));
+        Ok(Self { shared, thread })
+    }
+
+    /// The bytes of IP packets from each host to each other one, including lost packets.
+    pub(crate) fn sent_bytes(&self) -> Vec<Vec<u64>> {
+        let load = |row: &[AtomicU64]| row.iter().map(|sent| sent.load(Ordering::Relaxed)).collect();
+        self.shared
+            .sent
+            .chunks(self.shared.ports.len())
+            .map(load)
+            .collect()
     }
 
     /// Replaces the behaviour of every link: `of(from, to)`, with host numbers from 0.
@@ -136,99 +144,116 @@ impl Wire {
 impl Drop for Wire {
     fn drop(&mut self) {
         self.shared.ended.store(true, Ordering::Release);
-        self.shared.arrived.notify_all();
-        for thread in self.threads.drain(..) {
+        if let Some(thread) = self.thread.take() {
             // A thread that panicked has already printed the reason.
             let _ = thread.join();
         }
     }
 }
 
-impl Shared {
-    /// Receives the frames that host `from` sends, until the switch ends.
-    fn take(&self, from: usize, mut random: Rng) {
-        let port = &self.ports[from];
+impl<'a> Switch<'a> {
+    fn new(shared: &'a Shared, seed: u64) -> Self {
+        Self {
+            shared,
+            random: (0..shared.ports.len())
+                .map(|from| seeded(seed, from as u64))
+                .collect(),
+            waiting: VecDeque::new(),
+        }
+    }
+
+    fn run(mut self) {
+        let ports = &self.shared.ports;
+        let mut polled = Vec::from_iter(ports.iter().map(|port| PollFd::new(port, PollFlags::IN)));
         let mut buffer = vec![0; LONGEST_FRAME];
-        while !self.ended.load(Ordering::Acquire) {
-            match port.recv(&mut buffer) {
-                Ok(bytes) => self.route(from, &buffer[..bytes], &mut random),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let mut ready = [PollFd::from_borrowed_fd(port.as_fd(), PollFlags::IN)];
-                    // Ignore the result: the next read shows whether there is a frame.
-                    let _ = poll(&mut ready, Some(&NOTICE_END));
+        while !self.shared.ended.load(Ordering::Acquire) {
+            let wait = self.deliver_due().min(NOTICE_END);
+            // Ignore the result: the next read shows whether there is a frame.
+            let _ = poll(&mut polled, wait.try_into().ok().as_ref());
+            for (from, port) in polled.iter().enumerate() {
+                if !port.revents().is_empty() {
+                    self.take(from, &mut buffer);
                 }
-                // A device that is down fails at each attempt, so wait before the next one.
-                Err(_) => std::thread::sleep(Duration::from_millis(10)),
             }
         }
     }
 
-    fn route(&self, from: usize, frame: &[u8], random: &mut Rng) {
+    /// Receives the frames that host `from` has sent.
+    fn take(&mut self, from: usize, buffer: &mut [u8]) {
+        for _ in 0..FRAMES_PER_TURN {
+            match self.shared.ports[from].recv(buffer) {
+                Ok(bytes) => self.route(from, &buffer[..bytes]),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                // A device that was removed fails at each attempt, so wait before the next one.
+                Err(_) => return std::thread::sleep(Duration::from_millis(1)),
+            }
+        }
+    }
+
+    fn route(&mut self, from: usize, frame: &[u8]) {
         let Some(address) = frame.get(..6) else { return };
+        let hosts = self.shared.ports.len();
         if address[0] & 1 == 1 {
-            for to in (0..self.ports.len()).filter(|to| *to != from) {
-                self.send(from, to, frame, random);
+            for to in (0..hosts).filter(|to| *to != from) {
+                self.send(from, to, frame);
             }
         } else if address[..5] == ADDRESS_PREFIX {
             // Ethernet addresses count hosts from 1.
             let to = usize::from(address[5]).wrapping_sub(1);
-            if to < self.ports.len() {
-                self.send(from, to, frame, random);
+            if to < hosts {
+                self.send(from, to, frame);
             }
         }
     }
 
-    fn send(&self, from: usize, to: usize, frame: &[u8], random: &mut Rng) {
-        let link = lock(&self.links)[from * self.ports.len() + to];
-        if link.cut || permille(random, link.loss_permille) {
+    fn send(&mut self, from: usize, to: usize, frame: &[u8]) {
+        let index = from * self.shared.ports.len() + to;
+        if let Some((header, packet)) = frame.split_at_checked(ETHERNET_HEADER)
+            && header.ends_with(&IPV4)
+        {
+            self.shared.sent[index].fetch_add(packet.len() as u64, Ordering::Relaxed);
+        }
+        let link = lock(&self.shared.links)[index];
+        let mut happens = |chance| chance > 0 && permille(&mut self.random[from], chance);
+        if link.cut || happens(link.loss_permille) {
             return;
         }
-        let copies = 1 + u8::from(permille(random, link.twice_permille));
-        for _ in 0..copies {
-            let jitter_us = u64::try_from(link.jitter.as_micros()).unwrap_or(u64::MAX);
-            let late = link.delay + Duration::from_micros(random.u64(0..=jitter_us));
-            if late.is_zero() {
-                // If the host does not accept the frame, it is lost.
-                let _ = self.ports[to].send(frame);
+        if happens(link.twice_permille) {
+            self.transmit(from, to, frame, &link);
+        }
+        self.transmit(from, to, frame, &link);
+    }
+
+    fn transmit(&mut self, from: usize, to: usize, frame: &[u8], link: &Link) {
+        let mut late = link.delay;
+        if !link.jitter.is_zero() {
+            late += link.jitter.mul_f64(self.random[from].f64());
+        }
+        if late.is_zero() {
+            // If the host does not accept the frame, it is lost.
+            let _ = self.shared.ports[to].send(frame);
+        } else if self.waiting.len() < FRAMES_UNDER_WAY {
+            let (due, frame) = (Instant::now() + late, frame.to_vec());
+            let new = Waiting { due, to, frame };
+            if self.waiting.back().is_none_or(|last| last.due <= due) {
+                self.waiting.push_back(new);
             } else {
-                self.send_later(to, frame, late);
+                let at = self.waiting.partition_point(|other| other.due <= due);
+                self.waiting.insert(at, new);
             }
         }
     }
 
-    fn send_later(&self, to: usize, frame: &[u8], late: Duration) {
-        let mut waiting = lock(&self.waiting);
-        if waiting.len() < FRAMES_UNDER_WAY {
-            waiting.push(Reverse(Waiting {
-                due: Instant::now() + late,
-                order: self.order.fetch_add(1, Ordering::Relaxed),
-                to,
-                frame: frame.to_vec(),
-            }));
-            self.arrived.notify_one();
+    /// Returns the time until the next frame is due.
+    fn deliver_due(&mut self) -> Duration {
+        let now = Instant::now();
+        while let Some(next) = self.waiting.front() {
+            if next.due > now {
+                return next.due.saturating_duration_since(Instant::now());
+            }
+            let _ = self.shared.ports[next.to].send(&next.frame);
+            self.waiting.pop_front();
         }
-    }
-
-    fn deliver_in_time(&self) {
-        let mut waiting = lock(&self.waiting);
-        while !self.ended.load(Ordering::Acquire) {
-            let now = Instant::now();
-            let wait = match waiting.peek() {
-                Some(Reverse(next)) if next.due <= now => {
-                    if let Some(Reverse(next)) = waiting.pop() {
-                        drop(waiting);
-                        let _ = self.ports[next.to].send(&next.frame);
-                        waiting = lock(&self.waiting);
-                    }
-                    continue;
-                }
-                Some(Reverse(next)) => next.due - now,
-                None => Duration::from_millis(50),
-            };
-            waiting = self
-                .arrived
-                .wait_timeout(waiting, wait)
-                .map_or_else(|poisoned| poisoned.into_inner().0, |(guard, _)| guard);
-        }
+        Duration::MAX
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the `outlive-chaos` command line that need no running system.
+//! Tests of the command lines that need no running system.
 
 #![cfg(target_os = "linux")]
 
@@ -14,5 +14,25 @@ fn an_unknown_fault_is_wrong_usage_and_the_known_ones_are_named() {
     assert_eq!(output.status.code(), Some(2), "{said}");
     for known in ["slow-disk", "lost-medium", "older-medium"] {
         assert!(said.contains(known), "{known} in {said}");
+    }
+}
+
+#[test]
+fn an_option_of_hosts_that_would_have_no_effect_is_wrong_usage() {
+    for options in [
+        "--disk-iops 100",
+        "--hosts 5",
+        "--zones --media memory:",
+        "--zones --rate 10",
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_outlive-hosts"));
+        let output = command
+            .args(options.split(' '))
+            .arg("true")
+            .output()
+            .expect("it runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{options}: {said}");
+        assert!(said.contains("--zones"), "{said}");
     }
 }
