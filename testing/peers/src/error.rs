@@ -9,6 +9,9 @@ pub(crate) enum PeerError {
     /// A peer is not installed, and its package cannot be fetched.
     #[error(transparent)]
     Missing(#[from] outlive_chaos::packages::MissingProgram),
+    /// The rig, or the site in it, has failed.
+    #[error("{}{}", .0, std::error::Error::source(.0).map_or(String::new(), |why| format!(": {why}")))]
+    Rig(#[from] outlive_chaos::ChaosError),
     /// A server did not start.
     #[error("{server} did not start: {log}")]
     Start { server: String, log: String },

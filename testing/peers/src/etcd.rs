@@ -1,6 +1,7 @@
 //! etcd: the members of a cluster, and a client that writes values.
 
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
@@ -11,17 +12,29 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use crate::error::{PeerError, Result};
-use crate::server::{Server, free_address};
+use crate::server::Server;
 use crate::stage::Stage;
 use outlive_chaos::packages::Wanted;
 
 /// The programs that are needed, with their packages.
 pub(crate) const PROGRAMS: &[Wanted] = &[outlive_chaos::etcd::PROGRAM];
 
+const READY: &str = "ready to serve client requests";
+
 /// One member of a cluster.
 pub(crate) struct Member {
     pub(crate) server: Server,
     pub(crate) clients: SocketAddr,
+    command: Command,
+}
+
+impl Member {
+    /// Ends it, and starts it again with its data.
+    pub(crate) fn restart(mut self, stage: &Stage<'_>) -> Result<Self> {
+        drop(self.server);
+        self.server = stage.start("etcd", stage.folder, &self.command, READY)?;
+        Ok(self)
+    }
 }
 
 /// Starts a cluster with this many members and waits until it serves.
@@ -29,27 +42,63 @@ pub(crate) struct Member {
 /// # Errors
 /// If the cluster does not start.
 pub(crate) fn start(stage: &Stage<'_>, cluster: &str, members: usize) -> Result<Vec<Member>> {
+    start_on(&vec![*stage; members], cluster, &[])
+}
+
+/// The same with one member on each stage, and with further options.
+pub(crate) fn start_on(stages: &[Stage<'_>], cluster: &str, options: &[&str]) -> Result<Vec<Member>> {
     let (mut places, mut addresses) = (Vec::new(), Vec::new());
-    for _ in 0..members {
-        let (clients, peers) = (free_address()?, free_address()?.to_string());
+    for stage in stages {
+        let (clients, peers) = (stage.address()?, stage.address()?.to_string());
         places.push(clients);
         let clients = clients.to_string();
         addresses.push(Addresses { clients, peers });
     }
     let mut started = Vec::new();
     for (number, clients) in places.into_iter().enumerate() {
+        let stage = &stages[number];
         let folder = stage.folder_of(&format!("{cluster}-{number}"))?;
         let mut command = stage.peer("etcd");
-        command.args(arguments(&addresses, number, &folder.join("data")));
+        command
+            .args(arguments(&addresses, number, &folder.join("data")))
+            .args(options);
         // A member is ready only once there is a quorum, so start all members before waiting for
         // the first.
-        let server = Server::start("etcd", &folder, &command, "starting member")?;
-        started.push(Member { server, clients });
+        let server = stage.start("etcd", &folder, &command, "starting member")?;
+        started.push(Member {
+            server,
+            clients,
+            command,
+        });
     }
     for member in &mut started {
-        member.server.await_said("ready to serve client requests")?;
+        member.server.await_said(READY)?;
     }
     Ok(started)
+}
+
+/// The index of the member that leads, if one does.
+pub(crate) fn leader(members: &[Member]) -> Result<Option<usize>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        for (index, member) in members.iter().enumerate() {
+            if Client::new(member.clients, Duration::from_secs(10))?
+                .leads()
+                .await?
+            {
+                return Ok(Some(index));
+            }
+        }
+        Ok(None)
+    })
+}
+
+/// The message of a call that writes a value.
+pub(crate) fn encode_put(key: &str, value: &[u8]) -> Vec<u8> {
+    let (key, value) = (key.into(), value.into());
+    PutRequest { key, value }.encode_to_vec()
 }
 
 /// A client of one member. Its calls, `etcdserverpb.KV/Put` and `Maintenance/Status`, are written

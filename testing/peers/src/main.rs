@@ -3,6 +3,8 @@
 //! It starts other systems and Outlive on loopback, as processes of its own with their files in a
 //! temporary folder. Both do the same work in turns, and it reports the ratio. No process and no
 //! file is left behind, and no service of the system is touched.
+//!
+//! With `--zones`, the systems run on three hosts with distance and cloud disks instead.
 
 #[cfg(not(target_os = "linux"))]
 fn main() -> std::process::ExitCode {
@@ -38,6 +40,8 @@ mod server;
 mod stage;
 #[cfg(target_os = "linux")]
 mod unit;
+#[cfg(target_os = "linux")]
+mod zones;
 
 #[cfg(target_os = "linux")]
 fn main() -> std::process::ExitCode {

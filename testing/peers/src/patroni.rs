@@ -6,8 +6,8 @@ use serde_json::json;
 
 use crate::error::Result;
 use crate::etcd;
-use crate::postgres::{Database, as_a_user};
-use crate::server::{Server, free_address};
+use crate::postgres::{Database, TRUST_THE_RIG, as_a_user};
+use crate::server::Server;
 use crate::stage::Stage;
 
 /// The primary comes first.
@@ -20,24 +20,29 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Returns once commits wait for the standby, and Patroni would promote it.
     pub(crate) fn start(stage: &Stage<'_>, name: &str) -> Result<Self> {
+        Self::start_on(&[*stage; 3], name)
+    }
+
+    /// The same with the primary, the standby and etcd each on its own stage.
+    pub(crate) fn start_on([first, second, third]: &[Stage<'_>; 3], name: &str) -> Result<Self> {
         let mut cluster = Self {
             databases: Vec::new(),
             members: Vec::new(),
-            etcd: etcd::start(stage, &format!("{name}-etcd"), 1)?,
+            etcd: etcd::start(third, &format!("{name}-etcd"), 1)?,
         };
-        cluster.add(stage, &format!("{name}-a"), "the leader with the lock")?;
-        cluster.add(stage, &format!("{name}-b"), "following a leader")?;
+        cluster.add(first, &format!("{name}-a"), "the leader with the lock")?;
+        cluster.add(second, &format!("{name}-b"), "following a leader")?;
         cluster.members[0].await_said("Synchronous standby status assigned")?;
         Ok(cluster)
     }
 
     fn add(&mut self, stage: &Stage<'_>, name: &str, ready: &str) -> Result<()> {
-        let (database, api) = (Database::vacant(stage, name, 0)?, free_address()?);
+        let (database, api) = (Database::vacant(stage, name, 0)?, stage.address()?);
         let server = stage
             .programs
             .find("postgres")
             .and_then(|path| path.canonicalize().ok());
-        let configuration = json!({
+        let mut configuration = json!({
             "scope": "peers",
             "name": name,
             "restapi": {"listen": api, "connect_address": api},
@@ -54,13 +59,16 @@ impl Cluster {
                 "parameters": {"unix_socket_directories": ""},
             },
         });
+        if stage.zone.is_some() {
+            configuration["postgresql"]["pg_hba"] = json!(TRUST_THE_RIG);
+        }
         let mut command = as_a_user(&stage.peer("patroni"));
         command
             .env("PATRONI_CONFIGURATION", configuration.to_string())
             .env("HOME", &database.data)
             .current_dir("/");
         self.members
-            .push(Server::start(name, stage.folder, &command, ready)?);
+            .push(stage.start(name, stage.folder, &command, ready)?);
         self.databases.push(database);
         Ok(())
     }

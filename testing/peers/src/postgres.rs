@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::error::{PeerError, Result};
-use crate::server::{Server, free_address};
+use crate::server::Server;
 use crate::stage::{Stage, output};
 use outlive_chaos::packages::Wanted;
 
@@ -17,6 +17,7 @@ pub(crate) const PROGRAMS: &[Wanted] = &[
     ("postgres", "postgresql"),
     ("initdb", "postgresql"),
     ("pgbench", "postgresql"),
+    ("pg_basebackup", "postgresql-client"),
     ("psql", "postgresql-client"),
 ];
 
@@ -32,6 +33,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The user id of `nobody`. PostgreSQL refuses to run as root, and this user exists even without
 /// its packages.
 const NOBODY: u32 = 65534;
+
+/// The lines of `pg_hba.conf` in zones, whose network has only the rig's hosts.
+pub(crate) const TRUST_THE_RIG: [&str; 2] =
+    ["host all all samenet trust", "host replication all samenet trust"];
 
 /// A server with one table.
 pub(crate) struct Postgres {
@@ -64,7 +69,7 @@ impl Postgres {
     /// # Errors
     /// If the server does not start.
     pub(crate) fn start_by(stage: &Stage<'_>, database: Database, command: &Command) -> Result<Self> {
-        let server = Server::start(
+        let server = stage.start(
             "postgres",
             &database.folder,
             command,
@@ -83,7 +88,7 @@ impl Postgres {
 impl Database {
     /// An address and an empty directory, in a folder with this name.
     pub(crate) fn vacant(stage: &Stage<'_>, name: &str, connections: usize) -> Result<Self> {
-        let (folder, address) = (stage.folder_of(name)?, free_address()?);
+        let (folder, address) = (stage.folder_of(name)?, stage.address()?);
         let data = folder.join("data");
         let file = |source| PeerError::File {
             path: data.clone(),
@@ -121,7 +126,19 @@ impl Database {
             "-D",
         ]);
         output(initdb.arg(&database.data).current_dir(&database.data))?;
+        if stage.zone.is_some() {
+            fs::write(database.data.join("pg_hba.conf"), TRUST_THE_RIG.join("\n"))?;
+        }
         Ok(database)
+    }
+
+    /// Copies a running database into a folder with this name. The copy's server will follow it.
+    pub(crate) fn copy_as_standby(&self, stage: &Stage<'_>, name: &str) -> Result<Self> {
+        let copy = Self::vacant(stage, name, self.connections)?;
+        let mut backup = as_a_user(&self.client(stage, "pg_basebackup"));
+        backup.args(["--no-sync", "--checkpoint=fast", "--write-recovery-conf", "-D"]);
+        output(backup.arg(&copy.data).env("HOME", &copy.data).current_dir("/"))?;
+        Ok(copy)
     }
 
     /// The command that starts a server for it, in whose directory the database is.
@@ -129,7 +146,12 @@ impl Database {
         let mut command = as_a_user(&stage.peer("postgres"));
         command
             .env("PGPORT", self.address.port().to_string())
-            .args(["-c", "listen_addresses=127.0.0.1"])
+            .args([
+                "-c",
+                stage
+                    .zone
+                    .map_or("listen_addresses=127.0.0.1", |_| "listen_addresses=*"),
+            ])
             .args(["-c", "unix_socket_directories=", "-c"])
             .arg(format!("max_connections={}", self.connections + 10))
             .args(["-D", "."])
@@ -162,9 +184,14 @@ impl Database {
 
     /// Creates the tables of pgbench's scripts.
     pub(crate) fn fill(&self, stage: &Stage<'_>) -> Result<()> {
+        self.fill_to(stage, CLIENTS[1])
+    }
+
+    /// The same with another scale.
+    pub(crate) fn fill_to(&self, stage: &Stage<'_>, scale: usize) -> Result<()> {
         output(
             self.client(stage, "pgbench")
-                .args(["-iq", "-s", &CLIENTS[1].to_string()]),
+                .args(["-iq", "-s", &scale.to_string()]),
         )?;
         rustix::fs::syncfs(fs::File::open(stage.folder)?).map_err(std::io::Error::from)?;
         Ok(())
@@ -215,7 +242,7 @@ impl Database {
     fn client(&self, stage: &Stage<'_>, program: &str) -> Command {
         let mut command = stage.peer(program);
         command
-            .env("PGHOST", "127.0.0.1")
+            .env("PGHOST", self.address.ip().to_string())
             .env("PGPORT", self.address.port().to_string())
             .env("PGUSER", "postgres")
             .env("PGDATABASE", "postgres");

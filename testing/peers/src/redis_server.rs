@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::error::{PeerError, Result};
-use crate::server::{Server, free_address};
+use crate::server::Server;
 use crate::stage::{Stage, output};
 use outlive_chaos::packages::Wanted;
 
@@ -38,10 +38,13 @@ impl RedisServer {
     /// # Errors
     /// If the server does not start.
     pub(crate) fn start(stage: &Stage<'_>, name: &str, appendfsync: &str, more: &[&str]) -> Result<Self> {
-        let (folder, address) = (stage.folder_of(name)?, free_address()?);
+        let (folder, address) = (stage.folder_of(name)?, stage.address()?);
         let mut command = Self::command(stage, address, &folder, appendfsync);
         command.args(more);
-        let server = Server::start("redis", &folder, &command, "Ready to accept connections")?;
+        if stage.zone.is_some() {
+            command.args(["--protected-mode", "no"]);
+        }
+        let server = stage.start("redis", &folder, &command, "Ready to accept connections")?;
         Ok(Self { server, address })
     }
 
@@ -53,7 +56,7 @@ impl RedisServer {
                 "--port",
                 &address.port().to_string(),
                 "--bind",
-                "127.0.0.1",
+                &address.ip().to_string(),
                 "--save",
                 "",
             ])
@@ -68,7 +71,7 @@ impl RedisServer {
     /// # Errors
     /// If the replica does not start or catch up.
     pub(crate) fn replica(stage: &Stage<'_>, name: &str, primary: &Self) -> Result<Self> {
-        let of = format!("127.0.0.1 {}", primary.address.port());
+        let of = format!("{} {}", primary.address.ip(), primary.address.port());
         let (_, appendfsync): (String, String) = redis::cmd("CONFIG")
             .arg(&["GET", "appendfsync"])
             .query(&mut Self::connect(primary.address)?)?;

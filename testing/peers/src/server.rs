@@ -24,6 +24,7 @@ const LOG_LINES: usize = 3;
 pub(crate) struct Server {
     name: String,
     process: ChildProcess,
+    ends_within: Duration,
 }
 
 impl Server {
@@ -40,9 +41,25 @@ impl Server {
         let mut server = Self {
             name: name.to_owned(),
             process: process.map_err(|source| PeerError::File { path: log, source })?,
+            ends_within: ENDS_WITHIN,
         };
         server.await_said(ready)?;
         Ok(server)
+    }
+
+    /// Dropping the result kills it at once, for a rig, which removes what a server leaves behind.
+    pub(crate) fn without_grace(mut self) -> Self {
+        self.ends_within = Duration::ZERO;
+        self
+    }
+
+    /// Ends it with SIGTERM.
+    pub(crate) fn stop(mut self) {
+        self.process.stop(ENDS_WITHIN);
+    }
+
+    pub(crate) fn is_running(&mut self) -> bool {
+        matches!(self.process.ended(), Ok(None))
     }
 
     /// Waits until the server has printed `text`.
@@ -115,7 +132,7 @@ impl Drop for Silenced {
 impl Drop for Server {
     fn drop(&mut self) {
         // SIGTERM first, since PostgreSQL leaves shared memory behind when it is killed.
-        self.process.stop(ENDS_WITHIN);
+        self.process.stop(self.ends_within);
     }
 }
 

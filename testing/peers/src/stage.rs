@@ -1,16 +1,20 @@
 //! What every measurement needs: programs, a folder, and the number and length of rounds.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
+use outlive_chaos::rig::Machine;
 use outlive_harness::{Samples, Summary, Unit, in_turns};
 
 use crate::error::{PeerError, Result};
+use crate::server::{Server, free_address};
 use outlive_chaos::packages::Programs;
 
 /// The environment of a measurement.
+#[derive(Clone, Copy)]
 pub(crate) struct Stage<'a> {
     /// The `outlive` program.
     pub(crate) outlive: &'a Path,
@@ -19,12 +23,44 @@ pub(crate) struct Stage<'a> {
     pub(crate) folder: &'a Path,
     pub(crate) interrupted: &'a AtomicBool,
     pub(crate) quick: bool,
+    /// The number of rounds, if the user has chosen it.
+    pub(crate) rounds: Option<usize>,
+    /// The host that servers run on, with their files on its disk. `None`: they use loopback.
+    pub(crate) zone: Option<Machine<'a>>,
 }
 
 impl Stage<'_> {
     /// How often each system is measured.
     pub(crate) fn rounds(&self) -> usize {
-        if self.quick { 1 } else { 5 }
+        self.rounds_or(5)
+    }
+
+    /// The same for a group with another default.
+    pub(crate) fn rounds_or(&self, usual: usize) -> usize {
+        self.rounds.unwrap_or(if self.quick { 1 } else { usual })
+    }
+
+    /// A free address for a server.
+    pub(crate) fn address(&self) -> Result<SocketAddr> {
+        static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
+        match self.zone {
+            Some(host) => Ok((host.address(), NEXT_PORT.fetch_add(1, Ordering::Relaxed)).into()),
+            None => free_address(),
+        }
+    }
+
+    /// [Starts a server](Server::start). In a zone, its log stays off the measured disk.
+    pub(crate) fn start(&self, name: &str, folder: &Path, command: &Command, ready: &str) -> Result<Server> {
+        static NEXT_LOG: AtomicU16 = AtomicU16::new(1);
+        let Some(host) = self.zone else {
+            return Server::start(name, folder, command, ready);
+        };
+        let name = format!(
+            "{}-{name}-{}",
+            host.name(),
+            NEXT_LOG.fetch_add(1, Ordering::Relaxed)
+        );
+        Server::start(&name, self.folder, &host.command(command), ready).map(Server::without_grace)
     }
 
     /// Length of each round.
@@ -59,7 +95,10 @@ impl Stage<'_> {
     /// # Errors
     /// An error of the operating system.
     pub(crate) fn folder_of(&self, server: &str) -> Result<PathBuf> {
-        let folder = self.folder.join(server);
+        let folder = self
+            .zone
+            .map_or(self.folder.to_owned(), Machine::folder)
+            .join(server);
         std::fs::create_dir(&folder).map_err(|source| PeerError::File {
             path: folder.clone(),
             source,

@@ -15,7 +15,7 @@ use redis::{Commands, Connection, cmd};
 use crate::error::{PeerError, Result};
 use crate::etcd;
 use crate::redis_server::RedisServer;
-use crate::server::{Server, free_address};
+use crate::server::Server;
 use crate::stage::{Stage, summary};
 use crate::unit::{Member, PAIR, Unit};
 
@@ -131,20 +131,22 @@ pub(super) fn sentinel<F: Follower>(
     each(kills, kill)
 }
 
-fn start_sentinel(
+pub(crate) fn start_sentinel(
     stage: &Stage<'_>,
     name: &str,
     primary: &RedisServer,
     down_after: Duration,
 ) -> Result<(Server, SocketAddr)> {
-    let (folder, address) = (stage.folder_of(name)?, free_address()?);
+    let (folder, address) = (stage.folder_of(name)?, stage.address()?);
     // A file, since a sentinel keeps its state in its configuration. The failover timeout is set
     // because an election that fails is repeated after twice this time.
     let configuration = format!(
-        "port {}\nbind 127.0.0.1\ndir {}\nsentinel monitor {PAIR} 127.0.0.1 {} 2\n\
+        "port {}\nbind {}\ndir {}\nsentinel monitor {PAIR} {} {} 2\n\
          sentinel down-after-milliseconds {PAIR} {}\nsentinel failover-timeout {PAIR} 5000\n",
         address.port(),
+        address.ip(),
         folder.display(),
+        primary.address.ip(),
         primary.address.port(),
         down_after.as_millis(),
     );
@@ -152,12 +154,12 @@ fn start_sentinel(
     std::fs::write(&path, configuration)?;
     let mut command = stage.peer("redis-server");
     command.arg(&path).arg("--sentinel");
-    let server = Server::start("sentinel", &folder, &command, "+monitor master")?;
+    let server = stage.start("sentinel", &folder, &command, "+monitor master")?;
     Ok((server, address))
 }
 
 /// Waits until a sentinel knows the replica and the other sentinels.
-fn await_watch(stage: &Stage<'_>, sentinel: SocketAddr) -> Result<()> {
+pub(crate) fn await_watch(stage: &Stage<'_>, sentinel: SocketAddr) -> Result<()> {
     let mut connection = RedisServer::connect(sentinel)?;
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {

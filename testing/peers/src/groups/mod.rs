@@ -5,11 +5,13 @@ use outlive_harness::Row;
 
 use crate::error::Result;
 use crate::stage::Stage;
+use crate::zones::resync::Selection;
+use crate::zones::{self, Zones};
 use crate::{etcd, postgres, redis_server};
 use outlive_chaos::packages::Wanted;
 
 mod bullmq;
-mod failover;
+pub(crate) mod failover;
 mod files;
 mod heap;
 mod memory;
@@ -55,17 +57,35 @@ pub(crate) enum Group {
     Memory,
     /// Durable commits of a heap against LMDB; needs the package liblmdb-dev
     Heap,
+    /// Only with --zones: the time until a returning mirror is in sync, and what the disks read
+    Resync,
 }
 
 impl Group {
+    /// The groups that can run in zones, or those that can run on loopback.
+    pub(crate) fn all(in_zones: bool) -> Vec<Self> {
+        if in_zones {
+            return vec![
+                Self::Redis,
+                Self::Failover,
+                Self::Pgbench,
+                Self::PatroniGap,
+                Self::Resync,
+            ];
+        }
+        let all = Self::value_variants().iter().copied();
+        all.filter(|group| *group != Self::Resync).collect()
+    }
+
     /// The programs of other systems that this group needs.
-    pub(crate) fn programs(self) -> Vec<Wanted> {
+    pub(crate) fn programs(self, in_zones: bool) -> Vec<Wanted> {
         let of = match self {
+            Self::Redis if in_zones => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Redis | Self::Bullmq | Self::Waits | Self::Memory => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
-            Self::Run => [redis_server::PROGRAMS, postgres::PROGRAMS],
+            Self::Run | Self::Resync => [redis_server::PROGRAMS, postgres::PROGRAMS],
             Self::State | Self::Patroni | Self::PatroniGap => [etcd::PROGRAMS, postgres::PROGRAMS],
         };
         of.concat()
@@ -92,6 +112,27 @@ impl Group {
             Self::State => state::measure(stage),
             Self::Memory => memory::measure(stage),
             Self::Waits => waits::measure(stage),
+            Self::Resync => unreachable!("the command line refuses it without zones"),
         }
     }
+
+    /// The same in zones. Trials take long there, so `rows` keeps those before an error.
+    pub(crate) fn measure_in(self, zones: &Zones<'_>, resync: &Selection, rows: &mut Vec<Row>) -> Result<()> {
+        match self {
+            Self::Redis => zones::measure_commits(zones, rows),
+            Self::Failover => zones::measure_gap(zones, rows),
+            Self::Pgbench => zones::measure_pgbench(zones, rows),
+            Self::PatroniGap => zones::measure_database_gap(zones, rows),
+            Self::Resync => zones::resync::measure(zones, resync, rows),
+            _ => unreachable!("the command line refuses it in zones"),
+        }
+    }
+}
+
+/// The name of a value on the command line.
+pub(crate) fn name(value: &impl ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map(|value| value.get_name().to_owned())
+        .unwrap_or_default()
 }
