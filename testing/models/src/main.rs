@@ -1,5 +1,5 @@
 //! The rules of mirrored regions as small models. The search tries every order of events within
-//! their bounds. `docs/internals/mirroring.md` explains the rules R1 to R12.
+//! their bounds. `docs/internals/mirroring.md` explains the rules R1 to R14.
 //!
 //! | model | question |
 //! |---|---|
@@ -10,10 +10,12 @@
 //! | [`reading`] | Does a reader ever take old data for current? |
 //! | [`hearing`] | When may an owner leave a silent mirror out? |
 //! | [`resyncing`] | When is a resynced mirror equal to the other one? |
+//! | [`returning`] | What may an owner take a returning mirror to have? |
 //! | [`repairing`] | Does a resync ever overwrite what verifies with what does not? |
 //! | [`reverting`] | Which mirror may a client read after a member has returned with an older medium? |
 //!
-//! The models rely on each other: `views` assumes what `record` and `resyncing` prove.
+//! The models rely on each other: `views` assumes what `record`, `resyncing` and `returning`
+//! prove.
 //!
 //! Change a rule here first. Each rule has deliberate bugs that break it, and the search must catch
 //! them all. It says nothing about time-outs, larger bounds, or the code that follows the rules.
@@ -31,6 +33,7 @@ mod reading;
 mod record;
 mod repairing;
 mod resyncing;
+mod returning;
 mod reverting;
 mod search;
 mod views;
@@ -95,6 +98,7 @@ fn cases() -> Vec<Case> {
         record::cases,
         reading::cases,
         resyncing::cases,
+        returning::cases,
         repairing::cases,
         growing::cases,
         hearing::cases,

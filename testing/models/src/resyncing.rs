@@ -8,8 +8,8 @@
 //! 3. applies to these bytes each write that it posts to the piece from then on,
 //! 4. writes the result to the resynced mirror, and compares again.
 //!
-//! Step 3 and the second comparison protect twice: either is enough. Without step 3, a resync might
-//! never end under constant load.
+//! Step 3 and the second comparison protect twice: either is enough. The owner relies on step 3,
+//! without which a resync might never end under constant load, and only checks what it has written.
 //!
 //! Simplified: the owner waits for each of its own writes. Its death and its views are in
 //! [`views`](crate::views).
@@ -110,7 +110,7 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::holds(
             "mending: 5 sets, snapshots",
-            Size::Small,
+            Size::Large,
             model(5, true, true, None),
         ),
         Case::holds(
@@ -120,7 +120,7 @@ pub(crate) fn cases() -> Vec<Case> {
         ),
         Case::holds(
             "mending: no second comparison",
-            Size::Large,
+            Size::Small,
             model(5, true, false, None),
         ),
         Case::holds(
