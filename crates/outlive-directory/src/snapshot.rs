@@ -41,7 +41,7 @@ const SUM_BYTES: usize = 8;
 /// How the snapshots of a directory refer to the contents of files. A process that opens such a
 /// region [registers](outlive::register_raw_format) this first, so that it verifies the contents
 /// before it copies them to another mirror. A supervisor does so.
-pub const RAW_FORMAT: RawFormat = RawFormat::new(raw_chunks, sum);
+pub const RAW_FORMAT: RawFormat = RawFormat::new(raw_chunks, sum).complete();
 
 /// One part of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]

@@ -103,6 +103,16 @@ impl Annex {
         self.sums.len()
     }
 
+    /// Each section's range of the payload, and its unseeded checksum.
+    pub fn section_sums(&self) -> impl Iterator<Item = (Range<u64>, u32)> {
+        let section =
+            |number: u64| self.widened(number * self.section_bytes..number * self.section_bytes + 1);
+        self.sums
+            .iter()
+            .zip(0..)
+            .map(move |(sum, number)| (section(number), *sum))
+    }
+
     /// Widens a range of the payload to whole sections.
     pub(crate) fn widened(&self, range: Range<u64>) -> Range<u64> {
         let end = range.end.next_multiple_of(self.section_bytes);

@@ -41,6 +41,11 @@ pub struct SealedSnapshot {
 }
 
 impl SnapshotPlan {
+    /// The logical offset at which the journal continues behind the snapshot.
+    pub fn journal_start(&self) -> u64 {
+        self.seal.journal_start
+    }
+
     /// The slot that is overwritten.
     pub fn slot(&self) -> u32 {
         self.seal.slot

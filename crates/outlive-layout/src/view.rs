@@ -223,7 +223,7 @@ impl View {
     }
 }
 
-/// The ranges of a region's data, `len` bytes long, that are equal on all mirrors: everything but
+/// The ranges of a region's data, `len` bytes long, that the mirrors share: everything but
 /// the halves of pages that hold the views.
 pub fn mirrored_ranges(len: u64) -> [Range<u64>; 3] {
     let half = BLOCK_BYTES / 2;

@@ -14,7 +14,7 @@ use outlive_layout::heartbeat::WORD_OFFSET;
 use outlive_layout::survey::Patches;
 use outlive_layout::{MetadataPage, ReadError};
 
-use crate::mirror::{InFlight, MirrorStatus, Trigger, ViewCheck};
+use crate::mirror::{Footprint, InFlight, MirrorStatus, Trigger, ViewCheck};
 use crate::{Error, Level, RegionView};
 
 mod ahead;
@@ -340,11 +340,19 @@ impl Link {
     }
 
     /// Lets [`own`](Self::own) keep the mirrors that are in sync. Without this, all but the one
-    /// that was read are compared whole.
+    /// that was read are resynced.
     pub(crate) fn keep_mirrors(&self, in_flight: impl FnOnce() -> InFlight) {
         if let Some(mirrors) = &self.mirrors {
             mirrors.set_in_flight(in_flight());
         }
+    }
+
+    /// Where an owner tells a resync what it writes.
+    pub(crate) fn footprint(&self) -> Arc<Footprint> {
+        self.mirrors
+            .as_deref()
+            .map(MirrorStatus::footprint)
+            .unwrap_or_default()
     }
 
     /// Begins to write as the region's owner, whose commits have this level. Returns when no loss

@@ -681,3 +681,23 @@ fn a_pair_saves_its_state_again_when_no_mirror_has_it_intact() {
         loaded.code == 0 && loaded.stdout.windows(14).any(|bytes| bytes == b"PRECIOUS-VALUE")
     });
 }
+
+/// No seal names those bytes while the mirror is resynced.
+#[test]
+fn a_mirror_that_returns_during_a_save_gets_what_was_written_before() {
+    let mut region = Mirrored::of(Site::new(3), &["--size", "24MiB", "--copies", "2"]);
+    let primary = region.filled();
+    let [first, second] = [0, 1].map(|mirror| region.hosts[mirror]);
+    region.units.remove(second).kill();
+    let state = noise(5, 3 << 20);
+    let mut saving = primary.begin_save().unwrap();
+    saving.write_all(&state).unwrap();
+    // It follows the chunks that were sent so far.
+    primary.append("behind the snapshot").unwrap().wait().unwrap();
+    region.units.insert(second, region.site.unit(second));
+    assert!(primary.await_copies(2, Duration::from_secs(60)).unwrap());
+    saving.commit().unwrap().wait().unwrap();
+    region.units.remove(first).kill();
+    let found = region.session.backup("orders").unwrap().read_all().unwrap();
+    assert!(found.snapshot.unwrap().bytes == state);
+}

@@ -11,12 +11,29 @@ pub struct RawFormat {
     pub chunks: fn(&[u8]) -> Option<Vec<RawChunk>>,
     /// The checksum of a chunk's bytes.
     pub sum: fn(&[u8]) -> u64,
+    /// See [`complete`](Self::complete).
+    pub is_complete: bool,
 }
 
 impl RawFormat {
     /// A format with these two functions.
     pub const fn new(chunks: fn(&[u8]) -> Option<Vec<RawChunk>>, sum: fn(&[u8]) -> u64) -> Self {
-        Self { chunks, sum }
+        Self {
+            chunks,
+            sum,
+            is_complete: false,
+        }
+    }
+
+    /// Declares that the chunks are all that a snapshot needs of the raw part. A mirror that returns
+    /// then gets only the chunks that it lacks. Otherwise the whole raw part is compared if the
+    /// mirror has missed a save.
+    #[must_use]
+    pub const fn complete(self) -> Self {
+        Self {
+            is_complete: true,
+            ..self
+        }
     }
 }
 

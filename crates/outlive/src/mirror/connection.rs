@@ -45,18 +45,29 @@ pub(super) enum Sent {
     ViewPart,
     /// With it, the member has confirmed the view of this number.
     View(u64),
-    /// The checksum of a piece.
-    Sum(u64),
-    /// The bytes of a piece, from the lead.
-    Piece(u64),
+    /// An operation of the resync with this number.
+    Resync(u64, ForResync),
     /// A read of a survey.
     Surveyed,
     /// The checksum of a repair.
     Patched,
-    /// A copied piece, or a repair.
+    /// A copied piece, a repair or a gap record, or a flush of these.
     Copied,
-    /// The final flush of a resynced mirror.
-    Flushed,
+}
+
+/// What a resync waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ForResync {
+    /// A read for its plan.
+    Plan,
+    /// The checksum of a piece.
+    Sum(u64),
+    /// The bytes of a piece, from the lead.
+    Piece(u64),
+    /// The checksum of a piece that was copied.
+    Check,
+    /// The final flush.
+    Flush,
 }
 
 /// See the module.
@@ -225,6 +236,12 @@ impl Connection {
     /// Whether it has reached [`MAX_LAG`].
     pub(super) fn is_far_behind(&self) -> bool {
         self.in_flight.len() > MAX_LAG.0 || self.bytes > MAX_LAG.1
+    }
+
+    /// Whether it has a quarter of [`MAX_LAG`] in the owner's operations.
+    pub(super) fn lags(&self) -> bool {
+        let is_owners = |(sent, _): &&(Sent, u64)| matches!(sent, Sent::Op(_));
+        self.in_flight.iter().filter(is_owners).count() > MAX_LAG.0 / 4
     }
 
     /// Registers with the poller whether the connection waits for room to send.

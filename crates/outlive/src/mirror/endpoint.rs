@@ -1,5 +1,5 @@
 //! One endpoint for all mirrors of a region: each operation goes to every mirror, and completes
-//! when every awaited mirror has completed it. R1 to R13 are the rules in
+//! when every awaited mirror has completed it. R1 to R14 are the rules in
 //! `docs/internals/mirroring.md`.
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*, which the rules
@@ -9,6 +9,7 @@
 //! without a mirror in sync, the connection as a whole is lost.
 
 mod aligning;
+mod gaps;
 mod hearing;
 mod loss;
 mod polling;
@@ -32,16 +33,17 @@ use outlive_layout::view::{MAX_MEMBERS, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 
 use self::aligning::Peer;
+use self::gaps::Standing;
 use self::hearing::Probes;
 use self::loss::Loss;
 use self::repairing::Repairs;
+use self::resyncing::Resync;
 use super::arrival::{Arrival, MemberEvent};
 use super::connection::{Connection, Operation, Sent};
 use super::events::Events;
 use super::members::Members;
 use super::ops::Ops;
 use super::quorum::Quorum;
-use super::resync::Resync;
 use super::status::MirrorStatus;
 use super::timeouts::{LATE, LONG_SILENCE};
 
@@ -72,6 +74,11 @@ pub(crate) struct Mirrors {
     /// The mirrors whose writes may still use the caller's memory.
     borrowers: Members,
     resync: Option<Resync>,
+    /// How many resyncs were begun.
+    resyncs: u64,
+    /// The mirrors whose medium has failed an operation or shown wrong bytes. Their next resync
+    /// compares everything.
+    suspects: Members,
     repairs: Repairs,
     /// The resync is paused.
     pauses_resync: bool,
@@ -100,6 +107,9 @@ struct Member {
     gets_operations: bool,
     /// R13: a mirror whose connection reaches less than the lead's. It only votes.
     is_short: bool,
+    standing: Standing,
+    /// R11: its resync must wait for a survey.
+    needs_survey: bool,
     /// When it took too long for an operation. It then gets operations, but no view names it.
     late_since: Option<Instant>,
     /// The number of that operation.
@@ -159,6 +169,8 @@ impl Mirrors {
             ops: Ops::default(),
             borrowers: Members::default(),
             resync: None,
+            resyncs: 0,
+            suspects: Members::default(),
             repairs: Repairs::default(),
             pauses_resync: false,
             news: start.news,
@@ -228,6 +240,7 @@ impl Mirrors {
             return;
         }
         let spare_copy = arrival.spare_copy();
+        let standing = Standing::of(&arrival);
         let key = arrival.data.key;
         let mut connection = Connection::new(arrival.endpoint, key, spare_copy);
         self.quorum
@@ -244,6 +257,7 @@ impl Mirrors {
             address: arrival.address,
             connection: Some(connection),
             is_short: self.quorum.is_mirror(index) && arrival.data.len < self.len,
+            standing,
             ..Member::default()
         };
         if let Err(error) = begun {
@@ -371,10 +385,11 @@ impl Mirrors {
         }
         if let Operation::Write(offset, parts) = operation {
             self.tell_witnesses(offset, parts);
-            self.repairs.note_write(offset, parts);
-            self.resync
-                .iter_mut()
-                .for_each(|resync| resync.note_write(offset, parts));
+            let written = offset..offset + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+            self.repairs.note_write(written.clone());
+            if let Some(resync) = &mut self.resync {
+                resync.note_write(written, parts);
+            }
         }
         Ok(OpId(number))
     }

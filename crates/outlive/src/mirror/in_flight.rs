@@ -51,6 +51,11 @@ impl Sets {
         self.begun.is_empty()
     }
 
+    /// How many of the bytes so far belong to a set that is not complete.
+    pub(super) fn incomplete_bytes(&self) -> u64 {
+        self.begun.len() as u64
+    }
+
     /// Takes the next bytes. Returns whether all sets that are complete with them verify.
     pub(crate) fn add(&mut self, bytes: &[u8]) -> bool {
         self.begun.extend_from_slice(bytes);

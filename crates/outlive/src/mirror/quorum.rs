@@ -85,6 +85,10 @@ impl Quorum {
         self.persistent = persistent;
     }
 
+    pub(super) fn generation(&self) -> u64 {
+        self.generation
+    }
+
     /// The index of a unit, if it is a member.
     pub(super) fn index_of(&self, unit: UnitId) -> Option<usize> {
         let mut members = self.members();

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use outlive_layout::UnitId;
@@ -11,6 +11,7 @@ use outlive_proto::v1;
 use super::arrival::MemberEvent;
 use super::checks::Checks;
 use super::in_flight::InFlight;
+use super::resync::Footprint;
 use crate::locks::lock;
 
 /// How often the manager is asked for the members that are missing.
@@ -39,6 +40,7 @@ pub(crate) struct MirrorStatus {
     is_cut_off: AtomicBool,
     /// What the owner has found, until it begins to write.
     in_flight: Mutex<Option<InFlight>>,
+    footprint: Mutex<Arc<Footprint>>,
     commits_persist: AtomicBool,
     /// Changes with the state of any member.
     change: AtomicU64,
@@ -76,6 +78,7 @@ impl MirrorStatus {
             is_busy: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             in_flight: Mutex::default(),
+            footprint: Mutex::default(),
             commits_persist: AtomicBool::new(true),
             change: AtomicU64::new(u64::MAX),
             members: Mutex::default(),
@@ -138,6 +141,15 @@ impl MirrorStatus {
 
     pub(super) fn take_in_flight(&self) -> Option<InFlight> {
         lock(&self.in_flight).take()
+    }
+
+    pub(crate) fn footprint(&self) -> Arc<Footprint> {
+        Arc::clone(&lock(&self.footprint))
+    }
+
+    /// Goes on with the footprint of the owner's earlier connections.
+    pub(crate) fn inherit(&self, footprint: Arc<Footprint>) {
+        *lock(&self.footprint) = footprint;
     }
 
     /// Whether the owner's commits are persistent.

@@ -5,6 +5,7 @@ mod growing;
 mod joining;
 mod keeping;
 mod lending;
+mod returning;
 mod silence;
 
 use std::io::IoSlice;
@@ -114,6 +115,10 @@ fn units() -> [Unit; 3] {
 }
 
 fn units_of(roles: [MemberRole; 3]) -> [Unit; 3] {
+    units_with(roles, LEN)
+}
+
+fn units_with(roles: [MemberRole; 3], len: usize) -> [Unit; 3] {
     let ids = [1, 2, 3].map(|id| [id; 16]);
     let view = View::first(ids.into_iter().zip(roles)).encode(RegionId(REGION.0));
     let mut index = 0;
@@ -121,7 +126,7 @@ fn units_of(roles: [MemberRole; 3]) -> [Unit; 3] {
         let role = roles[index];
         index += 1;
         let len = match role {
-            MemberRole::Mirror => LEN,
+            MemberRole::Mirror => len,
             MemberRole::Witness => usize::try_from(WITNESS_BYTES).unwrap(),
         };
         let target = TestTarget::new(Memory::new(len, false));

@@ -9,6 +9,7 @@ mod snapshot;
 
 use std::io::IoSlice;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Instant;
 
 use outlive_fabric::{Completion, Outcome, PersistMethod, Refusal};
@@ -32,6 +33,7 @@ use super::waiters::Waiters;
 use super::window::Window;
 use crate::clock::{TimeOfDay, now_ns};
 use crate::link::{Link, LinkError, describe};
+use crate::mirror::Footprint;
 use crate::{Error, Level, Result};
 
 type Attempt = std::result::Result<(), LinkError>;
@@ -59,6 +61,7 @@ pub(super) struct Engine {
     /// Bytes of the region that the connection reaches, or the last one did.
     pub(super) data_len: u64,
     pub(super) channel: Channel,
+    pub(super) footprint: Arc<Footprint>,
     /// How a flush makes sets persistent.
     pub(super) method: Option<PersistMethod>,
     pub(super) incarnations: Incarnations,
@@ -93,6 +96,8 @@ struct Confirms {
 
 impl Engine {
     pub(super) fn new(link: Link, writer: Writer, tenure: Tenure, level: Level, wake: OwnedFd) -> Self {
+        let footprint = link.footprint();
+        footprint.note_journal_end(writer.head());
         Self {
             name: link.region.name.clone(),
             level,
@@ -104,6 +109,7 @@ impl Engine {
             tenure,
             data_len: link.len(),
             channel: Channel::new(link),
+            footprint,
             flushes: FlushPolicy::new(Instant::now()),
             delays_sending: false,
             held: None,
@@ -422,6 +428,7 @@ impl Engine {
 
     /// Posts the sets that are not posted yet.
     fn post_sets(&mut self) -> Attempt {
+        self.footprint.note_journal_end(self.writer.head());
         if self.window.unposted() == 0 {
             return Ok(());
         }

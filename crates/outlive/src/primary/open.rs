@@ -242,6 +242,7 @@ pub(crate) fn recover(
     if !recovery.findings.iter().any(Finding::is_corruption) {
         link.keep_mirrors(|| in_flight(&recovery, start, marks));
     }
+    link.footprint().note_journal_end(recovery.point.head);
     // Report the new owner only when a loss of power cannot undo it. Otherwise another owner could
     // get the same generation.
     link.own(level, unit_persists)
@@ -263,6 +264,7 @@ pub(crate) fn recover(
             first = Some(plan);
         }
         Some(plan) => {
+            link.footprint().note_journal_end(writer.head());
             commit(&mut link, &record, Some(&plan), level).map_err(|error| link.error(error))?;
             writer.journal_committed(plan.sequence);
         }

@@ -1,6 +1,7 @@
 //! The only way in which an owner reconnects: it reads what the unit holds, and compares. Nothing
 //! is repeated blindly.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -121,6 +122,9 @@ fn connect_and_check(
         pins = missing_pins(shared, &found);
     }
     let first_missing = first_missing(&mut link, &expected.resend, shared)?;
+    if let Some(mirrors) = &link.mirrors {
+        mirrors.inherit(Arc::clone(&shared.lock().footprint));
+    }
     link.keep_mirrors(|| in_flight(shared));
     link.own(expected.level, false)
         .map_err(|error| link.error(error))?;

@@ -85,6 +85,7 @@ fn change(
             },
         })
     });
+    shared.lock().footprint.forget_unsealed();
     let error = match outcome {
         Ok(Outcome::Sealed) => return Ok(()),
         Ok(Outcome::Damaged) => report_damage(shared),
@@ -122,6 +123,7 @@ fn report_damage(shared: &PrimaryShared) -> Error {
 /// only at the old offset.
 fn carry_out(link: &mut Link, plan: &ResizePlan, begun: &mut bool) -> std::result::Result<bool, LinkError> {
     for (range, copied) in plan.copies().iter().zip(plan.copied()) {
+        link.footprint().note_unsealed(range.to..range.to + range.len);
         if !copy_verified(link, range, copied)? {
             return Ok(false);
         }

@@ -1,5 +1,5 @@
 //! At the end of a run with several units: each mirror has everything, without the other one, and
-//! all are equal byte for byte, but for the payload of a save that was never sealed.
+//! all are equal in every byte that a reader can reach.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use outlive::{CopyState, Error, OpenOptions, RegionMember, Session};
 use outlive_layout::control::ControlBlock;
 use outlive_layout::seal::SealState;
+use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::view::{View, mirrored_ranges};
-use outlive_layout::{RegionId, Seal};
+use outlive_layout::{RegionId, Seal, SetHeader};
 
 use super::judge::violation;
 use super::ledger::{Ledger, state_of};
@@ -102,31 +103,48 @@ fn mirrored_bytes(session: &Session) -> Result<Vec<u8>, Error> {
     for range in mirrored_ranges(region.size()) {
         region.read(range.start, &mut bytes[index(range.start)..index(range.end)])?;
     }
-    clear_unsealed(RegionId(session.describe(PLAIN)?.id.0), &mut bytes);
-    Ok(bytes)
+    Ok(in_use(RegionId(session.describe(PLAIN)?.id.0), &bytes))
 }
 
-/// Zeroes the bytes of each slot that its seal does not cover. An owner that ends during a save
-/// leaves different parts of them on its mirrors, and nothing reads them.
-fn clear_unsealed(region: RegionId, bytes: &mut [u8]) {
+/// The same with zeroes outside the head, the sealed snapshots, and the sets that lead from the
+/// journal's beginning or from a snapshot to the newest snapshot and beyond. A resync leaves the rest
+/// as it is, and nothing reads it.
+fn in_use(region: RegionId, bytes: &[u8]) -> Vec<u8> {
     let Some(ControlBlock { geometry, .. }) = ControlBlock::decode(region, bytes.len() as u64, bytes) else {
-        return;
+        return bytes.to_vec();
     };
+    let (mut used, mut starts) = (vec![(0, geometry.head_len())], vec![0]);
     for slot in 0..geometry.slots {
-        let sealed = match Seal::decode(
-            region,
-            &geometry,
-            slot,
-            &bytes[index(geometry.seal_offset(slot))..],
-        ) {
-            SealState::Empty => 0,
-            SealState::Sealed(seal) => seal.length,
-            SealState::Broken => continue,
-        };
-        machine::trace(|| format!("slot {slot} has {sealed} sealed bytes"));
-        let start = geometry.slot_offset(slot);
-        bytes[index(start + sealed)..index(start + geometry.max_snapshot)].fill(0);
+        let block = &bytes[index(geometry.seal_offset(slot))..];
+        if let SealState::Sealed(seal) = Seal::decode(region, &geometry, slot, block) {
+            used.push((geometry.slot_offset(slot), seal.length));
+            starts.push(seal.journal_start);
+        }
     }
+    let header = |logical| {
+        SetHeader::decode_at(region, logical, &bytes[index(geometry.journal_offset(logical))..]).ok()
+    };
+    let next =
+        |set: &SetHeader| header(set.logical + set.stride).filter(|next| next.generation >= set.generation);
+    for start in &starts {
+        let sets: Vec<_> = std::iter::successors(header(*start), next).collect();
+        if sets
+            .last()
+            .is_some_and(|last| starts.iter().all(|start| last.logical + last.stride >= *start))
+        {
+            used.extend(sets.iter().map(|set| {
+                (
+                    geometry.journal_offset(set.logical),
+                    SET_HEADER_BYTES as u64 + set.length,
+                )
+            }));
+        }
+    }
+    let mut kept = vec![0; bytes.len()];
+    for (offset, len) in used {
+        kept[index(offset)..][..index(len)].copy_from_slice(&bytes[index(offset)..][..index(len)]);
+    }
+    kept
 }
 
 fn index(offset: u64) -> usize {

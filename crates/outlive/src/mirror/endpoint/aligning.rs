@@ -76,6 +76,8 @@ impl Mirrors {
                 // The head last: a reader takes a seal as proof that the sets before it are there.
                 peer.differences = differing.map(|at| pieces[at].clone()).chain(in_head).collect();
                 self.peers.push(peer);
+            } else {
+                self.members[peer.index].standing.is_unbroken = false;
             }
         }
         let differs_in_journal = |peer: &Peer| {

@@ -67,6 +67,9 @@ impl Mirrors {
         let Some(connection) = &mut self.members[index].connection else {
             return;
         };
+        if let Err(Refusal::Media(_) | Refusal::DiskFull(_) | Refusal::Unreadable(_)) = result {
+            self.suspects = self.suspects.with(index);
+        }
         match (connection.completed(), result) {
             (Some(Sent::Op(number)), result) => self.complete_op(index, number, result),
             (Some(Sent::Found), Ok(_)) => connection.is_ready = true,
@@ -83,28 +86,7 @@ impl Mirrors {
                 Ok(false) => {}
                 Err(error) => self.lose(index, &Loss::of(&error)),
             },
-            (Some(Sent::Sum(piece)), Ok(Outcome::Checksum(sum))) => {
-                self.advance_resync(|resync| resync.summed(piece, index == resync.target, Some(sum)));
-            }
-            // A device can read a piece again after it was written whole.
-            (Some(Sent::Sum(piece)), Err(Refusal::Unreadable(_))) if index != self.lead => {
-                self.advance_resync(|resync| resync.summed(piece, index == resync.target, None));
-            }
-            (Some(Sent::Piece(piece)), Ok(Outcome::Read(bytes))) => {
-                self.advance_resync(|resync| resync.read(piece, bytes));
-            }
-            (Some(Sent::Flushed), Ok(_)) => {
-                if let Some(resync) = &mut self.resync {
-                    resync.persisted();
-                }
-            }
-            // What the lead cannot read cannot be copied to another mirror. The lead itself still
-            // serves.
-            (Some(Sent::Sum(_) | Sent::Piece(_)), Err(refusal)) if index == self.lead => {
-                if let Some(target) = self.resync.as_ref().map(|resync| resync.target) {
-                    self.lose(target, &Loss::of_refusal(&refusal));
-                }
-            }
+            (Some(Sent::Resync(number, what)), answer) => self.resync_answered(index, (number, what), answer),
             (Some(_), Err(refusal)) => self.lose(index, &Loss::of_refusal(&refusal)),
             (_, Ok(_)) => self.lose(index, &Loss::Other("an answer of another kind".to_owned())),
             (None, Err(refusal)) => self.lose(index, &Loss::of_refusal(&refusal)),
@@ -136,6 +118,7 @@ impl Mirrors {
             self.status.checks.suspect_damage();
         } else if let Some(index) = differing {
             // If the lead is the wrong one, the survey before the resync finds that.
+            self.suspects = self.suspects.with(index);
             self.lose(
                 index,
                 &Loss::Other("it holds other bytes than the other mirror".to_owned()),

@@ -1,9 +1,10 @@
 //! Verifies the mirrors in sync, and repairs their damage from any other mirror.
 //!
-//! R11: a mirror is resynced only after such a survey, and after its repairs were read back. So a
-//! resync never overwrites a piece that verifies with one that was damaged before.
+//! R11: a resync that cannot verify what it copies waits for such a survey, and until its repairs
+//! were read back. So it never overwrites a piece that verifies with one that was damaged before.
 
 use std::io::IoSlice;
+use std::ops::Range;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,8 @@ use outlive_proto::v1::CheckOutcome;
 
 use super::super::checks::SurveyRequest;
 use super::super::connection::{Operation, Sent};
-use super::super::inspection::{Inspection, Subject, Trigger, Wanted};
+use super::super::in_band::Wanted;
+use super::super::inspection::{Inspection, Subject, Trigger};
 use super::super::members::Members;
 use super::super::ops::Answer;
 use super::super::timeouts::{FOR_INTACT_MIRROR, LONG_SILENCE};
@@ -68,23 +70,19 @@ impl Repairs {
     }
 
     /// The owner posts a write. It makes patches for the same range obsolete.
-    pub(super) fn note_write(&mut self, offset: u64, parts: &[IoSlice<'_>]) {
-        if !self.is_busy() {
-            return;
-        }
-        let written = offset..offset + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+    pub(super) fn note_write(&mut self, written: Range<u64>) {
         for repair in &mut self.mirrors {
             repair.patches.remove(written.clone());
         }
         if let Some(inspection) = &mut self.inspection {
-            inspection.note_write(written);
+            inspection.job.note_write(written);
         }
     }
 
     /// The connection to a member is lost. What is known about it does not hold for the next one.
     pub(super) fn forget(&mut self, index: usize) {
         if let Some(inspection) = &mut self.inspection {
-            inspection.forget(index);
+            inspection.job.forget(index);
         }
         self.cleared = self.cleared.without(Members::one(index));
         for repair in self.mirrors.iter_mut().filter(|repair| repair.index == index) {
@@ -211,11 +209,16 @@ impl Mirrors {
         let Some(inspection) = &mut self.repairs.inspection else {
             return;
         };
-        match (inspection.next(), inspection.awaited()) {
+        match (inspection.job.next(), inspection.job.awaited()) {
             (Some(Wanted::Read(index, read)), _) => {
                 self.attempt(index, |connection| connection.post(Sent::Surveyed, read))
             }
-            (Some(Wanted::Done(survey)), _) => self.plan_repairs(survey),
+            (Some(Wanted::Done(mut survey, written)), _) => {
+                for found in &mut survey.mirrors {
+                    written.iter().for_each(|range| found.patches.remove(range));
+                }
+                self.plan_repairs(survey);
+            }
             (Some(Wanted::Failed), _) => self.give_up_survey(),
             // A view leaves out a mirror in sync that is silent.
             (None, Some(index)) if !self.owns || !self.quorum.in_sync().contains(index) => {
@@ -236,7 +239,7 @@ impl Mirrors {
     /// A member has answered a read of the survey.
     pub(super) fn surveyed(&mut self, index: usize, answer: Answer) {
         if let Some(inspection) = &mut self.repairs.inspection {
-            inspection.answered(index, answer);
+            inspection.job.answered(index, answer);
         }
     }
 
@@ -252,7 +255,7 @@ impl Mirrors {
         let (mut was_read, mut is_complete) = (Members::default(), true);
         for (index, found) in inspection.indices.iter().copied().zip(survey.mirrors) {
             let (unit, is_in_sync) = (&self.members[index].address, inspection.in_sync.contains(index));
-            if found.failure.is_some() || inspection.is_forgotten(index) {
+            if found.failure.is_some() || inspection.job.is_forgotten(index) {
                 tracing::warn!(%region, unit, why = found.failure, "a mirror could not be verified");
                 is_complete &= !is_in_sync;
                 self.repairs.not_before = Some(Instant::now() + AFTER_FAILURE);

@@ -1,96 +1,248 @@
 //! Resyncs a mirror from the lead while the owner keeps writing, and reports the progress.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
+use std::ops::Range;
 
-use outlive_fabric::Endpoint;
+use outlive_fabric::{Endpoint, Outcome, Refusal};
+use outlive_layout::Ranges;
 use outlive_layout::bugs::is_made;
 
-use super::super::connection::{Operation, Sent};
+use super::super::connection::{Connection, ForResync, Operation, Sent};
+use super::super::in_band::{Job, Wanted};
 use super::super::members::Members;
-use super::super::resync::{Resync, Step};
+use super::super::ops::Answer;
+use super::super::resync::{Copying, Known, Load, Plan, Step};
 use super::super::status::MemberState;
 use super::super::timeouts::LONG_SILENCE;
 use super::{Loss, Mirrors};
 use crate::mirror::arrival::unique_incarnation;
+use crate::raw_formats;
+
+/// The resync that is under way.
+pub(super) struct Resync {
+    /// The member that is resynced.
+    pub(super) target: usize,
+    phase: Phase,
+}
+
+enum Phase {
+    /// The target gets none of the owner's operations yet.
+    Planning(Job<Plan>),
+    Copying(Box<Copying>),
+}
+
+impl Resync {
+    /// The owner posts a write.
+    pub(super) fn note_write(&mut self, written: Range<u64>, parts: &[IoSlice<'_>]) {
+        match &mut self.phase {
+            Phase::Planning(job) => job.note_write(written),
+            Phase::Copying(copying) => copying.note_write(written, parts),
+        }
+    }
+
+    fn copying(&self) -> Option<&Copying> {
+        match &self.phase {
+            Phase::Planning(_) => None,
+            Phase::Copying(copying) => Some(copying),
+        }
+    }
+
+    fn percent(&self) -> u32 {
+        self.copying().map_or(0, Copying::percent)
+    }
+}
 
 impl Mirrors {
     /// Resyncs a mirror that is not in sync. R5: a view names it only when it gets every operation,
-    /// was found equal since then, and has completed everything that was acknowledged.
+    /// has got what it lacked before that, and has completed everything that was acknowledged.
     pub(super) fn resync(&mut self) {
-        if self.resync.is_none() {
-            let can_resync = |index: &usize| {
-                let connection = self.members[*index].connection.as_ref();
-                connection.is_some_and(|connection| connection.is_ready)
-                    && !self.members[*index].is_short
-                    && self.quorum.may_resync(*index)
-                    && !self.late().contains(*index)
-            };
-            if let Some(index) = (0..self.members.len()).find(can_resync)
-                && self.repairs.clears(index)
+        while !self.pauses_resync && !self.repairs.is_busy() && self.advance_resync().is_some() {}
+        let is_whole = |copying: &Copying| copying.is_whole() || is_made("mended-without-comparing");
+        match &self.resync {
+            None => self.begin_resync(),
+            Some(resync)
+                if resync.copying().is_some_and(is_whole) && self.has_all_acknowledged(resync.target) =>
             {
-                self.members[index].gets_operations = true;
-                self.ops.joined(index);
-                self.resync = Some(Resync::new(index, self.len, self.max_op_bytes()));
+                let in_sync = self.quorum.in_sync().with(resync.target);
+                self.resync = None;
+                self.post_view(in_sync);
             }
-        }
-        while !self.pauses_resync
-            && !self.repairs.is_busy()
-            && let Some(resync) = &mut self.resync
-            && let Some(step) = resync.next(self.ops.len() > 0)
-        {
-            self.carry_out(step);
-        }
-        let is_whole = |resync: &mut Resync| resync.is_whole() || is_made("mended-without-comparing");
-        if let Some(resync) = self.resync.take_if(is_whole) {
-            if self.has_all_acknowledged(resync.target) {
-                self.post_view(self.quorum.in_sync().with(resync.target));
-            } else {
-                self.resync = Some(resync);
-            }
+            Some(_) => {}
         }
         self.report();
     }
 
-    pub(super) fn advance_resync(&mut self, act: impl FnOnce(&mut Resync) -> Option<Step>) {
-        if let Some(step) = self.resync.as_mut().and_then(act) {
-            self.carry_out(step);
+    /// Ends the resync. The next one continues from the target's gap record.
+    pub(super) fn interrupt_resync(&mut self) {
+        if let Some(resync) = self.resync.take() {
+            self.members[resync.target].gets_operations = false;
         }
     }
 
-    fn carry_out(&mut self, step: Step) {
-        let Some(target) = self.resync.as_ref().map(|resync| resync.target) else {
+    fn begin_resync(&mut self) {
+        let can_resync = |index: &usize| {
+            let connection = self.members[*index].connection.as_ref();
+            connection.is_some_and(|connection| connection.is_ready)
+                && !self.members[*index].is_short
+                && self.quorum.may_resync(*index)
+                && !self.late().contains(*index)
+        };
+        let Some(target) = (0..self.members.len()).find(can_resync) else {
             return;
         };
-        let short = |range: &std::ops::Range<u64>| u32::try_from(range.end - range.start).expect("a piece");
+        if self.members[target].needs_survey && !self.repairs.clears(target) {
+            return;
+        }
+        self.resyncs += 1;
+        match self.begin_planning(target).map(Phase::Planning) {
+            Ok(phase) => self.resync = Some(Resync { target, phase }),
+            Err(error) => self.lose(target, &Loss::Other(format!("no thread for its resync: {error}"))),
+        }
+    }
+
+    fn begin_planning(&self, target: usize) -> io::Result<Job<Plan>> {
+        let (member, footprint) = (&self.members[target], self.status.footprint());
+        let (lead, len, is_surveyed) = (self.lead, self.len, member.needs_survey);
+        let journal_end = footprint
+            .journal_end()
+            .filter(|_| !self.suspects.contains(target));
+        let known = journal_end
+            .zip(member.connection.as_ref())
+            .map(|(journal_end, connection)| Known {
+                region: self.region,
+                len,
+                generation: self.quorum.generation(),
+                journal_end,
+                unsealed: footprint.unsealed(),
+                formats: raw_formats::registered(),
+                incarnation: connection.incarnation,
+                gaps_since: member.standing.gaps_since,
+                is_restarted: member.standing.is_restarted,
+            });
+        let wake = self.events.as_ref().and_then(|events| events.add_signal());
+        Job::begin(self.max_op_bytes(), wake, move |line| {
+            let plan = match known {
+                Some(known) => Plan::of(&mut line.to(lead, true), &mut line.to(target, false), &known),
+                None => Plan::whole(len),
+            };
+            if is_surveyed { plan.surveyed() } else { plan }
+        })
+    }
+
+    /// Takes one step. `None` if there is none before the next answer.
+    fn advance_resync(&mut self) -> Option<()> {
+        let target = self.resync.as_ref()?.target;
+        let load = self.load(target);
+        match &mut self.resync.as_mut()?.phase {
+            Phase::Copying(copying) => {
+                let step = copying.next(load)?;
+                self.carry_out(target, step);
+            }
+            Phase::Planning(job) => match job.next()? {
+                Wanted::Read(index, read) => self.post_for_resync(index, ForResync::Plan, read),
+                Wanted::Done(plan, _) if plan.needs_survey => self.survey_first(target),
+                Wanted::Done(plan, written) => self.begin_copying(target, plan, written),
+                Wanted::Failed => self.give_up(target, "its resync could not be planned"),
+            },
+        }
+        Some(())
+    }
+
+    /// From now on the target gets every operation. Its gaps are recorded before the next one.
+    fn begin_copying(&mut self, target: usize, plan: Plan, written: Ranges) {
+        let phase = Phase::Copying(Box::new(Copying::new(plan, written, self.max_op_bytes())));
+        self.resync = Some(Resync { target, phase });
+        self.suspects = self.suspects.without(Members::one(target));
+        self.members[target].gets_operations = true;
+        self.ops.joined(target);
+    }
+
+    fn survey_first(&mut self, target: usize) {
+        self.members[target].needs_survey = true;
+        self.interrupt_resync();
+    }
+
+    fn give_up(&mut self, target: usize, why: &str) {
+        self.suspects = self.suspects.with(target);
+        self.lose(target, &Loss::Other(why.to_owned()));
+    }
+
+    fn load(&self, target: usize) -> Load {
+        Load {
+            is_shared: self.ops.len() > 0,
+            target_lags: self.members[target]
+                .connection
+                .as_ref()
+                .is_some_and(Connection::lags),
+        }
+    }
+
+    fn carry_out(&mut self, target: usize, step: Step) {
+        let short = |range: &Range<u64>| u32::try_from(range.end - range.start).expect("a piece");
+        let sum = |range: &Range<u64>| Operation::Checksum(range.start, short(range));
+        let persist = Operation::Persist(0, self.len);
         match step {
+            Step::Record(gaps) => self.record_gaps(target, gaps),
             Step::Compare(id, range) => {
                 for index in [self.lead, target] {
-                    let sum = Operation::Checksum(range.start, short(&range));
-                    self.attempt(index, |connection| connection.post(Sent::Sum(id), sum));
+                    self.post_for_resync(index, ForResync::Sum(id), sum(&range));
                 }
             }
             Step::Read(id, range) => {
                 let read = Operation::Read(range.start, short(&range));
-                self.attempt(self.lead, |connection| connection.post(Sent::Piece(id), read));
+                self.post_for_resync(self.lead, ForResync::Piece(id), read);
             }
-            Step::Write(id, range, bytes) => {
-                let write = [IoSlice::new(&bytes)];
-                let write = Operation::Write(range.start, &write);
+            Step::Write(range, bytes) => {
+                let write = Operation::Write(range.start, &[IoSlice::new(&bytes)]);
                 self.attempt(target, |connection| connection.post(Sent::Copied, write));
-                self.carry_out(Step::Compare(id, range));
+                self.post_for_resync(target, ForResync::Check, sum(&range));
             }
-            Step::Persist if self.session.persist.is_some() => {
-                let persist = Operation::Persist(0, self.len);
-                self.attempt(target, |connection| connection.post(Sent::Flushed, persist));
+            Step::Persist { is_last } => match (self.session.persist, is_last) {
+                (Some(_), true) => self.post_for_resync(target, ForResync::Flush, persist),
+                (Some(_), false) => self.attempt(target, |connection| connection.post(Sent::Copied, persist)),
+                (None, true) => {
+                    self.resync_answered(target, (self.resyncs, ForResync::Flush), Ok(Outcome::Placed))
+                }
+                (None, false) => {}
+            },
+            Step::Damaged => self.survey_first(target),
+        }
+    }
+
+    fn post_for_resync(&mut self, index: usize, what: ForResync, operation: Operation<'_>) {
+        let sent = Sent::Resync(self.resyncs, what);
+        self.attempt(index, |connection| connection.post(sent, operation));
+    }
+
+    /// A member has answered an operation of the resync with this number.
+    pub(super) fn resync_answered(&mut self, index: usize, (number, what): (u64, ForResync), answer: Answer) {
+        let load = self.load(index);
+        let Some(resync) = self.resync.as_mut().filter(|_| number == self.resyncs) else {
+            return;
+        };
+        let (target, is_target) = (resync.target, index == resync.target);
+        let copying = match &mut resync.phase {
+            Phase::Planning(job) => return job.answered(index, answer),
+            Phase::Copying(copying) => copying,
+        };
+        match (what, answer) {
+            (ForResync::Sum(id), Ok(Outcome::Checksum(sum))) => copying.summed(id, is_target, Some(sum)),
+            // A device can read a piece again after it was written whole.
+            (ForResync::Sum(id), Err(Refusal::Unreadable(_))) if is_target => copying.summed(id, true, None),
+            (ForResync::Piece(id), Ok(Outcome::Read(bytes))) => copying.read(id, bytes),
+            (ForResync::Check, Ok(Outcome::Checksum(sum))) => {
+                if !copying.checked(sum, load) {
+                    self.give_up(target, "the unit does not keep what is written to it");
+                }
             }
-            Step::Persist => self.advance_resync(|resync| {
-                resync.persisted();
-                None
-            }),
-            Step::GiveUp => {
-                let why = "the unit does not keep what is written to it".to_owned();
-                self.lose(target, &Loss::Other(why));
+            (ForResync::Flush, Ok(_)) => copying.persisted(),
+            (_, Err(Refusal::Unreadable(_))) if !is_target && !self.members[target].needs_survey => {
+                self.survey_first(target)
             }
+            // What the lead cannot read cannot be copied to another mirror. The lead itself still
+            // serves.
+            (_, Err(refusal)) => self.lose(target, &Loss::of_refusal(&refusal)),
+            (_, Ok(_)) => self.lose(index, &Loss::Other("an answer of another kind".to_owned())),
         }
     }
 

@@ -133,7 +133,7 @@ impl Mirrors {
         let encoded = view.encode(self.region);
         for index in 0..self.members.len() {
             if lack.contains(index) && self.quorum.takes_view(index) {
-                self.attempt(index, |connection| connection.post_view(number, encoded));
+                self.write_view(index, encoded);
             }
         }
     }
@@ -268,13 +268,10 @@ impl Mirrors {
         self.post_view(present);
     }
 
-    /// Makes one of these mirrors the lead. Resync reads that were outstanding at the old lead are
-    /// repeated.
+    /// Makes one of these mirrors the lead. A resync continues from there with a new plan.
     pub(super) fn hand_over_lead(&mut self, to: Members) {
         let Some(next) = to.first() else { return };
         self.lead = next;
-        if let Some(resync) = &mut self.resync {
-            resync.restart_pieces();
-        }
+        self.interrupt_resync();
     }
 }

@@ -1,18 +1,29 @@
-//! Connections on which a test can withhold everything that a unit sends.
+//! Connections on which a test can withhold everything that a unit sends, and count what it reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outlive_fabric::tcp::{self, ConnectOptions, TcpEndpoint};
-use outlive_fabric::testing::{Interpose, Interposed, TestTarget};
+use outlive_fabric::testing::{Interpose, Interposed, Post, TestTarget};
 use outlive_fabric::verbs::Buffer;
-use outlive_fabric::{Completion, Endpoint, FabricError, Ticket};
+use outlive_fabric::{Completion, Endpoint, FabricError, OpId, Ticket};
+use outlive_layout::Ranges;
 
 use super::Unit;
 
 /// Addresses from which nothing arrives.
 static UNHEARD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// What was read or summed at each address.
+static READ: Mutex<BTreeMap<String, Ranges>> = Mutex::new(BTreeMap::new());
+
+/// How many different bytes a unit had to read since the last call.
+pub(super) fn take_read_bytes(unit: &Unit) -> u64 {
+    let address = unit.listener.as_ref().expect("it runs").local_addr().to_string();
+    let read = READ.lock().unwrap().remove(&address).unwrap_or_default();
+    read.iter().map(|range| range.end - range.start).sum()
+}
 
 /// Until this is dropped, nothing arrives from a unit. The unit still gets what is sent.
 pub(super) struct Unheard(String);
@@ -72,6 +83,16 @@ impl Ear {
 }
 
 impl Interpose<TcpEndpoint> for Ear {
+    fn post(&mut self, inner: &mut TcpEndpoint, post: Post<'_>) -> Result<OpId, FabricError> {
+        if let Post::Read(_, offset, len) | Post::Checksum(_, offset, len) = post {
+            let mut read = READ.lock().unwrap();
+            read.entry(self.address.clone())
+                .or_default()
+                .insert(offset..offset + u64::from(len));
+        }
+        post.on(inner)
+    }
+
     fn lend(&mut self, buffers: &[Buffer]) {
         self.borrowed.extend_from_slice(buffers);
     }

@@ -53,6 +53,7 @@ impl Engine {
     fn post_phase(&mut self, run: &mut SnapshotRun) -> std::result::Result<(), LinkError> {
         match run.phase {
             Phase::Invalidate if !run.begun => {
+                self.footprint.note_save(run.plan.journal_start());
                 let (offset, bytes) = run.plan.invalidate();
                 self.post_seal(run, offset, &bytes)?;
                 if self.snapshot_level == Level::Placed {
@@ -130,6 +131,7 @@ impl Engine {
             // At this level the write is also the commit.
             (run.chunks.flushed, run.chunks.committed) = (run.chunks.written, run.chunks.written);
         }
+        self.footprint.note_unsealed(run.range(index));
         let offset = run.range(index).start;
         let buffers = match self.channel.borrows() {
             true => run.payload.buffers(index, &mut run.lender),
@@ -256,6 +258,7 @@ impl Engine {
         let (written, total) = (run.payload.bytes_in(run.attempts.furthest), run.payload.len());
         tracing::warn!(region = self.name, written, total, why, "a save is given up");
         self.writer.snapshot_failed();
+        self.footprint.forget_unsealed();
         self.saves.done += 1;
         let tried = run.began.elapsed();
         run.fail(Error::Unreachable {
@@ -339,6 +342,7 @@ impl Engine {
         // Cannot fail: a run ends only once.
         let _ = run.ending.outcome.set(outcome);
         self.saves.pieces = run.pieces;
+        self.footprint.forget_unsealed();
         self.saves.done += 1;
     }
 }

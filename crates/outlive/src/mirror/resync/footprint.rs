@@ -1,0 +1,68 @@
+//! What an owner has written beyond what the region's head shows. A resync copies only bytes that
+//! are in use, so it must know.
+
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use outlive_layout::Ranges;
+
+use crate::locks::lock;
+
+const UNKNOWN: u64 = u64::MAX;
+
+/// See the module. All connections of one owner share it, because a save outlasts a connection.
+#[derive(Debug)]
+pub(crate) struct Footprint {
+    journal_end: AtomicU64,
+    unsealed: Mutex<Unsealed>,
+}
+
+/// The save or the resize that is under way.
+#[derive(Clone, Debug, Default)]
+pub(in crate::mirror) struct Unsealed {
+    /// The bytes that it has written.
+    pub(super) ranges: Ranges,
+    /// The logical offset at which the journal will continue behind the snapshot.
+    pub(super) journal_start: Option<u64>,
+}
+
+impl Default for Footprint {
+    fn default() -> Self {
+        Self {
+            journal_end: AtomicU64::new(UNKNOWN),
+            unsealed: Mutex::default(),
+        }
+    }
+}
+
+impl Footprint {
+    /// Sets are written up to this logical offset. Call this before the connection is polled again.
+    pub(crate) fn note_journal_end(&self, logical: u64) {
+        self.journal_end.store(logical, Ordering::Relaxed);
+    }
+
+    /// A save begins, behind which the journal will continue at this logical offset.
+    pub(crate) fn note_save(&self, journal_start: u64) {
+        lock(&self.unsealed).journal_start = Some(journal_start);
+    }
+
+    /// These bytes are about to be written. A later seal or control block will refer to them.
+    pub(crate) fn note_unsealed(&self, range: Range<u64>) {
+        lock(&self.unsealed).ranges.insert(range);
+    }
+
+    /// The head now refers to those bytes, or never will.
+    pub(crate) fn forget_unsealed(&self) {
+        *lock(&self.unsealed) = Unsealed::default();
+    }
+
+    /// `None` for an owner that has not read the region.
+    pub(in crate::mirror) fn journal_end(&self) -> Option<u64> {
+        Some(self.journal_end.load(Ordering::Relaxed)).filter(|end| *end != UNKNOWN)
+    }
+
+    pub(in crate::mirror) fn unsealed(&self) -> Unsealed {
+        lock(&self.unsealed).clone()
+    }
+}
