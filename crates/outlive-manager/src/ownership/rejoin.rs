@@ -54,7 +54,7 @@ impl Grants {
                 |error| tracing::debug!(region = region.name, %error, "a member cannot be joined yet"),
             )
         };
-        // The owner has lost these members, so they may be silent. It asks again in a second.
+        // The owner has lost these members, so they may be silent. It asks again soon.
         let joined = on_majority_until(0, missing.map(join).collect(), lock.wanted()).await?;
         let members: Vec<_> = joined.into_iter().flatten().collect();
         if !members.is_empty() {

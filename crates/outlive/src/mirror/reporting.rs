@@ -169,6 +169,7 @@ fn dial(session: &Session, answer: v1::TendResponse, status: &MirrorStatus) {
         region, mut members, ..
     } = answer;
     for member in &mut members {
+        status.note_dialled();
         member
             .region
             .get_or_insert_with(|| region.clone().unwrap_or_default());

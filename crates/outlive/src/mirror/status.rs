@@ -19,6 +19,12 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How often an unchanged report is repeated: another manager may be active by now, or have news.
 const REPEAT_REPORT: Duration = Duration::from_secs(3);
 
+/// The time between reports while a member that was just lost may return at any moment, and before
+/// the report that it has.
+const EAGER_EVERY: Duration = Duration::from_millis(200);
+/// How long a member counts as just lost.
+const EAGER_FOR: Duration = Duration::from_secs(30);
+
 /// The state of a member, as the owner sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
@@ -59,6 +65,10 @@ struct Reporting {
     is_running: bool,
     /// When the last report ended. At first, members that are slow to answer get time to do so.
     last: Instant,
+    /// When members were last dialled. A further ticket would end a connection that is being made.
+    dialled: Instant,
+    /// When all members were last connected, or the owner began.
+    connected: Instant,
     /// The state that was reported last.
     reported: Vec<(UnitId, MemberState)>,
     /// The minimum number of copies that was reported last. A command that changes the minimum
@@ -68,6 +78,22 @@ struct Reporting {
     has_reported_lag: bool,
     /// Whether no report was attempted yet.
     is_awaited: bool,
+}
+
+impl Reporting {
+    /// The least time between the last report and one of these states.
+    fn pause(&mut self, members: &[(UnitId, MemberState)]) -> Duration {
+        let is_eager = if members
+            .iter()
+            .any(|(_, state)| *state == MemberState::Unreachable)
+        {
+            self.connected.elapsed() < EAGER_FOR && self.dialled.elapsed() >= REPORT_EVERY
+        } else {
+            self.connected = Instant::now();
+            are_whole(members) && !are_whole(&self.reported)
+        };
+        if is_eager { EAGER_EVERY } else { REPORT_EVERY }
+    }
 }
 
 impl MirrorStatus {
@@ -86,6 +112,8 @@ impl MirrorStatus {
             reporting: Mutex::new(Reporting {
                 is_running: false,
                 last: Instant::now(),
+                dialled: Instant::now(),
+                connected: Instant::now(),
                 reported: Vec::new(),
                 reported_least: 0,
                 has_reported_lag: false,
@@ -200,7 +228,7 @@ impl MirrorStatus {
             || self.least_copies() != reporting.reported_least
             || self.checks.has_outcomes()
             || reporting.last.elapsed() >= REPEAT_REPORT;
-        let is_due = reporting.last.elapsed() >= REPORT_EVERY;
+        let is_due = reporting.last.elapsed() >= reporting.pause(&members);
         // With an even number of members the manager is changing them, and waits for the owner.
         let is_calm = are_whole(&members) && members.len() % 2 == 1 && !is_news;
         if members.is_empty() || reporting.is_running || !is_due || is_calm {
@@ -237,6 +265,10 @@ impl MirrorStatus {
         lock(&self.reporting).reported_least = least;
         lock(&self.reporting).is_awaited = false;
         self.end_report();
+    }
+
+    pub(super) fn note_dialled(&self) {
+        lock(&self.reporting).dialled = Instant::now();
     }
 
     /// Records a report that the owner must correct before it closes the region.
@@ -278,5 +310,21 @@ mod tests {
         assert!(status.owes_report(), "the call has failed");
         status.report(|_, _| true);
         assert!(!status.owes_report());
+    }
+
+    #[test]
+    fn an_owner_asks_eagerly_only_for_a_member_that_was_just_lost_and_is_not_being_dialled() {
+        let status = MirrorStatus::new(std::sync::mpsc::channel().0);
+        let mut reporting = lock(&status.reporting);
+        let [lost, back] = [MemberState::Unreachable, MemberState::InSync].map(|state| [([1; 16], state)]);
+        reporting.dialled += EAGER_FOR;
+        assert_eq!(reporting.pause(&lost), REPORT_EVERY);
+        reporting.dialled -= 2 * EAGER_FOR;
+        assert_eq!(reporting.pause(&lost), EAGER_EVERY);
+        reporting.connected -= EAGER_FOR;
+        assert_eq!(reporting.pause(&lost), REPORT_EVERY);
+        assert_eq!(reporting.pause(&back), REPORT_EVERY);
+        reporting.reported = lost.into();
+        assert_eq!(reporting.pause(&back), EAGER_EVERY);
     }
 }
