@@ -208,7 +208,7 @@ groups:
           summary: The site still keeps to the formats of an earlier release; `outlive upgrade finish` ends that
       # The problems of `outlive status` that have no alert of their own.
       - alert: OutliveProblem
-        expr: outlive_problem{kind=~"slow_disk|one_host|not_ready|paused|member_warning|no_owner|went_back|restoring|no_standby|etcd_no_spare|access_ending|untrusted|primary_unheard|unknown|standby_lost"}
+        expr: outlive_problem{kind=~"slow_disk|one_host|one_zone|not_ready|paused|member_warning|no_owner|went_back|restoring|no_standby|etcd_no_spare|access_ending|untrusted|primary_unheard|unknown|standby_lost"}
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -9,7 +9,15 @@ const CHART: &str = "packaging/helm/outlive";
 const VALUES: &str = "testing/kube/values.yaml";
 
 /// Values that the test cluster leaves at their defaults, each with a text that it must cause.
-const ACCEPTED: [(&str, &str); 11] = [
+const ACCEPTED: [(&str, &str); 13] = [
+    (
+        "programs=null,kv=null",
+        "metadata.labels['topology.kubernetes.io/zone']",
+    ),
+    (
+        "programs=null,kv=null",
+        "topologyKey: topology.kubernetes.io/zone",
+    ),
     (
         "authoritySecret=ca,backup.to=s3://bucket/site,backup.keySecret=key",
         "hostname: \"outlive-backup\"",

@@ -29,7 +29,7 @@ pub use error::{CatalogError, Violation};
 pub use followers::{BackupPlace, Followers};
 pub use identity::{CertificateSpan, IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
 pub use name_list::NameList;
-pub use placement::{CopyRule, Directory, MAX_UNITS, Members, UnitEntry};
+pub use placement::{CopyRule, Directory, MAX_UNITS, Members, Move, UnitEntry};
 pub use purpose::{Content, Duty, Purpose};
 pub use record::{Extent, Record};
 pub use state::{Catalog, Owner, RegionEntry};

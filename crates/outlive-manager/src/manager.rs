@@ -109,6 +109,7 @@ impl Manager {
             address: address.to_owned(),
             host: host.to_owned(),
             witness,
+            zone: None,
         };
         self.kept.shared.membership.add_unit(&request).await.map(drop)
     }

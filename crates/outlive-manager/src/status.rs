@@ -24,6 +24,7 @@ use crate::site::parts::KnownRegion;
 use crate::site::placement::{host_of, promises_mirrors};
 use crate::site::purpose;
 use crate::site::units::Units;
+use crate::site::zones::{self, zone_of};
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
 /// Answers the calls that change nothing.
@@ -79,6 +80,21 @@ impl Inspector {
             is_damaged: described.is_damaged || self.damages.is_suspected(&region),
             ..described
         })
+    }
+
+    /// The data addresses of the units in reach, if the caller may have regions placed on several.
+    pub(crate) async fn data_ports(&self, caller: &Caller) -> Result<Vec<v1::DataPort>, ControlError> {
+        if self.units.is_one() || !self.units.is_administrator(caller) {
+            return Ok(Vec::new());
+        }
+        self.units.ready().await?;
+        let port = |unit: &Arc<ManagedUnit>| {
+            Some(v1::DataPort {
+                address: unit.in_reach()?.data_address.clone(),
+                unit: unit.id().to_vec(),
+            })
+        };
+        Ok(self.units.all().iter().filter_map(port).collect())
     }
 
     /// Bytes by which a region can grow, which is what the fullest unit that takes part has left,
@@ -321,6 +337,14 @@ impl Inspector {
             rival_owner: rival_owner(region).unwrap_or_default(),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
+            zone_risk: zones::majority_zone(region).map(|zone| v1::ZoneRisk {
+                zone,
+                is_avoidable: zones::are_three(&self.units.all()),
+            }),
+            moving: region.moving().map(|it| v1::MemberMove {
+                from: it.from.to_vec(),
+                to: it.to.to_vec(),
+            }),
             purpose: purpose::shown(&region.purpose),
             is_damaged: self.damages.has_damaged_only_copy(region),
             ..told
@@ -343,6 +367,7 @@ impl Inspector {
                     MemberRole::Witness => v1::MemberRole::Witness.into(),
                 },
                 host: unit.as_ref().map(|unit| host_of(unit)).unwrap_or_default(),
+                zone: unit.as_ref().map(|unit| zone_of(unit)).unwrap_or_default(),
                 missing_bytes: unit.as_ref().map_or(0, |unit| region.missing_bytes(unit)),
                 reachable: unit.is_some_and(|unit| unit.present().is_some()),
                 state: state.into(),
@@ -367,14 +392,14 @@ fn rival_owner(region: &KnownRegion) -> Option<String> {
     })
 }
 
-/// The regions whose mirrors need attention, whose owner or backup is missed, or that have a pair.
-/// Each group has its own bound, so that none hides another.
+/// The regions whose mirrors need attention, whose owner or backup is missed, that have a pair, or
+/// that depend on one zone. Each group has its own bound, so that none hides another.
 fn relevant(
     regions: impl Iterator<Item = Region>,
     has_pair: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = Region> {
     let in_need = limits::STATUS_REGIONS_IN_NEED;
-    let mut room = [in_need, in_need, limits::STATUS_REGIONS];
+    let mut room = [in_need, in_need, limits::STATUS_REGIONS, in_need];
     regions.filter(move |region| {
         let is_open = !region.owner.is_empty() || !region.lost_owner.is_empty();
         let lacks_owner = is_open && (!region.owner_alive || region.owner_awaited || region.owner_unheard);
@@ -386,6 +411,7 @@ fn relevant(
             needs_attention(region),
             lacks_owner || lacks_declared,
             has_pair(&region.name),
+            region.zone_risk.as_ref().is_some_and(|risk| risk.is_avoidable),
         ];
         let group = room
             .iter_mut()
@@ -401,7 +427,11 @@ fn needs_attention(region: &Region) -> bool {
     };
     let lacks_copy = region.single_copy.as_ref().is_some_and(|copy| !copy.is_intended);
     // While a region changes its number of copies, it can have two members.
-    lacks_copy || region.is_damaged || region.members.len() == 2 || !region.members.iter().all(is_well)
+    lacks_copy
+        || region.is_damaged
+        || region.moving.is_some()
+        || region.members.len() == 2
+        || !region.members.iter().all(is_well)
 }
 
 /// What the manager knows about a unit beside its figures. `away`: why it cannot be reached.
@@ -411,6 +441,7 @@ pub(crate) fn member_of(unit: &ManagedUnit, away: String) -> UnitMember {
         id: entry.unit.to_vec(),
         host: host_of(unit),
         address: entry.address,
+        zone: zone_of(unit),
         witness: entry.witness,
         draining: entry.draining,
         away,

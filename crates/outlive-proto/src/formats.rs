@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 1 | 0.1.0 | |
 //! | 2 | 0.2.0 | the level itself and purposes: catalog versions 12 and 13, superblock version 2 |
-//! | 3 | 0.3.0 | the checksums of pairs as records: pair journal version 4, superblock version 3 |
+//! | 3 | 0.3.0 | pairs' checksums, zones, moves: pair journal 4, superblock 3, catalog 14 |
 //!
 //! A released level never changes. A new format gets the next one, and its writer first asks for
 //! the site's level: `Membership::format_level` in the manager, `Session::format_level` in a
@@ -26,6 +26,8 @@ pub const PURPOSES: u32 = 2;
 /// The level from which a region grows without all its mirrors. Owners and standbys of release
 /// 0.1.0 would keep their short connections to a mirror that is grown later.
 pub const SHORT_MIRRORS: u32 = 2;
+/// The level from which the catalogs record the zones of units, and the moves of members.
+pub const ZONES: u32 = 3;
 /// The highest level that this build supports.
 pub const NEWEST: u32 = 3;
 

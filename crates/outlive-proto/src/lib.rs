@@ -13,6 +13,7 @@ pub mod error;
 pub mod formats;
 #[cfg(feature = "server")]
 mod known_hosts;
+pub mod location;
 mod secrets;
 pub mod sentences;
 mod transports;

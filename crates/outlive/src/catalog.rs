@@ -133,6 +133,8 @@ fn view(catalog: &Catalog, entry: &RegionEntry) -> RegionView {
         copies: rule.map_or(1, |rule| rule.copies()),
         min_copies: rule.map_or(1, |rule| rule.min_copies()),
         single_copy: None,
+        zone_risk: None,
+        moving: None,
         purpose: catalog
             .purposes()
             .get(&entry.region)

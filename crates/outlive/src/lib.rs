@@ -121,10 +121,10 @@ pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
     AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
     Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, HeldState,
-    ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView, Place,
-    PurposeView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy,
+    ManagerView, ManagersView, MemberKind, MemberMove, MemberReport, MemberState, MemberView, PairView,
+    Place, PurposeView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy,
     StandbyView, StatusView, SwitchoverView, TakeoverView, TransportKind, TransportView, TrustFault,
-    UnitView,
+    UnitView, ZoneRisk,
 };
 
 pub use primary::{Approval, Saving};

@@ -1,5 +1,6 @@
 //! The session with a manager, through which regions are managed and opened.
 
+mod distances;
 mod grants;
 mod next_login;
 mod opening;
@@ -116,13 +117,13 @@ impl Session {
         Ok(session)
     }
 
-    /// Creates a region.
+    /// Creates a region. Its mirrors are placed near this process.
     ///
     /// # Errors
     /// [`Error::RegionExists`], [`Error::NoSpace`], [`Error::Invalid`].
     pub fn create(&self, name: &str, spec: &RegionSpec) -> Result<RegionView> {
         let [mark @ .., _, _] = RandomState::new().hash_one(name).to_le_bytes();
-        let request = v1::CreateRegionRequest {
+        let mut request = v1::CreateRegionRequest {
             mark: mark.to_vec(),
             name: name.to_owned(),
             kind: spec.kind.to_proto().into(),
@@ -135,11 +136,13 @@ impl Session {
             raw_part: spec.raw_part,
             copies: spec.copies,
             min_copies: spec.min_copies,
+            distances: Vec::new(),
         };
-        let answer = self.call(
-            name,
-            |mut client| async move { client.create_region(request).await },
-        );
+        let meter = self.distance_meter();
+        let answer = self.call(name, |mut client| async move {
+            request.distances = meter.measure().await?;
+            client.create_region(request).await
+        });
         match answer {
             // An attempt that broke off may have created the region. A manager of an earlier
             // release ignores the mark; then the region must be unused, and as requested.

@@ -34,7 +34,7 @@ pub use condition::Condition;
 pub use damage::{DamagePlace, DamagedPart};
 pub use held::{HeldState, Place};
 pub use managers::{ManagerView, ManagersView, StandbyView};
-pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
+pub use members::{CopyDamage, CopyState, MemberMove, RegionMember, SingleCopy, ZoneRisk};
 pub use pair::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
 };
@@ -90,6 +90,12 @@ pub struct RegionView {
     /// Set for a region on one unit, if the manager's units are enough to mirror regions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub single_copy: Option<SingleCopy>,
+    /// Set if one zone holds most of its members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone_risk: Option<ZoneRisk>,
+    /// The [move](crate::Session::move_member) that is under way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moving: Option<MemberMove>,
     /// What it is for.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub purpose: PurposeView,
@@ -317,6 +323,9 @@ pub struct UnitView {
     /// Where it runs.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
+    /// Its zone. Empty if that is not known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// It holds no copies of regions, and only votes about which copies are in sync.
     #[serde(skip_serializing_if = "json::is_false")]
     pub witness: bool,
@@ -417,6 +426,12 @@ impl From<v1::Region> for RegionView {
             copies: region.copies.max(if region.members.is_empty() { 1 } else { 2 }),
             min_copies: region.min_copies.max(1),
             single_copy: region.single_copy.map(SingleCopy::from),
+            zone_risk: region
+                .zone_risk
+                .map(|v1::ZoneRisk { zone, is_avoidable }| ZoneRisk { zone, is_avoidable }),
+            moving: region
+                .moving
+                .map(|v1::MemberMove { from, to }| MemberMove { from, to }),
             purpose: region.purpose.unwrap_or_default().into(),
             id: region_id(&region.id),
             name: region.name,
@@ -506,6 +521,7 @@ impl From<v1::UnitStatus> for UnitView {
             standbys: standbys.map(|heard| heard.into_iter().map(StandbyView::from).collect()),
             address: member.address,
             host: member.host,
+            zone: member.zone,
             witness: member.witness,
             draining: member.draining,
             away: member.away,

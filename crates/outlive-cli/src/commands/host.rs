@@ -11,7 +11,7 @@ use outlive_server::health::mirrors::Mirrored;
 use serde_json::json;
 
 use super::login::Invitation;
-use super::units::{HOSTS_FOR_MIRRORS, all, find, hosts_without};
+use super::units::{HOSTS_FOR_MIRRORS, all, find_exactly, hosts_without};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -19,15 +19,13 @@ use crate::output::{count, hex};
 use crate::quantity::parse_any_time;
 
 /// Interval between two looks at the regions that are being moved.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Shortest time to wait for a manager. The host that is removed may have the active one.
-const ELECTION: Duration = Duration::from_secs(30);
+pub(super) const ELECTION: Duration = Duration::from_secs(30);
 /// Longest wait for a removed host to end. A separate `outlive manager` there goes on.
 const HOST_ENDS: Duration = Duration::from_secs(10);
 /// How long a region that needs the unreachable host is waited for.
 const HOST_RETURNS: Duration = Duration::from_secs(10);
-/// A short name such as `a` or `db` must not be taken for the beginning of another unit's id.
-const LEAST_ID_DIGITS: usize = 8;
 
 /// Add hosts to a site, and remove them
 ///
@@ -78,7 +76,8 @@ impl Remove {
         patient.retry_for = patient.retry_for.max(ELECTION);
         let session = patient.session()?;
         let units = all(&session)?;
-        let unit = self.unit_among(units.clone())?;
+        // A machine's own name does not count, since its replacement may have the same one.
+        let unit = find_exactly(units.clone(), &self.host)?;
         let others = hosts_without(&units, &unit);
         let held = mirrored_on(&session, &unit)?;
         if others == 0 || !held.is_empty() && others < HOSTS_FOR_MIRRORS {
@@ -127,14 +126,6 @@ impl Remove {
             }
             std::thread::sleep(LOOK_EVERY);
         }
-    }
-
-    /// A machine's own name does not count, since its replacement may have the same one.
-    fn unit_among(&self, mut units: Vec<UnitView>) -> Result<UnitView, Failure> {
-        units.retain(|unit| {
-            self.host.len() >= LEAST_ID_DIGITS || [&unit.host, &unit.address].contains(&&self.host)
-        });
-        find(units, &self.host)
     }
 
     /// Returns whether the unit is removed.

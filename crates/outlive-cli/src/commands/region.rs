@@ -19,6 +19,7 @@ use crate::output::{count, size, table, time};
 use crate::quantity::{Retention, parse_size, whole_units};
 use crate::{mirrors, open_args, views};
 
+use super::move_member::Move;
 use super::raw::{Read, Write};
 use super::remove::{self, Remove};
 use super::resize::Resize;
@@ -52,6 +53,13 @@ enum Action {
     Rename(Rename),
     /// Change how many mirrors a region has, on different hosts, while it is in use
     Mirror(Mirror),
+    /// Move a mirror or the witness to another host, while the region is in use
+    ///
+    /// The new mirror is filled before the old one is removed. If --to is the witness, the two
+    /// change places, and the region twice lacks its third vote for a few seconds. The move goes on
+    /// if this command or the manager ends. Without options, the command waits for a move that is
+    /// under way, or else spreads the members over the zones.
+    Move(Move),
     /// Continue from a mirror that lacks committed sets, because the other is permanently lost
     ///
     /// Power the lost mirror's host off first. An owner that still reaches it cannot be fenced: it
@@ -184,6 +192,7 @@ impl Region {
             Action::Resize(resize) => resize.run(invocation),
             Action::Rename(rename) => rename.run(invocation),
             Action::Mirror(mirror) => mirror.run(invocation),
+            Action::Move(member) => member.run(invocation),
             Action::Promote(promote) => promote.run(invocation),
             Action::Read(read) => read.run(invocation),
             Action::Write(write) => write.run(invocation),
@@ -538,6 +547,13 @@ pub(super) fn describe(region: &RegionView) -> String {
     }
     if region.copies > 1 || region.single_copy.is_some() {
         lines.push(format!("copies      {}", mirrors::text(region)));
+    }
+    let zoned = region.members.iter().filter(|member| !member.zone.is_empty());
+    let zones: Vec<_> = zoned
+        .map(|member| format!("{} in {}", member.host, member.zone))
+        .collect();
+    if !zones.is_empty() {
+        lines.push(format!("zones       {}", zones.join(", ")));
     }
     lines.extend(purpose(&region.purpose));
     lines.extend([

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use outlive_media::MediaSpec;
+use outlive_proto::location::parse_zone;
 use outlive_server::daemon::host::{self, HostConfig};
 use outlive_server::daemon::serve::{self, Ready};
 use outlive_server::daemon::{ControlConfig, UnitConfig};
@@ -68,6 +69,10 @@ pub(crate) struct Serve {
     /// may be repeated. For a host with its own --admin, give that port
     #[arg(long, value_name = "HOST[:PORT]")]
     peer: Vec<String>,
+    /// Availability zone or rack of this host: a region's members go to different zones. The site
+    /// remembers it
+    #[arg(long, value_name = "NAME", env = "OUTLIVE_ZONE", value_parser = parse_zone)]
+    zone: Option<String>,
     #[command(flatten)]
     recover: Recover,
     /// Address at which a host's unit listens for managers
@@ -185,6 +190,7 @@ impl Serve {
         unit.grows = grows(self.grow || self.media.is_none(), &unit.media)?;
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
+        unit.zone = self.zone.clone().unwrap_or_default();
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use outlive_identity::Name;
 use outlive_media::MediaSpec;
+use outlive_proto::location::parse_zone;
 use outlive_server::daemon::unit::{self, AdminConfig, Ready};
 use outlive_server::daemon::{AuditLog, UnitConfig};
 use serde_json::json;
@@ -43,6 +44,10 @@ pub(crate) struct UnitCommand {
     /// margin; size= is then the least that it has
     #[arg(long)]
     grow: bool,
+    /// Availability zone or rack of this host: a region's members go to different zones. The site
+    /// remembers it
+    #[arg(long, value_name = "NAME", env = "OUTLIVE_ZONE", value_parser = parse_zone)]
+    zone: Option<String>,
     /// Address for data; port 0 takes a free one
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7781", value_parser = listening_address)]
     data: SocketAddr,
@@ -109,6 +114,7 @@ impl UnitCommand {
         unit.grows = grows(self.grow, media)?;
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
+        unit.zone = self.zone.clone().unwrap_or_default();
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use outlive::{Error, Session, UnitSpec, UnitView};
+use outlive_proto::location::parse_zone;
 use outlive_server::daemon::unit_folders;
 use serde_json::json;
 
@@ -16,6 +17,8 @@ use crate::views;
 
 /// A mirrored region needs units on this many hosts.
 pub(super) const HOSTS_FOR_MIRRORS: usize = 3;
+/// A short name such as `a` or `db` must not be taken for the beginning of another unit's id.
+const LEAST_ID_DIGITS: usize = 8;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Units {
@@ -40,6 +43,10 @@ pub(super) struct Add {
     /// address
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
+    /// Its availability zone or rack, or '' for none; default: unchanged. A unit that the site
+    /// already has then keeps its --host and --witness
+    #[arg(long, value_name = "NAME", value_parser = parse_zone)]
+    zone: Option<String>,
     /// The unit only votes about which mirrors are in sync, and holds none: a medium of 8 MiB is
     /// enough
     #[arg(long)]
@@ -81,6 +88,7 @@ impl Add {
         check_contact("the unit's address", &self.address)?;
         let mut unit = UnitSpec::new(&self.address).host(self.host.clone().unwrap_or_default());
         unit.witness = self.witness;
+        unit.zone.clone_from(&self.zone);
         let session = invocation.session()?;
         let id = session.add_unit(&unit).map_err(|error| self.with_advice(error))?;
         let added = session.status()?.units.into_iter().find(|unit| unit.id == id);
@@ -93,8 +101,12 @@ impl Add {
                 true => "it only votes".to_owned(),
                 false => format!("{} are free for regions", size(added.free_bytes)),
             };
+            let zone = match added.zone.as_str() {
+                "" => String::new(),
+                zone => format!(" in zone {zone}"),
+            };
             format!(
-                "added the unit at {} on host {}: {purpose}",
+                "added the unit at {} on host {}{zone}: {purpose}",
                 added.address, added.host
             )
         })
@@ -119,12 +131,23 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let units = all(&invocation.session()?)?;
     invocation.output.result(&units, || {
         let headings = ["unit", "address", "host", "for", "free", "state"];
-        table(headings, units.iter().map(row))
+        if units.iter().all(|unit| unit.zone.is_empty()) {
+            return table(headings, units.iter().map(row));
+        }
+        let rows = units.iter().map(|unit| with_zone(row(unit), or_dash(&unit.zone)));
+        table(with_zone(headings, "zone"), rows)
     })
 }
 
+fn with_zone<T>([unit, address, host, purpose, free, state]: [T; 6], zone: T) -> [T; 7] {
+    [unit, address, host, zone, purpose, free, state]
+}
+
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
+
 fn row(unit: &UnitView) -> [String; 6] {
-    let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
     [
         hex(&unit.id[..unit.id.len().min(4)]),
         or_dash(&unit.address),
@@ -201,6 +224,12 @@ pub(super) fn all(session: &Session) -> Result<Vec<UnitView>, Failure> {
         return Err(Failure::new(Exit::NoAccess, message));
     }
     Ok(units)
+}
+
+/// As [`find`], but a short name is never taken for the beginning of an id.
+pub(super) fn find_exactly(mut units: Vec<UnitView>, named: &str) -> Result<UnitView, Failure> {
+    units.retain(|unit| named.len() >= LEAST_ID_DIGITS || unit.host == named || unit.address == named);
+    find(units, named)
 }
 
 /// The unit with this address, host, or beginning of its id.

@@ -80,3 +80,4 @@ mod upgrade;
 mod waiting;
 mod watch;
 mod which_medium;
+mod zones;

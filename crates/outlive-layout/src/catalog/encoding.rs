@@ -39,6 +39,8 @@ const SPANS_VERSION: u16 = 11;
 const LEVEL_VERSION: u16 = 12;
 /// Version of an update or snapshot with a [`Purpose`]. It belongs to format level 2.
 const PURPOSE_VERSION: u16 = 13;
+/// Version of an update or snapshot with a zone or a move. It belongs to format level 3.
+const ZONES_VERSION: u16 = 14;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 5;
@@ -51,6 +53,8 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::DirectorySet { directory } if directory.has_zones() => ZONES_VERSION,
+            Self::MembersSet { members, .. } if members.moving.is_some() => ZONES_VERSION,
             Self::PurposeSet { .. } => PURPOSE_VERSION,
             Self::FormatRaised { .. } => LEVEL_VERSION,
             Self::IdentitySet { identity } if !identity.spans.is_empty() => SPANS_VERSION,
@@ -304,7 +308,7 @@ impl Record {
 fn versioned(payload: &[u8]) -> Result<(u16, Decoder<'_>), DecodeError> {
     let mut decoder = Decoder::new(payload);
     let version = decoder.u16("version")?;
-    if !(VERSION..=PURPOSE_VERSION).contains(&version) {
+    if !(VERSION..=ZONES_VERSION).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     Ok((version, decoder))

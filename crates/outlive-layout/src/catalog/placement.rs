@@ -14,6 +14,11 @@ const WITNESS: u8 = 1;
 const DRAINING: u8 = 2;
 /// The address of a manager follows the flags.
 const HAS_MANAGER: u8 = 4;
+/// The name of a zone ends the entry.
+const HAS_ZONE: u8 = 8;
+/// In place of a role, these mark the two entries that end the members during a [`Move`].
+const MOVES_FROM: u8 = 3;
+const MOVES_TO: u8 = 4;
 
 /// The members of a mirrored region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +28,17 @@ pub struct Members {
     pub revision: u64,
     /// The units with their roles. With a single one, the region is not mirrored any more.
     pub units: Vec<(UnitId, MemberRole)>,
+    /// The move that is under way. It is stored so that the next manager completes it.
+    pub moving: Option<Move>,
+}
+
+/// A move of a member. Either unit can be no member during some of its steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The unit that gives its role up.
+    pub from: UnitId,
+    /// The unit that takes that role. If it was the witness, the two change places.
+    pub to: UnitId,
 }
 
 /// How many full copies a region should have, and how many of them a commit needs.
@@ -58,6 +74,8 @@ pub struct UnitEntry {
     /// `host:port` of the control listener of the manager in its process. Empty unless it has
     /// joined as a host.
     pub manager: String,
+    /// The group of hosts that can fail together with its own. Empty if that is not known.
+    pub zone: String,
 }
 
 impl Members {
@@ -72,28 +90,42 @@ impl Members {
     }
 
     pub(super) fn encode(&self, to: &mut Encoder) {
-        to.u64(self.revision).count(self.units.len());
+        to.u64(self.revision)
+            .count(self.units.len() + self.moving.map_or(0, |_| 2));
         for (unit, role) in &self.units {
             to.bytes(unit).u8(match role {
                 MemberRole::Mirror => 1,
                 MemberRole::Witness => 2,
             });
         }
+        if let Some(moving) = &self.moving {
+            to.bytes(&moving.from)
+                .u8(MOVES_FROM)
+                .bytes(&moving.to)
+                .u8(MOVES_TO);
+        }
     }
 
     pub(super) fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let revision = from.u64("revision")?;
-        let member = |from: &mut Decoder<'_>| {
-            let unit = from.array("member")?;
-            match from.u8("role")? {
-                1 => Ok((unit, MemberRole::Mirror)),
-                2 => Ok((unit, MemberRole::Witness)),
-                _ => Err(DecodeError::Invalid("role")),
-            }
-        };
         let count = from.count(17, "members")?;
-        let units = (0..count).map(|_| member(from)).collect::<Result<_, _>>()?;
-        Ok(Self { revision, units })
+        let entries = (0..count).map(|_| Ok((from.array("member")?, from.u8("role")?)));
+        let entries: Vec<(UnitId, u8)> = entries.collect::<Result<_, DecodeError>>()?;
+        let (members, moving) = match entries[..] {
+            [ref members @ .., (from, MOVES_FROM), (to, MOVES_TO)] => (members, Some(Move { from, to })),
+            ref members => (members, None),
+        };
+        let member = |&(unit, role): &(UnitId, u8)| match role {
+            1 => Ok((unit, MemberRole::Mirror)),
+            2 => Ok((unit, MemberRole::Witness)),
+            _ => Err(DecodeError::Invalid("role")),
+        };
+        let units = members.iter().map(member).collect::<Result<_, _>>()?;
+        Ok(Self {
+            revision,
+            units,
+            moving,
+        })
     }
 }
 
@@ -157,11 +189,15 @@ impl Directory {
         managers.filter(|manager| !manager.is_empty())
     }
 
+    pub(super) fn has_zones(&self) -> bool {
+        self.units.iter().any(|unit| !unit.zone.is_empty())
+    }
+
     /// Checks the entry's own bounds.
     pub(super) fn check(&self) -> Result<(), CatalogError> {
         let units: BTreeSet<_> = self.units.iter().map(|unit| unit.unit).collect();
         let is_bounded = |unit: &UnitEntry| {
-            let texts = [&unit.address, &unit.host, &unit.manager];
+            let texts = [&unit.address, &unit.host, &unit.manager, &unit.zone];
             texts.iter().all(|text| text.len() <= MAX_OWNER_BYTES)
         };
         let holds = self.units.len() <= MAX_UNITS
@@ -180,9 +216,13 @@ impl Directory {
                 .text(&unit.host)
                 .u8(flag(unit.witness, WITNESS)
                     | flag(unit.draining, DRAINING)
-                    | flag(has_manager, HAS_MANAGER));
+                    | flag(has_manager, HAS_MANAGER)
+                    | flag(!unit.zone.is_empty(), HAS_ZONE));
             if has_manager {
                 to.text(&unit.manager);
+            }
+            if !unit.zone.is_empty() {
+                to.text(&unit.zone);
             }
         }
     }
@@ -196,7 +236,13 @@ impl Directory {
             let has_manager = flags & HAS_MANAGER != 0;
             let manager = has_manager.then(|| from.text(MAX_OWNER_BYTES, "manager"));
             let manager = manager.transpose()?.unwrap_or_default();
-            if flags & !(WITNESS | DRAINING | HAS_MANAGER) != 0 || has_manager && manager.is_empty() {
+            let has_zone = flags & HAS_ZONE != 0;
+            let zone = has_zone.then(|| from.text(MAX_OWNER_BYTES, "zone"));
+            let zone = zone.transpose()?.unwrap_or_default();
+            if flags & !(WITNESS | DRAINING | HAS_MANAGER | HAS_ZONE) != 0
+                || has_manager && manager.is_empty()
+                || has_zone && zone.is_empty()
+            {
                 return Err(DecodeError::Invalid("unit"));
             }
             Ok(UnitEntry {
@@ -206,6 +252,7 @@ impl Directory {
                 witness: flags & WITNESS != 0,
                 draining: flags & DRAINING != 0,
                 manager,
+                zone,
             })
         };
         let count = from.count(16 + 2 + 2 + 1, "units")?;

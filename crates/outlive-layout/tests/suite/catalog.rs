@@ -508,7 +508,11 @@ fn the_bytes_of_a_renaming_are_those_of_version_3() {
 
 fn members(revision: u64, units: &[(u8, MemberRole)]) -> Members {
     let units = units.iter().map(|(unit, role)| ([*unit; 16], *role)).collect();
-    Members { revision, units }
+    Members {
+        revision,
+        units,
+        moving: None,
+    }
 }
 
 fn directory(revision: u64, units: &[u8]) -> Directory {
@@ -519,6 +523,7 @@ fn directory(revision: u64, units: &[u8]) -> Directory {
         witness: *n == 3,
         draining: *n == 2,
         manager: String::new(),
+        zone: String::new(),
     };
     let units = units.iter().map(unit).collect();
     Directory { revision, units }
@@ -539,6 +544,37 @@ fn only_a_unit_with_a_manager_needs_version_8() {
     let snapshot = catalog.encode();
     assert!(snapshot.starts_with(&[8, 0]));
     assert_eq!(Catalog::decode(&snapshot, allocatable).unwrap(), catalog);
+}
+
+#[test]
+fn a_zone_and_a_move_need_version_14() {
+    let mut directory = directory(1, &[1]);
+    directory.units[0].zone = "z".to_owned();
+    let mut members = members(1, &[(1, MemberRole::Mirror)]);
+    members.moving = Some(outlive_layout::catalog::Move {
+        from: [1; 16],
+        to: [2; 16],
+    });
+    let moved = [&[1; 16][..], &[3], &[2; 16], &[4]].concat();
+    for (record, end) in [
+        (Record::DirectorySet { directory }, &b"\x08\x01\0z"[..]),
+        (
+            Record::MembersSet {
+                region: id(1),
+                members,
+            },
+            &moved,
+        ),
+    ] {
+        let mut catalog = Catalog::new(MEDIUM);
+        catalog.apply(&created(1, "one", 3, vec![at(4, 4)])).unwrap();
+        catalog.apply(&record).unwrap();
+        let records = [record];
+        let (update, snapshot) = (Record::encode_all(&records), catalog.encode());
+        assert!(update.starts_with(&[14, 0]) && update.ends_with(end) && snapshot.starts_with(&[14, 0]));
+        assert_eq!(Record::decode_all(&update).unwrap(), records);
+        assert_eq!(Catalog::decode(&snapshot, MEDIUM).unwrap(), catalog);
+    }
 }
 
 #[test]

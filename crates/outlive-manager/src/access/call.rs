@@ -7,12 +7,13 @@ use outlive_proto::v1::{
     AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ArchiveStatus,
     ChangeAccessRequest, CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest,
     DescribeSiteRequest, DirectRequest, DrainUnitRequest, FinishUpgradeRequest, FormatLevelRequest,
-    InviteRequest, IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest,
-    OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest, RedeemRequest, RehomeRequest,
-    RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest, ReportDamageRequest,
-    ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest, RestoreIdentityRequest,
-    RestorePurposeRequest, RestoreTrustRequest, RevokeIdentityRequest, Role, ScrubRegionRequest,
-    StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
+    InviteRequest, IssueIdentityRequest, ListDataPortsRequest, ListIdentitiesRequest, ListRegionsRequest,
+    MirrorRegionRequest, MoveMemberRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest,
+    RedeemRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest,
+    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest,
+    RestoreIdentityRequest, RestorePurposeRequest, RestoreTrustRequest, RevokeIdentityRequest, Role,
+    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
+    WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -271,6 +272,22 @@ impl Call for MirrorRegionRequest {
 
     fn want(&self) -> Want<'_> {
         Want::Manage(&self.name)
+    }
+}
+
+impl Call for MoveMemberRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+}
+
+impl Call for ListDataPortsRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Answer
     }
 }
 

@@ -181,6 +181,7 @@ fn membership(
         placement: placement.clone(),
         reports: reports.clone(),
         surveys: surveys.clone(),
+        prepared: Default::default(),
         mirror_away: network.as_ref().map_or(limits::MIRROR_AWAY, |it| it.mirror_away),
         witness_away: network
             .as_ref()

@@ -2,14 +2,15 @@
 
 use outlive_audit::Act;
 use outlive_identity::Caller;
+use outlive_proto::formats;
 use outlive_proto::v1::mirrors_server::Mirrors;
 use outlive_proto::v1::site_server::Site;
 use outlive_proto::v1::{
     AddHostRequest, AddUnitRequest, DrainUnitRequest, DrainUnitResponse, FinishUpgradeRequest,
-    FormatLevelRequest, FormatLevelResponse, HostList, InviteRequest, InviteResponse, MirrorRegionRequest,
-    RedeemRequest, RedeemResponse, Region, RemoveUnitRequest, RemoveUnitResponse, ReportDamageRequest,
-    ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse, TendRequest, TendResponse, UnitMember,
-    units_server,
+    FormatLevelRequest, FormatLevelResponse, HostList, InviteRequest, InviteResponse, ListDataPortsRequest,
+    ListDataPortsResponse, MirrorRegionRequest, MoveMemberRequest, RedeemRequest, RedeemResponse, Region,
+    RemoveUnitRequest, RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest,
+    ScrubRegionResponse, TendRequest, TendResponse, UnitMember, units_server,
 };
 use tonic::{Request, Response, Status, async_trait};
 
@@ -30,6 +31,15 @@ impl Mirrors for Service {
     async fn mirror_region(&self, request: Request<MirrorRegionRequest>) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
             shared.regions.mirror(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn move_member(&self, request: Request<MoveMemberRequest>) -> Result<Response<Region>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            let level = shared.membership.format_level().await?;
+            formats::require(level, formats::ZONES, "moving a region's member")?;
+            shared.regions.move_member(&caller, &request).await
         })
         .await
     }
@@ -87,6 +97,17 @@ impl units_server::Units for Service {
             shared.membership.remove_unit(&request).await?;
             audit_unit_change(&shared.units, &caller, &hex(&request.unit));
             Ok(RemoveUnitResponse {})
+        })
+        .await
+    }
+
+    async fn list_data_ports(
+        &self,
+        request: Request<ListDataPortsRequest>,
+    ) -> Result<Response<ListDataPortsResponse>, Status> {
+        self.run(request, |shared, caller, _| async move {
+            let ports = shared.inspector.data_ports(&caller).await?;
+            Ok(ListDataPortsResponse { ports })
         })
         .await
     }

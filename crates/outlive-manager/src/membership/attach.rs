@@ -10,6 +10,7 @@ use outlive_audit::{Act, Entry};
 use outlive_fabric::{RegionId, Rights, Terms};
 use outlive_layout::bugs;
 use outlive_layout::catalog::Record;
+use outlive_proto::location::parse_zone;
 use outlive_proto::v1::{AttachRequest, AttachResponse, Build, ErrorCode, LiveConnection, TicketHolder};
 use outlive_proto::{ControlError, UnitEvents};
 use tokio::time::Instant;
@@ -120,6 +121,7 @@ async fn recover(
         build: response.build.clone().unwrap_or_else(Build::unreported),
         incarnation: response.incarnation,
         data_address: response.data_address.clone(),
+        zone: parse_zone(&response.zone).ok().filter(|zone| !zone.is_empty()),
         data_tls: response.data_tls(),
         data_certificate: response.data_certificate.clone(),
         strongest: response.strongest(),

@@ -63,6 +63,12 @@ impl Membership {
             log("a unit is not up to date yet", done);
         }
         log("a unit lacks the format level", self.spread_format_level().await);
+        for unit in self.units.all().iter() {
+            log(
+                "the zone of a unit is not recorded yet",
+                self.record_stated_zone(unit).await,
+            );
+        }
         drop(locked);
         log(
             "the lists of names are not up to date yet",
@@ -79,6 +85,7 @@ impl Membership {
         let unknown: Vec<_> = known.filter(|region| self.surveys.lacks_survey(region)).collect();
         self.surveys.survey(&unknown).await;
         self.forget_deleted();
+        self.replacement.release_unused_space();
     }
 
     fn forget_deleted(&self) {

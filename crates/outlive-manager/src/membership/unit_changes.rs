@@ -150,7 +150,10 @@ impl Membership {
             witness: request.witness,
             ..UnitEntry::default()
         };
-        let added = self.add_entry(wanted).await?;
+        let added = match &request.zone {
+            Some(zone) => self.add_in_zone(wanted, zone).await?,
+            None => self.add_entry(wanted).await?,
+        };
         self.announce_hosts(None).await;
         Ok(added)
     }
@@ -428,7 +431,7 @@ impl Membership {
             .collect()
     }
 
-    fn unit_of(&self, id: &[u8]) -> Result<Arc<ManagedUnit>, ControlError> {
+    pub(super) fn unit_of(&self, id: &[u8]) -> Result<Arc<ManagedUnit>, ControlError> {
         let unit = id.try_into().ok().and_then(|id| self.units.unit(id));
         unit.ok_or_else(|| invalid("there is no unit with this id"))
     }

@@ -1,5 +1,5 @@
-//! Gives regions other members: for units that are to be emptied, for units that are lost, and for
-//! another number of copies.
+//! Gives regions other members: for units that are to be emptied, for units that are lost, for
+//! another number of copies, and for a move that an administrator has asked for.
 //!
 //! A member never changes its role. Between two and three copies, the new member joins before the
 //! surplus one leaves. Without a fourth host, the surplus one leaves first and joins again, blank.
@@ -7,10 +7,14 @@
 //! Only a region's owner can fill a new mirror, and write the view that names it. A region that no
 //! client uses is therefore opened by the manager's process (see `mirrors/unused.rs`).
 
-use std::sync::Arc;
+mod moving;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use outlive_layout::catalog::{Members, Record};
+use outlive_fabric::RegionId;
+use outlive_layout::catalog::{Members, Move, Record};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 
@@ -19,9 +23,10 @@ use crate::mirrors::survey::Surveys;
 use crate::site::majority::{on_majority, too_few};
 use crate::site::new_part::NewPart;
 use crate::site::parts::{KnownRegion, Part};
-use crate::site::placement::{Placed, Placement};
+use crate::site::placement::{Constraints, Placed, Placement};
 use crate::site::store::Listing;
 use crate::site::units::Units;
+use crate::site::zones;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::LockFor;
 
@@ -36,6 +41,8 @@ pub(crate) struct Replacement {
     pub(crate) mirror_away: Duration,
     /// The same for a witness.
     pub(crate) witness_away: Duration,
+    /// For each move that needs it, the space of a mirror whose unit is still the witness.
+    pub(crate) prepared: Mutex<BTreeMap<RegionId, NewPart>>,
 }
 
 /// What is to be done about the members of a region.
@@ -54,16 +61,20 @@ impl Replacement {
     /// # Errors
     /// `NO_SPACE` if no unit can take its place; errors of the units.
     pub(crate) async fn replace_members(&self, region: &KnownRegion) -> Result<(), ControlError> {
+        if let Some(moving) = region.moving() {
+            return self.advance_move(region, moving).await;
+        }
         let members = members_of(region).to_vec();
         if let Some(role) = lacking_role(region)
             && self.are_in_sync(region, &members)
             && let Ok(joining) = self.unit_for(region, role, None)
+            && !self.needs_zone_of_surplus(region, &joining.first())
         {
             // A view that names the unit in its earlier role would make an owner keep that role.
             if !self.surveys.views_name_members(region).await {
                 return Ok(());
             }
-            return self.change_members(region, members, Some(joining)).await;
+            return self.change_members(region, members, Some(joining), None).await;
         }
         let mut outcome = Ok(());
         for member in members {
@@ -71,7 +82,7 @@ impl Replacement {
                 Ok(Next::Nothing) => {}
                 Ok(Next::AskOwner) => return self.make_owner_ask(region).await,
                 Ok(Next::Members(staying, joining)) => {
-                    return self.change_members(region, staying, joining).await;
+                    return self.change_members(region, staying, joining, None).await;
                 }
                 // Another member may still be replaced.
                 Err(error) => outcome = Err(error),
@@ -189,11 +200,32 @@ impl Replacement {
         role: MemberRole,
         leaving: Option<UnitId>,
     ) -> Result<Placed<'_>, ControlError> {
-        let taken = members_of(region)
-            .iter()
-            .filter(|(member, _)| Some(*member) != leaving);
-        let taken: Vec<_> = taken.filter_map(|(member, _)| self.units.unit(*member)).collect();
-        self.placement.place(&taken, &[role], region.size)
+        let surplus = self.surplus_member(region);
+        let mut constraints = Constraints::default();
+        for (id, held) in members_of(region).iter().filter(|(id, _)| Some(*id) != leaving) {
+            match self.units.unit(*id) {
+                Some(unit) if unit.entry().draining || Some(*id) == surplus => {
+                    constraints.departing.push(unit)
+                }
+                Some(unit) => constraints.staying.push((unit, *held)),
+                None => {}
+            }
+        }
+        self.placement.place(&constraints, &[role], region.size)
+    }
+
+    /// Whether the surplus member must leave first and join again, because the unit that could
+    /// join beside it shares a zone with another member.
+    fn needs_zone_of_surplus(&self, region: &KnownRegion, joining: &Arc<ManagedUnit>) -> bool {
+        let (Some(surplus), Some(role)) = (self.surplus_member(region), lacking_role(region)) else {
+            return false;
+        };
+        let most_with = |unit: &Arc<ManagedUnit>| {
+            let staying = region.units.iter().filter(|unit| unit.id() != surplus);
+            zones::fullest(staying.chain([unit])).map_or(1, |(count, _)| count)
+        };
+        let instead = self.unit_for(region, role, Some(surplus));
+        instead.is_ok_and(|instead| most_with(&instead.first()) < most_with(joining))
     }
 
     /// Checks that a unit can take the role that a region lacks, once the surplus member has left.
@@ -239,10 +271,15 @@ impl Replacement {
         region: &KnownRegion,
         mut units: Vec<(UnitId, MemberRole)>,
         joining: Option<Placed<'_>>,
+        moving: Option<Move>,
     ) -> Result<(), ControlError> {
         units.extend(joining.iter().flat_map(Placed::members));
         let revision = region.members.as_ref().map_or(0, |members| members.revision) + 1;
-        let next = Members { revision, units };
+        let next = Members {
+            revision,
+            units,
+            moving,
+        };
         let listing = Listing::new(region.entry(), next.units.iter().copied());
         let _listed = self.units.reserve(&region.name, &listing).await?;
         let mut new = None;
@@ -250,7 +287,10 @@ impl Replacement {
             if region.role_of(*id).is_none()
                 && let Some(unit) = self.units.unit(*id)
             {
-                new = Some(NewPart::prepare(unit, region.entry(), *role, Vec::new()).await?);
+                new = Some(match self.take_prepared(region, &unit, *role) {
+                    Some(part) => part,
+                    None => NewPart::prepare(unit, region.entry(), *role, Vec::new()).await?,
+                });
             }
         }
         let _lock = self.units.regions.lock_region(region.id, LockFor::Change).await;
@@ -285,6 +325,9 @@ impl Replacement {
                 new.give_back();
             }
             return Err(error);
+        }
+        if next.units == members_of(region) {
+            return Ok(());
         }
         if let Some(part) = new {
             part.commit(next, now.rule, now.purpose.clone()).await?;
@@ -333,6 +376,11 @@ impl Replacement {
 
 fn members_of(region: &KnownRegion) -> &[(UnitId, MemberRole)] {
     region.members.as_ref().map_or(&[], |members| &members.units)
+}
+
+/// Whether the site has all members of a region, and their roles are those of its rule.
+pub(crate) fn has_its_roles(region: &KnownRegion) -> bool {
+    !has_newcomer(region) && lacking_role(region).is_none() && region.units.len() == members_of(region).len()
 }
 
 /// Whether a member has joined, and the one whose place it takes has not left yet.

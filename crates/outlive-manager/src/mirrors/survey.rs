@@ -210,7 +210,7 @@ impl Surveys {
 
 impl KnownRegion {
     /// Whether an owner may change the views at any moment.
-    fn is_written(&self) -> bool {
+    pub(super) fn is_written(&self) -> bool {
         let is_connected = |unit: &Arc<ManagedUnit>| unit.live.presence(self.id, self.generation).connected;
         self.owner_is_alive() || self.is_owned_by_manager() && self.units.iter().any(is_connected)
     }

@@ -139,6 +139,9 @@ impl UnusedRegions {
     }
 
     fn can_move(&self, region: &KnownRegion) -> bool {
+        if region.moving().is_some() {
+            return self.replacement.can_advance_move(region);
+        }
         // A former member keeps its part until the owner knows that it is none any more.
         let is_former = |unit: &Arc<ManagedUnit>| {
             let has_part = unit.catalog.identified(region.id).is_some();

@@ -10,7 +10,7 @@ use outlive_layout::view::View;
 use outlive_layout::{MemberRole, RegionKind};
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
-use outlive_proto::v1::{ErrorCode, MirrorRegionRequest, Region};
+use outlive_proto::v1::{Distance, ErrorCode, MirrorRegionRequest, Region};
 use tokio::time::Instant;
 
 use super::Regions;
@@ -23,11 +23,12 @@ use crate::names::no_such_region;
 use crate::ownership::locking::lock_and_refresh;
 use crate::ownership::tickets::expect_owner_again;
 use crate::regions::create::copy_rule;
+use crate::regions::moves::is_moving;
 use crate::regions::resize::changed_meanwhile;
 use crate::site::majority::every;
 use crate::site::new_part::{members, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::site::placement::is_recovered;
+use crate::site::placement::{Constraints, is_recovered};
 use crate::site::store::Listing;
 use crate::site::units::Units;
 
@@ -72,7 +73,10 @@ impl Regions {
             (false, rule) if region.is_below_minimum() && request.min_copies == 1 => {
                 self.set_rule(caller, &want, &region, rule).await?;
             }
-            (false, rule) if rule != CopyRule::ONE => self.add_members(caller, &want, &region, rule).await?,
+            (false, rule) if rule != CopyRule::ONE => {
+                self.add_members(caller, &want, &region, rule, &request.distances)
+                    .await?
+            }
             // A region on a manager's only unit needs no record, and earlier builds can read on.
             _ if rule == region.rule
                 || !is_checkpoint
@@ -132,11 +136,17 @@ impl Regions {
         want: &Want<'_>,
         region: &ReachedRegion,
         rule: CopyRule,
+        distances: &[Distance],
     ) -> Result<(), ControlError> {
         let part = region.only_part()?;
+        let constraints = Constraints {
+            staying: vec![(Arc::clone(&part.unit), MemberRole::Mirror)],
+            distances,
+            ..Constraints::default()
+        };
         let placed = self
             .placement
-            .place(&[Arc::clone(&part.unit)], &rule.roles()[1..], region.size)?;
+            .place(&constraints, &rule.roles()[1..], region.size)?;
         let own = (part.unit.id(), MemberRole::Mirror);
         let members = members(0, std::iter::once(own).chain(placed.members()));
         let view = View::growing(part.unit.id(), members.units.iter().copied());
@@ -176,6 +186,9 @@ impl Regions {
         if (region.id, region.members.is_some()) != (seen.id, seen.members.is_some()) {
             return Err(changed_meanwhile(seen));
         }
+        if region.moving().is_some() && rule.copies() != region.rule.copies() {
+            return Err(is_moving(&region));
+        }
         let is_mirrored = region.members.is_some();
         if is_mirrored && rule.copies() > region.rule.copies() {
             if !all_answer(&region).await {
@@ -207,7 +220,7 @@ impl Regions {
 }
 
 /// Whether all units of a region answer now. A host that has just died still counts as attached.
-async fn all_answer(region: &ReachedRegion) -> bool {
+pub(super) async fn all_answer(region: &ReachedRegion) -> bool {
     let asked = every(region.parts.iter().map(|part| part.connections()).collect());
     let answers = tokio::time::timeout(limits::REST_OF_MIRRORS, asked).await;
     answers.is_ok_and(|answers| answers.iter().flatten().count() == region.units.len())

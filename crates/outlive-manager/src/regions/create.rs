@@ -9,7 +9,7 @@ use outlive_layout::catalog::{AccessList, CopyRule, Members, Record, RegionEntry
 use outlive_layout::view::View;
 use outlive_layout::{Geometry, MemberRole};
 use outlive_proto::ControlError;
-use outlive_proto::v1::{CreateRegionRequest, ErrorCode, Region, RegionKind, Write};
+use outlive_proto::v1::{CreateRegionRequest, Distance, ErrorCode, Region, RegionKind, Write};
 
 use super::Regions;
 use crate::access::call_audit;
@@ -21,7 +21,7 @@ use crate::regions::creations::{Awaited, Begun};
 use crate::regions::resize::{changed_meanwhile, rounded};
 use crate::site::majority::{every, too_few};
 use crate::site::new_part::{NewPart, PAGE_BYTES, members, rule_change, view_writes};
-use crate::site::placement::{can_mirror, promises_mirrors};
+use crate::site::placement::{Constraints, can_mirror, promises_mirrors};
 use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::{LockFor, RegionLock};
@@ -117,7 +117,9 @@ impl Regions {
         let unit = if self.units.is_one() {
             self.units.first()
         } else {
-            placed = self.placement.place(&[], plan.rule.roles(), plan.size)?;
+            placed = self
+                .placement
+                .place(&plan.constraints(), plan.rule.roles(), plan.size)?;
             placed.first()
         };
         let attachment = unit.attachment().await?;
@@ -159,9 +161,12 @@ impl Regions {
         // Fewer copies than that are never chosen for the caller.
         let placed = self
             .placement
-            .place(&[], plan.rule.roles(), plan.size)
+            .place(&plan.constraints(), plan.rule.roles(), plan.size)
             .map_err(|error| {
-                let remedy = match self.placement.place(&[], &[MemberRole::Mirror], plan.size) {
+                let remedy = match self
+                    .placement
+                    .place(&plan.constraints(), &[MemberRole::Mirror], plan.size)
+                {
                     Ok(_) => "one copy (--copies 1)",
                     Err(_) => "less room (--size)",
                 };
@@ -293,6 +298,9 @@ struct Plan {
     /// Checkpoint regions only.
     geometry: Option<Geometry>,
     access: AccessList,
+    distances: Vec<Distance>,
+    /// The caller is one of the owners.
+    is_for_caller: bool,
 }
 
 impl Plan {
@@ -338,8 +346,18 @@ impl Plan {
             rule,
             declines_mirror: request.copies == 1 && geometry.is_some() && promises_mirrors(units),
             geometry,
+            distances: request.distances.clone(),
+            is_for_caller: owners.iter().any(|owner| owner == caller.name.as_str()),
             access: crate::regions::access_lists::of(owners, request.readers.clone())?,
         })
+    }
+
+    fn constraints(&self) -> Constraints<'_> {
+        Constraints {
+            distances: &self.distances,
+            is_for_caller: self.is_for_caller,
+            ..Constraints::default()
+        }
     }
 
     /// The region's entry, without its extents.

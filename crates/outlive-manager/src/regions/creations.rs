@@ -44,6 +44,8 @@ impl Creation {
         let has_given_up = self.awaited.strong_count() == 0 || !mark.is_empty() && mark == request.mark;
         let alike = CreateRegionRequest {
             mark,
+            // Each attempt measures them again.
+            distances: self.request.distances.clone(),
             ..request.clone()
         };
         has_given_up && self.caller == caller && self.request == alike

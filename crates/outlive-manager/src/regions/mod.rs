@@ -5,6 +5,7 @@ pub(crate) mod copies;
 pub(crate) mod create;
 pub(crate) mod creations;
 pub(crate) mod delete;
+mod moves;
 pub(crate) mod recovered;
 pub(crate) mod rename;
 pub(crate) mod resize;

@@ -41,7 +41,8 @@ impl Regions {
         let want = Want::Own(name);
         let region = self.units.authorised(&manager, &want)?.reached().await?;
         if lacks_mirrors(&region) {
-            self.add_members(&manager, &want, &region, region.rule).await?;
+            self.add_members(&manager, &want, &region, region.rule, &[])
+                .await?;
             tracing::info!(region = name, "mirrored a region of the recovered site");
         }
         Ok(())

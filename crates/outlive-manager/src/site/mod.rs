@@ -19,3 +19,4 @@ pub(crate) mod store;
 pub(crate) mod trust_faults;
 mod trust_status;
 pub(crate) mod units;
+pub(crate) mod zones;

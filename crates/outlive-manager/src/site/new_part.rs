@@ -16,6 +16,7 @@ pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// Space on a unit that holds the beginning of a part, and that the unit's catalog does not name
 /// yet.
+#[derive(Debug)]
 #[must_use]
 pub(crate) struct NewPart {
     attachment: Arc<Attachment>,
@@ -36,9 +37,37 @@ impl NewPart {
         role: MemberRole,
         data: Vec<Write>,
     ) -> Result<Self, ControlError> {
+        Self::prepare_as(&region.name, unit, region, role, data).await
+    }
+
+    /// Prepares a blank mirror on a unit that still is the region's witness, and so has its name.
+    ///
+    /// # Errors
+    /// As for [`prepare`](Self::prepare).
+    pub(crate) async fn prepare_beside_witness(
+        unit: Arc<ManagedUnit>,
+        region: &RegionEntry,
+    ) -> Result<Self, ControlError> {
+        Self::prepare_as(
+            &region.region.to_string(),
+            unit,
+            region,
+            MemberRole::Mirror,
+            Vec::new(),
+        )
+        .await
+    }
+
+    async fn prepare_as(
+        reserved_name: &str,
+        unit: Arc<ManagedUnit>,
+        region: &RegionEntry,
+        role: MemberRole,
+        data: Vec<Write>,
+    ) -> Result<Self, ControlError> {
         let attachment = unit.attachment().await?;
         let mut entry = entry_of(region, role);
-        let reservation = unit.reserve_new(&attachment, &entry.name, entry.size).await?;
+        let reservation = unit.reserve_new(&attachment, reserved_name, entry.size).await?;
         entry.extents.clone_from(&reservation.all);
         let page = Write {
             offset: 0,
@@ -55,6 +84,19 @@ impl NewPart {
             entry,
             unit,
         })
+    }
+
+    /// Whether it can still become this part. The region may have changed since it was prepared,
+    /// and a reservation ends with its attachment.
+    pub(crate) fn fits(&self, unit: &ManagedUnit, region: &RegionEntry, role: MemberRole) -> bool {
+        let wanted = RegionEntry {
+            extents: self.entry.extents.clone(),
+            ..entry_of(region, role)
+        };
+        self.entry == wanted
+            && unit
+                .in_reach()
+                .is_some_and(|now| Arc::ptr_eq(&now, &self.attachment))
     }
 
     /// Names the part, and the region's members, rule and purpose, in the unit's catalog.
@@ -115,6 +157,7 @@ pub(crate) fn members(before: u64, units: impl IntoIterator<Item = (UnitId, Memb
     Members {
         revision: before + 1,
         units: units.into_iter().collect(),
+        moving: None,
     }
 }
 

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use outlive_layout::catalog::{CopyRule, Members, Purpose, Record};
+use outlive_layout::catalog::{CopyRule, Members, Move, Purpose, Record};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -72,6 +72,11 @@ impl KnownRegion {
         members
             .copied()
             .find_map(|(member, role)| (member == unit).then_some(role))
+    }
+
+    /// The move of a member that is under way.
+    pub(crate) fn moving(&self) -> Option<Move> {
+        self.members.as_ref()?.moving
     }
 
     /// The units with a full copy, as far as this manager has them.

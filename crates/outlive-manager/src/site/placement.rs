@@ -1,17 +1,21 @@
 //! Which units get a region, or a part of one.
 
-use std::cmp::Reverse;
+mod ranking;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
-use outlive_layout::catalog::footprint;
+use outlive_layout::catalog::{MAX_UNITS, footprint};
 use outlive_layout::view::WITNESS_BYTES;
 use outlive_layout::{MemberRole, UnitId};
-use outlive_proto::v1::ErrorCode;
+use outlive_proto::v1::{Distance, ErrorCode};
 use outlive_proto::{ControlError, Epoch};
 
+use self::ranking::{Candidate, Taken, choose};
 use crate::locks::lock;
 use crate::site::units::Units;
+use crate::site::zones::{self, zone_of};
 use crate::unit::managed_unit::ManagedUnit;
 
 /// Chooses the units for new regions and new members.
@@ -40,18 +44,36 @@ pub(crate) struct Placed<'a> {
     bytes: Vec<(UnitId, u64)>,
 }
 
-/// What counts of a unit that can get something.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Candidate {
-    host: String,
-    all_bytes: u64,
-    free_bytes: u64,
-    promised_bytes: u64,
-    /// Its figures include what it could grow by when it was last asked. Only it knows its disk
-    /// now.
-    grows: bool,
-    only_votes: bool,
-    is_unreachable: bool,
+/// What a placement takes into account, beside the units' room.
+#[derive(Default)]
+pub(crate) struct Constraints<'a> {
+    /// The members that stay. New parts avoid their hosts, and if possible their zones.
+    pub(crate) staying: Vec<(Arc<ManagedUnit>, MemberRole)>,
+    /// The members that leave once the new part is filled. New parts avoid only their hosts.
+    pub(crate) departing: Vec<Arc<ManagedUnit>>,
+    /// What the caller has measured.
+    pub(crate) distances: &'a [Distance],
+    /// Whether the caller may own the region, so that its own host should have a mirror.
+    pub(crate) is_for_caller: bool,
+    /// The only unit that may be chosen.
+    pub(crate) only: Option<UnitId>,
+}
+
+impl Constraints<'_> {
+    /// The caller's own host counts as no nearer than the nearest other one. It is preferred only
+    /// as the host of an owner.
+    fn distance_to(&self, unit: UnitId) -> Option<Duration> {
+        let all = self.distances.iter().take(MAX_UNITS).map(|it| it.round_trip_us);
+        let nearest = all.filter(|us| *us > 0).min().unwrap_or(0);
+        Some(Duration::from_micros(
+            self.round_trip_us(unit)?.max(nearest).into(),
+        ))
+    }
+
+    fn round_trip_us(&self, unit: UnitId) -> Option<u32> {
+        let mut all = self.distances.iter().take(MAX_UNITS);
+        all.find(|it| it.unit == unit).map(|it| it.round_trip_us)
+    }
 }
 
 impl Placement {
@@ -78,16 +100,15 @@ impl Placement {
     }
 
     /// The best units for more parts of a region of `size` bytes, one for each role. Each is on
-    /// another host, and none on a host of the units in `taken`. One of three may be unreachable,
-    /// if no other unit will do: the other two are a majority, and it gets its part when it is
-    /// back.
+    /// another host, and if possible in another zone. One of three may be unreachable, if no other
+    /// unit will do: the other two are a majority, and it gets its part when it is back.
     ///
     /// # Errors
     /// `NO_SPACE`, with what is missing; `UNIT_UNREACHABLE` if only a unit that is unreachable will
     /// do.
     pub(crate) fn place(
         &self,
-        taken: &[Arc<ManagedUnit>],
+        constraints: &Constraints<'_>,
         roles: &[MemberRole],
         size: u64,
     ) -> Result<Placed<'_>, ControlError> {
@@ -96,11 +117,23 @@ impl Placement {
         let leaving = *self.leaving();
         let all = self.units.all();
         let stays = |unit: &&Arc<ManagedUnit>| !unit.entry().draining && Some(unit.id()) != leaving;
-        let candidates: Vec<_> = all.iter().filter(stays).collect();
-        let mut taken: Vec<_> = taken.iter().map(|unit| host_of(unit)).collect();
+        let is_allowed = |unit: &&Arc<ManagedUnit>| constraints.only.is_none_or(|only| only == unit.id());
+        let candidates: Vec<_> = all.iter().filter(stays).filter(is_allowed).collect();
+        let mut taken = Taken::default();
+        for (unit, role) in &constraints.staying {
+            taken.add(host_of(unit), zone_of(unit), *role);
+        }
+        taken
+            .hosts
+            .extend(constraints.departing.iter().map(|unit| host_of(unit)));
+        let has_zones = zones::are_three(&all);
         let growable = |unit: &ManagedUnit| unit.growable_bytes().unwrap_or(0);
         let place = |unit: &&Arc<ManagedUnit>| Candidate {
             host: host_of(unit),
+            zone: zone_of(unit),
+            lacks_zone: has_zones && zone_of(unit).is_empty(),
+            distance: constraints.distance_to(unit.id()),
+            is_owners_host: constraints.is_for_caller && constraints.round_trip_us(unit.id()) == Some(0),
             all_bytes: unit.catalog.allocatable_bytes().saturating_add(growable(unit)),
             grows: unit.growable_bytes().is_some(),
             free_bytes: match unit.has_been_read() {
@@ -120,13 +153,16 @@ impl Placement {
                 MemberRole::Witness => WITNESS_BYTES,
             });
             let needed = needed.unwrap_or(u64::MAX);
-            let chosen = choose(&places, &taken, role, needed);
-            let chosen = chosen.ok_or_else(|| no_place(&all, &taken, role, size))?;
+            // A witness, or a new region's third member, can wait for its zone. A mirror that the
+            // region lacks cannot.
+            let can_wait = role == MemberRole::Witness || may_be_unreachable && units.len() == 2;
+            let chosen = choose(&places, &taken, role, needed, has_zones && can_wait);
+            let chosen = chosen.ok_or_else(|| no_place(&all, &taken.hosts, role, size))?;
             if places[chosen].is_unreachable && !may_be_unreachable {
                 return Err(needs_absent(candidates[chosen], role, size));
             }
             may_be_unreachable &= !places[chosen].is_unreachable;
-            taken.push(places[chosen].host.clone());
+            taken.add(places[chosen].host.clone(), places[chosen].zone.clone(), role);
             units.push((Arc::clone(candidates[chosen]), role));
             bytes.push((candidates[chosen].id(), needed));
         }
@@ -201,31 +237,6 @@ fn are_enough<'a>(mut units: impl Iterator<Item = &'a Arc<ManagedUnit>>) -> bool
     })
 }
 
-/// The place of which the smallest share is in use, so that units of all sizes take part. Among
-/// equals, the one with the most room. A unit that only votes is preferred for votes, and gets
-/// nothing else. A unit that is unreachable comes last.
-fn choose(places: &[Candidate], taken: &[String], role: MemberRole, bytes: u64) -> Option<usize> {
-    let fits = |(_, place): &(usize, &Candidate)| {
-        let is_meant = role == MemberRole::Witness || !place.only_votes;
-        is_meant && (place.grows || place.free_bytes >= bytes) && !taken.contains(&place.host)
-    };
-    let rank = |(index, place): &(usize, &Candidate)| {
-        // A promise outlasts its part's creation for a moment, so it only ranks and never refuses.
-        let left = place.free_bytes.saturating_sub(place.promised_bytes);
-        let share_left = (u128::from(left) << 64) / u128::from(place.all_bytes.max(1));
-        (
-            !place.is_unreachable,
-            left >= bytes,
-            place.only_votes,
-            share_left,
-            left,
-            Reverse(*index),
-        )
-    };
-    let best = places.iter().enumerate().filter(fits).max_by_key(rank);
-    best.map(|(index, _)| index)
-}
-
 fn part_text(role: MemberRole, size: u64) -> String {
     match role {
         MemberRole::Mirror => format!("a copy of {size} bytes"),
@@ -281,51 +292,5 @@ mod tests {
         let said = |host: &str| no_place(&[], &[host.to_owned()], MemberRole::Witness, 0).message;
         assert!(said("a").contains("a vote on another host than a: add"));
         assert!(said("").contains("a vote on another host: add"));
-    }
-
-    fn place(host: &str, free_bytes: u64, only_votes: bool) -> Candidate {
-        Candidate {
-            host: host.to_owned(),
-            all_bytes: 100,
-            free_bytes,
-            promised_bytes: 0,
-            grows: false,
-            is_unreachable: false,
-            only_votes,
-        }
-    }
-
-    #[test]
-    fn a_part_goes_where_there_is_most_room_on_another_host() {
-        let places = [
-            place("a", 10, false),
-            place("a", 90, false),
-            place("b", 50, false),
-            place("c", 99, true),
-            place("d", 60, false),
-        ];
-        let choose = |taken: &[&str], role, bytes| {
-            let taken: Vec<_> = taken.iter().map(|host| (*host).to_owned()).collect();
-            super::choose(&places, &taken, role, bytes)
-        };
-        assert_eq!(choose(&[], MemberRole::Mirror, 20), Some(1));
-        assert_eq!(choose(&["a"], MemberRole::Mirror, 20), Some(4));
-        assert_eq!(choose(&["a", "d"], MemberRole::Mirror, 70), None);
-        assert_eq!(choose(&["a", "d"], MemberRole::Witness, 1), Some(3));
-        assert_eq!(choose(&["a", "c"], MemberRole::Witness, 1), Some(4));
-    }
-
-    #[test]
-    fn a_large_unit_and_one_that_is_promised_much_do_not_get_everything() {
-        let large = Candidate {
-            all_bytes: 1_000,
-            ..place("a", 800, false)
-        };
-        let promised = Candidate {
-            promised_bytes: 20,
-            ..place("b", 100, false)
-        };
-        let places = [large, promised, place("c", 90, false)];
-        assert_eq!(choose(&places, &[], MemberRole::Mirror, 10), Some(2));
     }
 }

@@ -74,6 +74,8 @@ pub(crate) struct Attachment {
     pub(crate) build: Build,
     pub(crate) incarnation: u64,
     pub(crate) data_address: String,
+    /// The zone with which the unit was started, if any.
+    pub(crate) zone: Option<String>,
     /// Whether data connections are encrypted; the next field is the unit's certificate for that.
     pub(crate) data_tls: DataTls,
     pub(crate) data_certificate: Vec<u8>,

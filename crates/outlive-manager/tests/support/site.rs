@@ -39,7 +39,8 @@ pub const A: usize = 0;
 pub const B: usize = 1;
 pub const C: usize = 2;
 pub const D: usize = 3;
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+pub const E: usize = 4;
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// Units that run in this process, and a manager that reaches them under made-up addresses.
 /// With `ETCD`, a real etcd keeps the directory.
@@ -397,8 +398,32 @@ impl<const ETCD: bool> Site<ETCD> {
             name,
             copies,
             min_copies,
+            distances: Vec::new(),
         };
         typed(self.mirrors().mirror_region(request).await)
+    }
+
+    /// Gives each unit the zone that is named by one letter.
+    pub async fn set_zones(&self, zones: &str) {
+        self.manager.raise_format_if_new().await;
+        for (place, zone) in zones.chars().enumerate() {
+            let request = AddUnitRequest {
+                address: address_of(place),
+                zone: Some(zone.into()),
+                ..AddUnitRequest::default()
+            };
+            self.unit_calls().add_unit(request).await.unwrap();
+        }
+    }
+
+    pub async fn move_member(&self, name: &str, from: usize, to: usize) -> Result<Region, ControlError> {
+        let request = MoveMemberRequest {
+            name: name.into(),
+            from: self.id(from),
+            to: self.id(to),
+            cancel: false,
+        };
+        typed(self.mirrors().move_member(request).await)
     }
 
     /// Says, as this identity, that the copy at `place` does not verify.

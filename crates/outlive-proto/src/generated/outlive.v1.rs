@@ -853,7 +853,7 @@ impl RdmaBinding {
         }
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateRegionRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -895,6 +895,18 @@ pub struct CreateRegionRequest {
     /// them, so a caller that has lost the answer recognises its region.
     #[prost(bytes = "vec", tag = "12")]
     pub mark: ::prost::alloc::vec::Vec<u8>,
+    /// The mirrors go to near units, and the witness to a far one. Empty: all are equally near.
+    #[prost(message, repeated, tag = "13")]
+    pub distances: ::prost::alloc::vec::Vec<Distance>,
+}
+/// How far a unit is from the caller, which has measured that.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Distance {
+    #[prost(bytes = "vec", tag = "1")]
+    pub unit: ::prost::alloc::vec::Vec<u8>,
+    /// 0 for a unit on the caller's own host.
+    #[prost(uint32, tag = "2")]
+    pub round_trip_us: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenameRegionRequest {
@@ -988,6 +1000,28 @@ pub struct Region {
     /// release 0.1.0 never set it, and need all mirrors.
     #[prost(bool, tag = "41")]
     pub has_mirrors_to_grow: bool,
+    /// Set if one zone holds most of the members.
+    #[prost(message, optional, tag = "23")]
+    pub zone_risk: ::core::option::Option<ZoneRisk>,
+    /// Set until a move of a member has ended.
+    #[prost(message, optional, tag = "24")]
+    pub moving: ::core::option::Option<MemberMove>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ZoneRisk {
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    /// The site has units in three zones.
+    #[prost(bool, tag = "2")]
+    pub is_avoidable: bool,
+}
+/// The ids of two units.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberMove {
+    #[prost(bytes = "vec", tag = "1")]
+    pub from: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub to: ::prost::alloc::vec::Vec<u8>,
 }
 /// What a region is for. Zero or empty means that a fact is not declared. The codes of `content` and
 /// `duty` are those of the catalog (docs/internals/media-format.md).
@@ -1070,6 +1104,9 @@ pub struct RegionMember {
     /// Bytes by which this mirror is smaller than the region, because it has missed a growth.
     #[prost(uint64, tag = "9")]
     pub missing_bytes: u64,
+    /// Empty if it is not known.
+    #[prost(string, tag = "10")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteRegionRequest {
@@ -1701,6 +1738,9 @@ pub struct UnitMember {
     /// Why the manager does not reach it. Empty while it does. The figures of such a unit are zero.
     #[prost(string, tag = "6")]
     pub away: ::prost::alloc::string::String,
+    /// Empty if it is not known.
+    #[prost(string, tag = "7")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PairStatus {
@@ -5161,7 +5201,7 @@ pub struct ScrubFinding {
     #[prost(string, tag = "6")]
     pub message: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MirrorRegionRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -5172,6 +5212,37 @@ pub struct MirrorRegionRequest {
     /// See Region.min_copies. 0: unchanged if `copies` is, else as for a new region.
     #[prost(uint32, tag = "3")]
     pub min_copies: u32,
+    /// See CreateRegionRequest. Used for a region that has one copy so far.
+    #[prost(message, repeated, tag = "4")]
+    pub distances: ::prost::alloc::vec::Vec<Distance>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveMemberRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The id of a member. Empty: one in the zone that holds most members, if there is such a zone.
+    #[prost(bytes = "vec", tag = "2")]
+    pub from: ::prost::alloc::vec::Vec<u8>,
+    /// The id of a unit. If that is the witness, the two change places. Empty: the manager chooses.
+    #[prost(bytes = "vec", tag = "3")]
+    pub to: ::prost::alloc::vec::Vec<u8>,
+    /// Ends the move that is under way instead.
+    #[prost(bool, tag = "4")]
+    pub cancel: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDataPortsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDataPortsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub ports: ::prost::alloc::vec::Vec<DataPort>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DataPort {
+    #[prost(bytes = "vec", tag = "1")]
+    pub unit: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddUnitRequest {
@@ -5184,6 +5255,10 @@ pub struct AddUnitRequest {
     /// The unit only votes, and holds no copies.
     #[prost(bool, tag = "3")]
     pub witness: bool,
+    /// Absent: unchanged. Empty: none. With this field, a known unit keeps its host unless the request
+    /// names one, and stays a witness.
+    #[prost(string, optional, tag = "4")]
+    pub zone: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainUnitRequest {
@@ -5365,6 +5440,29 @@ pub mod mirrors_client {
                 .insert(GrpcMethod::new("outlive.v1.Mirrors", "MirrorRegion"));
             self.inner.unary(req, path, codec).await
         }
+        /// Moves a mirror or the witness to another unit. Returns when the move is recorded, and the
+        /// managers then complete it. Administrators only.
+        pub async fn move_member(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveMemberRequest>,
+        ) -> std::result::Result<tonic::Response<super::Region>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Mirrors/MoveMember",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Mirrors", "MoveMember"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Says that one copy of a region does not verify. The manager then asks the region's owner to
         /// verify and repair it. For identities that may read the region, and administrators.
         pub async fn report_damage(
@@ -5446,6 +5544,12 @@ pub mod mirrors_server {
         async fn mirror_region(
             &self,
             request: tonic::Request<super::MirrorRegionRequest>,
+        ) -> std::result::Result<tonic::Response<super::Region>, tonic::Status>;
+        /// Moves a mirror or the witness to another unit. Returns when the move is recorded, and the
+        /// managers then complete it. Administrators only.
+        async fn move_member(
+            &self,
+            request: tonic::Request<super::MoveMemberRequest>,
         ) -> std::result::Result<tonic::Response<super::Region>, tonic::Status>;
         /// Says that one copy of a region does not verify. The manager then asks the region's owner to
         /// verify and repair it. For identities that may read the region, and administrators.
@@ -5616,6 +5720,51 @@ pub mod mirrors_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MirrorRegionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Mirrors/MoveMember" => {
+                    #[allow(non_camel_case_types)]
+                    struct MoveMemberSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::MoveMemberRequest>
+                    for MoveMemberSvc<T> {
+                        type Response = super::Region;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MoveMemberRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::move_member(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MoveMemberSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5911,6 +6060,32 @@ pub mod units_client {
                 .insert(GrpcMethod::new("outlive.v1.Units", "RemoveUnit"));
             self.inner.unary(req, path, codec).await
         }
+        /// The units to which a caller measures its distance before it has a region placed. The answer
+        /// is empty unless the caller is an administrator, and several units are in reach.
+        pub async fn list_data_ports(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListDataPortsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDataPortsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Units/ListDataPorts",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Units", "ListDataPorts"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Which formats may be written in this site. The answer is durable on most units.
         pub async fn format_level(
             &mut self,
@@ -5998,6 +6173,15 @@ pub mod units_server {
             request: tonic::Request<super::RemoveUnitRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveUnitResponse>,
+            tonic::Status,
+        >;
+        /// The units to which a caller measures its distance before it has a region placed. The answer
+        /// is empty unless the caller is an administrator, and several units are in reach.
+        async fn list_data_ports(
+            &self,
+            request: tonic::Request<super::ListDataPortsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDataPortsResponse>,
             tonic::Status,
         >;
         /// Which formats may be written in this site. The answer is durable on most units.
@@ -6208,6 +6392,51 @@ pub mod units_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveUnitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Units/ListDataPorts" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListDataPortsSvc<T: Units>(pub Arc<T>);
+                    impl<
+                        T: Units,
+                    > tonic::server::UnaryService<super::ListDataPortsRequest>
+                    for ListDataPortsSvc<T> {
+                        type Response = super::ListDataPortsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListDataPortsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Units>::list_data_ports(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListDataPortsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -7971,6 +8200,9 @@ pub struct AttachResponse {
     /// The level with which the medium is marked.
     #[prost(uint32, tag = "21")]
     pub format_level: u32,
+    /// The zone with which the unit was started. Empty if it was given none.
+    #[prost(string, tag = "22")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TicketHolder {

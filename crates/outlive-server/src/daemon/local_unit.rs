@@ -27,6 +27,8 @@ pub struct UnitConfig {
     pub data: SocketAddr,
     /// The unit's address for clients, if it differs from `data`.
     pub advertise_data: Option<String>,
+    /// The zone that it states to its manager. If this is empty, the recorded zone stays.
+    pub zone: String,
     /// Whether data connections are encrypted; `None` to decide by the addresses.
     pub data_tls: Option<TlsPolicy>,
     /// Whether data goes by RDMA.
@@ -48,6 +50,7 @@ impl UnitConfig {
             grows: false,
             data,
             advertise_data: None,
+            zone: String::new(),
             data_tls: None,
             rdma,
             new_medium: false,
@@ -105,6 +108,7 @@ impl UnitConfig {
     /// The unit on `volume`. `options` say which managers it accepts.
     pub(super) fn unit(&self, volume: Volume, mut options: UnitOptions, audit: &Audit) -> Unit {
         options.advertise.clone_from(&self.advertise_data);
+        options.zone.clone_from(&self.zone);
         options.data_tls = self.data_tls;
         options.rdma = self.rdma;
         options.audit = audit.clone();

@@ -83,6 +83,8 @@ pub enum Kind {
     NoBackup,
     /// All members of a pair with a mirrored region run on one host.
     OneHost,
+    /// One zone holds most members of a region, although the site has three.
+    OneZone,
     /// A pair's backup may be unable to take over.
     NotReady,
     /// An operator has turned a pair's takeovers off.
@@ -145,12 +147,12 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 44] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
-        Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
-        Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld,
+        Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::OneZone,
+        Self::NotReady, Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld,
         Self::WentBack, Self::Restoring, Self::NoStandby,
         Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::AccessEnding,
         Self::Untrusted, Self::PrimaryUnheard,
@@ -249,6 +251,9 @@ impl Kind {
                 .run("outlive status NAME"),
             Self::OneHost => row("one_host", "ONE HOST", Warning, "OutliveProblem",
                 "Start a member elsewhere"),
+            Self::OneZone => row("one_zone", "ONE ZONE", Warning, "OutliveProblem",
+                "Move a member to another zone")
+                .run("outlive region move NAME"),
             Self::NotReady => row("not_ready", "NOT READY", Warning, "OutliveProblem",
                 "If it stays, read that member's log").at(Time(SILENT)),
             Self::Paused => row("paused", "PAUSED", Warning, "OutliveProblem",

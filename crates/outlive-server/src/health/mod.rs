@@ -24,6 +24,7 @@ pub mod transports;
 mod trust;
 pub mod units;
 pub mod views;
+mod zones;
 
 use std::time::Duration;
 
@@ -53,6 +54,7 @@ impl Health {
         let mut problems = units::problems(status);
         problems.extend(damage::problems(status));
         problems.extend(mirrors::problems(status));
+        problems.extend(zones::problems(status));
         problems.extend(trust::problems(status));
         problems.extend(
             pairs::problems(status)
@@ -75,6 +77,7 @@ impl Health {
         notes.extend(units::notes(status));
         notes.extend(damage::notes(status));
         notes.extend(mirrors::notes(status));
+        notes.extend(zones::notes(status));
         notes.extend(pairs::notes(status));
         notes.extend(owners::note(status));
         notes.extend(owners::missing_members(status));

@@ -566,6 +566,7 @@ impl Core {
             data_certificate,
             strongest: convert::level(self.volume.medium().persistence()).into(),
             connections: self.live(None),
+            zone: self.options.zone.clone(),
             ticket_holders,
             build: Some(Build::current()),
             format_level: self.volume.format_level(),

@@ -193,6 +193,10 @@ impl Connection {
     ) -> Result<T> {
         let mut backoff = Backoff::new(self.retry_for);
         let mut turns = 0;
+        // Before the read, so that no read is repeated only for the sake of distance.
+        if let Some(detached) = mirror::leave_for_nearer(&mut self.link) {
+            self.detached = Some(detached);
+        }
         loop {
             let mut link = match self.link.take() {
                 Some(link) => link,

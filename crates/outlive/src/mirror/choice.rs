@@ -1,9 +1,10 @@
 //! Connects to a mirrored region: asks most of its members which mirrors are in sync, and chooses
 //! one of them to read from.
 
+use std::cmp::Reverse;
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_layout::bugs::is_made;
 use outlive_layout::view::View;
@@ -14,6 +15,7 @@ use super::arrival::Arrival;
 use super::dialling::Dialling;
 use super::endpoint::{Mirrors, Start};
 use super::member_links::MemberLinks;
+use super::nearest::Distance;
 use super::quorum::USUAL_MEMBERS;
 use super::reporting::announce_members;
 use super::staleness::{self, is_in_doubt, is_named, is_stale, is_unchanged, remembers};
@@ -23,7 +25,7 @@ use crate::link::{FirstReads, Granted, Link, LinkError};
 use crate::{RegionView, Transport};
 
 /// Connects with the tickets for all members. Uses the connections that the caller has read over,
-/// and prefers the unit that it has read.
+/// and prefers the unit that it has read, or else the nearest.
 ///
 /// R4: history is taken only from a mirror that the highest view of a majority names in sync.
 pub(crate) fn connect(
@@ -51,9 +53,18 @@ pub(crate) fn connect(
 /// As [`connect`], for a reader that has to begin again (R7), or whose mirror is silent: chooses
 /// among the members to which it is still connected. Leaves the reader detached if too few answer.
 pub(crate) fn choose_again(reader: &mut Option<Detached>) -> Option<Link> {
-    let Detached { followed, links, .. } = reader.as_mut()?;
+    let Detached {
+        followed,
+        awaited_until,
+        links,
+        ..
+    } = reader.as_mut()?;
     links.take_late(None);
-    let answered = links.ask(|heard| choose(heard, Some(*followed)).is_ok_and(|choice| choice.is_certain));
+    let answered = links.ask(|heard| {
+        let is_awaited = awaited_until.is_some_and(|until| Instant::now() < until)
+            && heard.iter().all(|member| member.unit != *followed);
+        !is_awaited && choose(heard, Some(*followed)).is_ok_and(|choice| choice.is_certain)
+    });
     let choice = compare_and_choose(&mut links.members[..answered], Some(*followed)).ok()?;
     let Detached { region, links, .. } = reader.take()?;
     reading(links, choice, region).ok()
@@ -209,6 +220,9 @@ pub(super) fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choi
             member.has_both_views(),
             member.data.len,
             Some(member.unit) == followed,
+            !sources()
+                .any(|other| other != *index && Distance::of(&found[other]).is_below(Distance::of(member))),
+            Reverse(member.round_trip),
         )
     };
     let source = sources()

@@ -9,7 +9,7 @@ use outlive_layout::UnitId;
 use outlive_layout::bugs::is_made;
 
 use super::arrival::{Arrival, MemberEvent, dial_all};
-use super::timeouts::LONG_SILENCE;
+use super::timeouts::{LATE, LONG_SILENCE};
 use crate::link::FirstReads;
 use crate::{RegionId, RegionMember, Result, Session};
 
@@ -27,6 +27,8 @@ pub(super) struct MemberLinks {
     /// The last search for members, and when it began.
     seeker: Option<JoinHandle<()>>,
     sought: Instant,
+    /// When the reader last considered a nearer mirror.
+    pub(super) compared: Option<Instant>,
 }
 
 impl MemberLinks {
@@ -41,6 +43,7 @@ impl MemberLinks {
             sender,
             seeker: None,
             sought: Instant::now(),
+            compared: None,
         }
     }
 
@@ -64,8 +67,15 @@ impl MemberLinks {
         self.members.iter_mut().for_each(Arrival::forget_question);
         let (mut answered, mut patience) = (0, Duration::ZERO);
         loop {
-            // The member that was heard last is the most likely to answer.
-            self.members[answered..].sort_by_cached_key(|member| member.endpoint.silent_for());
+            // Only the first member is awaited, and so timed exactly. That matters most for the
+            // nearest mirror, unless it is silent.
+            self.members[answered..].sort_by_cached_key(|member| {
+                (
+                    member.endpoint.silent_for().max(LATE),
+                    !member.is_mirror(),
+                    member.round_trip,
+                )
+            });
             let mut index = answered;
             while let Some(member) = self.members.get_mut(index) {
                 match member.ask_for_view(std::mem::take(&mut patience)) {

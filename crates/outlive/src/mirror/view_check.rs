@@ -1,6 +1,6 @@
 //! How a reader notices that its mirror is not in sync any more, or has fallen silent.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
@@ -17,9 +17,9 @@ pub(crate) struct ViewCheck {
     region: RegionId,
     /// The unit that is read, and how long its answers take at best.
     unit: UnitId,
-    round_trip: Duration,
+    pub(super) round_trip: Duration,
     /// Bytes that the connection to it reaches.
-    len: u64,
+    pub(super) len: u64,
     /// The view by which it was chosen.
     pub(super) view: View,
     pub(super) others: MemberLinks,
@@ -28,8 +28,10 @@ pub(crate) struct ViewCheck {
 /// A reader that has left its mirror. It is still connected to the members.
 pub(crate) struct Detached {
     pub(super) region: RegionView,
-    /// The unit that it has read.
+    /// The unit that it prefers: the one that it has read, unless it has left for a nearer one.
     pub(super) followed: UnitId,
+    /// Until when the next choice waits for that unit, although the others are enough.
+    pub(super) awaited_until: Option<Instant>,
     pub(super) links: MemberLinks,
 }
 
@@ -48,6 +50,7 @@ impl Detached {
         Some(Self {
             region,
             followed: unit,
+            awaited_until: None,
             links,
         })
     }

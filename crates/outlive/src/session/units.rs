@@ -2,9 +2,9 @@
 
 use std::future::Future;
 
-use outlive_proto::FromStatus;
 use outlive_proto::v1;
 use outlive_proto::v1::units_client::UnitsClient;
+use outlive_proto::{FromStatus, formats};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -16,7 +16,7 @@ use crate::{Error, RegionSpec, RegionView, Result};
 ///
 /// ```
 /// use outlive::UnitSpec;
-/// let unit = UnitSpec::new("b.example:7782").host("rack-2");
+/// let unit = UnitSpec::new("b.example:7782").zone("rack-2");
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -28,6 +28,8 @@ pub struct UnitSpec {
     pub host: String,
     /// It holds no copies, and only votes about which copies are in sync.
     pub witness: bool,
+    /// Its zone, or the empty name for none. `None` leaves the zone as it is.
+    pub zone: Option<String>,
 }
 
 impl UnitSpec {
@@ -37,6 +39,7 @@ impl UnitSpec {
             address: address.into(),
             host: String::new(),
             witness: false,
+            zone: None,
         }
     }
 
@@ -44,6 +47,13 @@ impl UnitSpec {
     #[must_use]
     pub fn host(mut self, host: impl Into<String>) -> Self {
         self.host = host.into();
+        self
+    }
+
+    /// Names the group of hosts that can fail together with the unit's own.
+    #[must_use]
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.zone = Some(zone.into());
         self
     }
 
@@ -76,10 +86,14 @@ impl Session {
     /// [`Error::Unreachable`] names the unit's address if the manager cannot reach the unit, or if
     /// one of them does not trust the other; [`Error::NoAccess`], [`Error::Invalid`].
     pub fn add_unit(&self, unit: &UnitSpec) -> Result<Vec<u8>> {
+        if unit.zone.is_some() {
+            self.require_zones("recording a zone")?;
+        }
         let request = v1::AddUnitRequest {
             address: unit.address.clone(),
             host: unit.host.clone(),
             witness: unit.witness,
+            zone: unit.zone.clone(),
         };
         let added = self.call_units(|mut client| async move { client.add_unit(request).await });
         added.map(|member| member.id).map_err(|error| match error {
@@ -177,14 +191,65 @@ impl Session {
     /// # Errors
     /// Also [`Error::Invalid`] for a minimum above 1 while a region with one copy is in use.
     pub fn mirror_with(&self, name: &str, copies: u32, min_copies: u32) -> Result<RegionView> {
-        let request = v1::MirrorRegionRequest {
+        let mut request = v1::MirrorRegionRequest {
             name: name.to_owned(),
             copies,
             min_copies,
+            distances: Vec::new(),
         };
+        let meter = self.distance_meter();
         let mut mirrors = self.control.mirrors.clone();
-        let answer = self.call(name, |_| async move { mirrors.mirror_region(request).await });
+        let answer = self.call(name, |_| async move {
+            request.distances = meter.measure().await?;
+            mirrors.mirror_region(request).await
+        });
         answer.result.map(RegionView::from)
+    }
+
+    /// Moves a region's mirror or witness between the units with these ids. The region may be in
+    /// use, and keeps its copies throughout. A mirror and the witness can change places.
+    ///
+    /// Without `to`, the manager chooses the unit. Without `from`, it moves a member out of the
+    /// zone that holds most, if there is one. Returns when the move is recorded, and
+    /// [`RegionView::moving`] shows it until it has ended.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`], also while another member moves; [`Error::NoSpace`];
+    /// [`Error::Unreachable`] unless all units of the move answer; [`Error::NoAccess`].
+    pub fn move_member(&self, name: &str, from: Option<&[u8]>, to: Option<&[u8]>) -> Result<RegionView> {
+        let [from, to] = [from, to].map(|id| id.unwrap_or_default().to_vec());
+        self.call_move(v1::MoveMemberRequest {
+            name: name.to_owned(),
+            from,
+            to,
+            cancel: false,
+        })
+    }
+
+    /// Ends a region's [move](Self::move_member). The member stays where it was, unless it has
+    /// already left.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchRegion`], [`Error::NoAccess`], [`Error::Invalid`].
+    pub fn cancel_move(&self, name: &str) -> Result<RegionView> {
+        self.call_move(v1::MoveMemberRequest {
+            name: name.to_owned(),
+            cancel: true,
+            ..Default::default()
+        })
+    }
+
+    fn call_move(&self, request: v1::MoveMemberRequest) -> Result<RegionView> {
+        self.require_zones("moving a region's member")?;
+        let (name, mut mirrors) = (request.name.clone(), self.control.mirrors.clone());
+        let answer = self.call(&name, |_| async move { mirrors.move_member(request).await });
+        answer.result.map(RegionView::from)
+    }
+
+    /// A manager of an earlier release would ignore a zone, and cannot say why it moves nothing.
+    fn require_zones(&self, feature: &str) -> Result<()> {
+        let required = formats::require(self.format_level()?, formats::ZONES, feature);
+        required.map_err(|why| Error::Invalid { reason: why.message })
     }
 
     /// A warning for people, if a region of this name exists and has another number of copies than

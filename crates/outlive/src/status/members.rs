@@ -16,6 +16,9 @@ pub struct RegionMember {
     pub unit: Vec<u8>,
     /// Where the unit runs.
     pub host: String,
+    /// The unit's zone. Empty if that is not known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// It holds no copy, and only votes about which copies are in sync.
     pub witness: bool,
     /// Whether the manager reaches the unit.
@@ -57,6 +60,28 @@ pub struct SingleCopy {
     pub is_intended: bool,
 }
 
+/// A zone whose loss would stop a mirrored region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ZoneRisk {
+    /// The zone's name.
+    pub zone: String,
+    /// The site has three zones, so each member could have its own.
+    pub is_avoidable: bool,
+}
+
+/// A move of a mirror or a witness.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MemberMove {
+    /// Identity of the unit that gives its role up.
+    #[serde(serialize_with = "json::hexadecimal")]
+    pub from: Vec<u8>,
+    /// Identity of the unit that takes that role.
+    #[serde(serialize_with = "json::hexadecimal")]
+    pub to: Vec<u8>,
+}
+
 /// The state of a member, as the region's owner sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -89,6 +114,7 @@ impl From<v1::RegionMember> for RegionMember {
             missing_bytes: member.missing_bytes,
             unit: member.unit,
             host: member.host,
+            zone: member.zone,
             reachable: member.reachable,
             percent: member.percent,
         }

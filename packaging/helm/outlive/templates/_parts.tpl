@@ -18,7 +18,10 @@ app.kubernetes.io/name: {{ quote .name }}
 app.kubernetes.io/instance: {{ quote .root.Release.Name }}
 {{- end }}
 
-{{/* Takes root, name and values. Puts the pods of one workload on different nodes. */}}
+{{/*
+Takes root, name and values. Puts the pods of one workload on different nodes, and if possible in
+different zones.
+*/}}
 {{- define "outlive.placement" -}}
 imagePullSecrets: {{ toJson .root.Values.imagePullSecrets }}
 nodeSelector: {{ toJson (.values.nodeSelector | default dict) }}
@@ -28,6 +31,12 @@ affinity:
       - topologyKey: kubernetes.io/hostname
         labelSelector:
           matchLabels: {{- include "outlive.labels" . | nindent 12 }}
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: topology.kubernetes.io/zone
+          labelSelector:
+            matchLabels: {{- include "outlive.labels" . | nindent 14 }}
 {{- end }}
 
 {{/* Takes the values of pods without data. A lost one is replaced without the usual 5 minutes. */}}

@@ -72,6 +72,9 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # Kubernetes 1.35 and later copy this label from the node. Without it, this is empty.
+            - name: OUTLIVE_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           resources: {{ toJson .Values.site.unitResources }}
           securityContext: {{- include "outlive.restricted" . | nindent 12 }}
           {{- include "outlive.probes" 7784 | nindent 10 }}

@@ -55,6 +55,13 @@ fn a_region_grows_without_a_mirror_that_later_has_everything() {
 }
 
 #[test]
+fn a_mirror_and_the_witness_change_places_whatever_interrupts_them() {
+    for interruption in ["managers", "primary", "host", "cancel"] {
+        assert_survives(&[(json!({ "move": interruption }), 0)]);
+    }
+}
+
+#[test]
 fn a_verdict_that_is_ok_too_early_is_caught() {
     let drills = [(json!({ "blank-medium": 0 }), 1)];
     let report = |seed| text(&run(seed, &drills, &["--bug", "verdict-is-ok-too-early"]));

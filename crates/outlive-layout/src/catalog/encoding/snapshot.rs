@@ -2,9 +2,9 @@
 
 use super::{
     COPIES_VERSION, DAMAGE_VERSION, FOLLOWERS_VERSION, HOSTS_VERSION, LEVEL_VERSION, NAMES_VERSION,
-    PLACEMENT_VERSION, PLACES_VERSION, PURPOSE_VERSION, RENAMING_VERSION, SPANS_VERSION, VERSION, access,
-    encode_access, encode_extents, encode_identity, extents, identity, kind, place, region, target,
-    versioned,
+    PLACEMENT_VERSION, PLACES_VERSION, PURPOSE_VERSION, RENAMING_VERSION, SPANS_VERSION, VERSION,
+    ZONES_VERSION, access, encode_access, encode_extents, encode_identity, extents, identity, kind, place,
+    region, target, versioned,
 };
 use crate::catalog::state::FIRST_FORMAT_LEVEL;
 use crate::catalog::{
@@ -28,7 +28,10 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if !self.purposes().is_empty() {
+        let has_move = self.mirrored().any(|(_, members)| members.moving.is_some());
+        let version = if has_move || self.directory().is_some_and(Directory::has_zones) {
+            ZONES_VERSION
+        } else if !self.purposes().is_empty() {
             PURPOSE_VERSION
         } else if self.format_level() > FIRST_FORMAT_LEVEL {
             LEVEL_VERSION
@@ -118,7 +121,7 @@ impl Catalog {
     pub fn newer_version<'a>(sets: impl IntoIterator<Item = &'a Set>) -> Option<NewerRelease> {
         sets.into_iter()
             .filter_map(|set| Decoder::new(&set.payload).u16("version").ok())
-            .find(|version| *version > PURPOSE_VERSION)
+            .find(|version| *version > ZONES_VERSION)
             .map(NewerRelease)
     }
 

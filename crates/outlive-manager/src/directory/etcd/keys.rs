@@ -53,6 +53,8 @@ struct Unit {
     host: String,
     witness: bool,
     draining: bool,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    zone: String,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -101,6 +103,7 @@ pub(super) fn directory(value: &[u8]) -> Result<Directory, EtcdError> {
         host: unit.host,
         witness: unit.witness,
         draining: unit.draining,
+        zone: unit.zone,
         manager: String::new(),
     };
     let units = units.into_iter().map(entry).collect();
@@ -165,6 +168,7 @@ pub(super) fn roster_edits(values: &Values, roster: &State) -> Vec<Edit> {
         host: entry.host.clone(),
         witness: entry.witness,
         draining: entry.draining,
+        zone: entry.zone.clone(),
     };
     let units = roster.directory().map(|directory| Units {
         format: FORMAT,

@@ -23,6 +23,7 @@ mod members;
 mod mirroring;
 mod names;
 mod owning;
+mod placing;
 mod replaced;
 mod replacing;
 mod restarting;

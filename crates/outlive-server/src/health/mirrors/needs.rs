@@ -56,6 +56,15 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
             let lost = lost.or_else(|| it.short_mirror(kind, status));
             Some(lost.unwrap_or_else(|| it.explain(kind)))
         });
+        // The next step of a move can take a vote away at any moment.
+        let moving = region.moving.as_ref().map(|_| Need {
+            command: Some("outlive region move NAME".to_owned()),
+            ..Need::new(
+                Kind::Unknown,
+                "a member is moving to another unit".to_owned(),
+                Some("Wait for it"),
+            )
+        });
         let of_bytes = mirrored.and_then(|it| it.damage());
         let single = region.single_copy.as_ref().filter(|copy| !copy.is_intended);
         let single = single.map(|copy| {
@@ -76,7 +85,7 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
             }
             need
         });
-        let needs = [of_members, of_bytes, single, shared_host(region)]
+        let needs = [of_members, moving, of_bytes, single, shared_host(region)]
             .into_iter()
             .flatten();
         needs.map(move |need| (need, region))

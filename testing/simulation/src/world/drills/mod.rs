@@ -9,10 +9,12 @@
 //! - Each owner of the heap finds exactly the bytes of one commit, and no commit is lost.
 //! - The backup verifies, and restores the heap as it was during each outage.
 //! - A region grows without one mirror, and later loses nothing with the other one.
+//! - A mirror and the witness change places without costing a copy, whatever interrupts that.
 
 mod backup;
 mod growth;
 mod heap;
+mod moving;
 mod script;
 
 use outlive_media::simulated::Random;
@@ -27,6 +29,8 @@ use crate::machine;
 const DRILLS: usize = 3;
 /// Seeds that are multiples of this have only [`Disturbance::Growth`].
 const GROWTH_EVERY: u64 = 8;
+/// Seeds that leave this remainder have only [`Disturbance::Move`].
+const MOVES_AT: u64 = 7;
 const ALWAYS_OK: &str = "verdict-is-ok-too-early";
 const BUGS: &[Bug] = &[
     Bug {
@@ -67,6 +71,8 @@ enum Disturbance {
     PausedOwner,
     /// Another region grows while one of its mirrors is absent.
     Growth(growth::Absence),
+    /// A mirror of the pair's region changes places with the witness.
+    Move(moving::Interruption),
 }
 
 impl Subject for Drills {
@@ -83,6 +89,9 @@ impl Subject for Drills {
             after: match below(4) {
                 kind if seed.is_multiple_of(GROWTH_EVERY) => {
                     Disturbance::Growth(growth::ABSENCES[usize::from(kind)])
+                }
+                kind if seed % GROWTH_EVERY == MOVES_AT => {
+                    Disturbance::Move(moving::INTERRUPTIONS[usize::from(kind)])
                 }
                 0 => Disturbance::Nothing,
                 1 => Disturbance::Switchover,

@@ -9,7 +9,7 @@ use outlive_server::health::{Health, Kind};
 
 use super::backup::{Moment, StoredBackup};
 use super::heap::{HEAP, HeapProcesses, Ledger};
-use super::{Disturbance, Drill, growth};
+use super::{Disturbance, Drill, growth, moving};
 use crate::machine;
 use crate::world::actor::{Actor, UNITS};
 use crate::world::client::Clients;
@@ -136,6 +136,12 @@ impl Script {
                 self.await_ok();
                 if let Err(error) = growth::play(&mut self.site, &self.session, absence) {
                     violation("growth-fails", error.to_string());
+                }
+            }
+            Disturbance::Move(interruption) => {
+                self.await_ok();
+                if let Err(error) = moving::play(&mut self.site, &self.session, interruption) {
+                    violation("move-fails", error.to_string());
                 }
             }
             Disturbance::PausedOwner => {

@@ -61,7 +61,15 @@ pub(super) fn identities(catalog: &Catalog, has_new_authority: bool) -> Vec<Reco
 
 /// Makes `host` the only one, and frees the names of the other hosts' regions.
 pub(super) fn directory(catalog: &Catalog, unit: UnitId, host: &Host, revision: u64) -> Vec<Record> {
+    let mut before = catalog
+        .directory()
+        .into_iter()
+        .flat_map(|directory| &directory.units);
+    let zone = before
+        .find(|entry| entry.unit == unit)
+        .map(|entry| entry.zone.clone());
     let units = vec![UnitEntry {
+        zone: zone.unwrap_or_default(),
         unit,
         address: host.unit.clone(),
         manager: host.manager.clone(),
