@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 
 use super::{AuditLog, ContextFile, Every, RENEW, Supervised, hosts, trust};
 use crate::console::{Console, ConsoleOptions};
+use crate::node::control_port::ControlPort;
 use crate::node::{ActiveManager, ControlOptions, reachable};
 use crate::{ServerError, metrics};
 
@@ -106,6 +107,8 @@ pub(super) struct ControlFiles<'a> {
     console: Option<Console>,
     /// The listener for metrics and its thread, once the manager has been a standby.
     metrics: OnceCell<(metrics::Endpoint, Runtime)>,
+    /// The control port, from then on too.
+    port: OnceCell<ControlPort>,
     parties: Vec<Party>,
     hosts: Vec<String>,
     /// The content of the context file; `None` if the administrator's key is not in this folder.
@@ -145,6 +148,7 @@ impl<'a> ControlFiles<'a> {
             trust,
             config,
             metrics: OnceCell::new(),
+            port: OnceCell::new(),
             parties,
             hosts,
             published: RefCell::default(),
@@ -166,6 +170,15 @@ impl<'a> ControlFiles<'a> {
         Ok(self.metrics.get().map(|(endpoint, _)| endpoint.address()))
     }
 
+    /// The control port for all later roles. Only the first call binds it.
+    pub(super) fn port(&self) -> Result<&ControlPort, ServerError> {
+        if let Some(port) = self.port.get() {
+            return Ok(port);
+        }
+        let port = ControlPort::bind(self.config.address)?;
+        Ok(self.port.get_or_init(|| port))
+    }
+
     pub(super) fn contacts<'b>(
         &'b self,
         context: Option<&'b Path>,
@@ -185,6 +198,7 @@ impl<'a> ControlFiles<'a> {
         let tls = trust.server_tls(Party::Server)?;
         let administrator = trust.certificate(Party::Administrator)?.name;
         Ok(ControlOptions {
+            port: self.port.get().cloned(),
             trust: Some(trust.clone()),
             authority: trust.authority()?.map(Arc::new),
             audit: AuditLog::open(config.audit_log.as_ref(), trust.path().join(AUDIT_LOG))?,

@@ -16,7 +16,7 @@ use super::control::{ControlFiles, IN_USE};
 use super::fitness::{self, Fitness};
 use super::signals::{Asked, Signals};
 use super::site_config::SiteConfig;
-use super::standby_port::{self, Port};
+use super::standby_port;
 use super::unit_trust::UnitTrust;
 use super::{ControlConfig, hosts, maintenance_ticks, probes};
 use crate::node::control_runtime;
@@ -48,7 +48,12 @@ impl Peer<'_> {
         control_runtime()?.block_on(async {
             let mut signals = Signals::catch()?;
             let is_listed = !site.managers.is_empty();
-            let port = Port::hold(self.config.address, is_listed)?;
+            let port = self.files.port()?;
+            if !is_listed {
+                // Without a list of managers, clients may find the active one by its open port.
+                port.refuse();
+            }
+            let listener = is_listed.then(|| port.listen()).transpose()?;
             // Before the announcement, after which an operator may copy the units' trust folders.
             let mut log = self.trust.prepare_all(&site.units);
             self.check(fitness).await;
@@ -59,7 +64,9 @@ impl Peer<'_> {
             announce(metrics)?;
             let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.
-            tokio::spawn(port.answer(site.managers.clone(), probed));
+            if let Some(listener) = listener {
+                tokio::spawn(standby_port::answer(listener, site.managers.clone(), probed));
+            }
             let for_etcd = site
                 .etcd
                 .as_ref()
@@ -97,7 +104,11 @@ impl Peer<'_> {
             let ended = async { while signals.next().await != Asked::End {} };
             tokio::select! {
                 vacant = waiting => Ok(Some(vacant.map_err(ServerError::Misconfigured)?)),
-                () = ended => Ok(None),
+                () = ended => {
+                    // The host's unit may go on for a minute, and clients must not wait here.
+                    port.refuse();
+                    Ok(None)
+                }
                 () = interrupted => Ok(None),
                 never = self.maintain(fitness) => match never {},
             }

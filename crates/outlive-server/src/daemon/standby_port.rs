@@ -7,7 +7,6 @@
 //! authenticated: they affect nothing but the status, and which of the managers is active.
 
 use std::convert::Infallible;
-use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,13 +14,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use outlive_proto::MANAGERS_QUESTION;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::fitness::Fitness;
-use crate::node::control;
-use crate::{Listener, ServerError};
 
 /// A probe is this, and one byte of the prober's abilities. No TLS record begins so.
 const PROBE: &[u8; 8] = b"standby?";
@@ -45,15 +42,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// Connections that a standby reads from at once. Further ones are closed unread.
 const CONNECTIONS: usize = 256;
 
-/// The control port of a standby.
-pub(super) enum Port {
-    Listening(TcpListener),
-    /// Without a list of managers, clients may find the active one by its open port.
-    Reserved {
-        _socket: TcpSocket,
-    },
-}
-
 /// What answers at a manager's address.
 enum Found {
     Nothing,
@@ -66,42 +54,23 @@ enum Found {
     },
 }
 
-impl Port {
-    /// Must be called inside a tokio runtime.
-    pub(super) fn hold(address: SocketAddr, is_listed: bool) -> Result<Self, ServerError> {
-        if is_listed {
-            return control::bind(address).map(Self::Listening);
-        }
-        let reserve = || {
-            let socket = control::socket_at(address)?;
-            // From now on no other socket may share the address.
-            socket.set_reuseaddr(false)?;
-            Ok(Self::Reserved { _socket: socket })
-        };
-        reserve().map_err(ServerError::listen(Listener::Control, address))
-    }
-
-    /// Answers probes, and notes each in `fitness`. Tells clients the `managers`.
-    pub(super) async fn answer(self, managers: Vec<String>, fitness: Fitness) -> Infallible {
-        let Self::Listening(listener) = &self else {
-            return pending().await;
-        };
-        let managers: Arc<[String]> = managers.into();
-        let mut connections = JoinSet::new();
-        loop {
-            let accepted = listener.accept().await;
-            while connections.try_join_next().is_some() {}
-            match accepted {
-                Ok((stream, _)) if connections.len() < CONNECTIONS => {
-                    connections.spawn(timeout(
-                        PROBE_TIMEOUT,
-                        answer_one(stream, Arc::clone(&managers), fitness.clone()),
-                    ));
-                }
-                Ok(_) => {}
-                // The process may lack descriptors.
-                Err(_) => sleep(PAUSE).await,
+/// Answers probes, and notes each in `fitness`. Tells clients the `managers`.
+pub(super) async fn answer(listener: TcpListener, managers: Vec<String>, fitness: Fitness) -> Infallible {
+    let managers: Arc<[String]> = managers.into();
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = listener.accept().await;
+        while connections.try_join_next().is_some() {}
+        match accepted {
+            Ok((stream, _)) if connections.len() < CONNECTIONS => {
+                connections.spawn(timeout(
+                    PROBE_TIMEOUT,
+                    answer_one(stream, Arc::clone(&managers), fitness.clone()),
+                ));
             }
+            Ok(_) => {}
+            // The process may lack descriptors.
+            Err(_) => sleep(PAUSE).await,
         }
     }
 }
@@ -227,6 +196,8 @@ fn unix_seconds() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpSocket;
+
     use super::*;
 
     #[tokio::test]
@@ -260,7 +231,7 @@ mod tests {
         let own = control.local_addr().unwrap().to_string();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let standby = listener.local_addr().unwrap().to_string();
-        tokio::spawn(Port::Listening(listener).answer(vec![own.clone()], Fitness::default()));
+        tokio::spawn(answer(listener, vec![own.clone()], Fitness::default()));
         let unlisted = probe(standby.clone(), 0, Some(&standby)).await;
         assert!(!matches!(unlisted, Found::Standby(Some(_))));
 
@@ -284,7 +255,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let [active, standby] = [(); 2].map(|()| Fitness::default());
-        tokio::spawn(Port::Listening(listener).answer(vec![address.clone()], standby.clone()));
+        tokio::spawn(answer(listener, vec![address.clone()], standby.clone()));
         active.set_revocations(7);
         tokio::spawn(keep_probing(address.clone(), address, 0, active));
         let lacks_lists = async {

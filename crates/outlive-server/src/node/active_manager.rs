@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use super::control::{self, Served};
+use super::control_port::ControlPort;
 use super::introduction::introduce;
 use super::{DRAIN, control_runtime};
 use crate::ServerError;
@@ -31,6 +32,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ControlOptions {
     /// The listening address. Port 0 takes a free port.
     pub address: SocketAddr,
+    /// The port at that address, if the process has bound it already.
+    pub(crate) port: Option<ControlPort>,
     /// The listener's certificate, and the authorities it trusts.
     pub tls: ServerTls,
     /// An identity with all rights from the first start on.
@@ -63,6 +66,7 @@ impl ControlOptions {
     pub fn new(address: SocketAddr, tls: ServerTls, administrator: Name) -> Self {
         Self {
             address,
+            port: None,
             tls,
             administrator,
             trust: None,
@@ -116,7 +120,10 @@ impl ActiveManager {
         #[cfg(feature = "metrics")]
         let mut metrics = None;
         let (manager, served, repairs) = runtime.block_on(async {
-            let listener = control::bind(options.address)?;
+            let listener = match &options.port {
+                Some(port) => port.listen()?,
+                None => control::bind(options.address)?,
+            };
             options.address = listener.local_addr().unwrap_or(options.address);
             let manager = attach(&options).await?;
             let alone = || introduce(options.address, &[]);

@@ -31,7 +31,7 @@ const DELAYED: usize = 1_024;
 /// Length of the system's queue of connections that are not yet accepted. If it is full, the system
 /// drops the first packet of a new connection, and the client retries only after a second. That is
 /// too long for a flood that passes in milliseconds.
-const BACKLOG: u32 = 4096;
+pub(super) const BACKLOG: u16 = 4096;
 
 /// The result of the service.
 pub(crate) type Served = JoinHandle<Result<(), tonic::transport::Error>>;
@@ -44,11 +44,11 @@ pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, ServerError> {
 
 /// A listener with a queue that is long enough for a flood. Must be called inside a tokio runtime.
 pub(crate) fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
-    socket_at(address)?.listen(BACKLOG)
+    socket_at(address)?.listen(BACKLOG.into())
 }
 
 /// A socket that is bound, and does not listen yet.
-pub(crate) fn socket_at(address: SocketAddr) -> io::Result<TcpSocket> {
+pub(super) fn socket_at(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {

@@ -5,6 +5,7 @@
 
 mod active_manager;
 pub(crate) mod control;
+pub(crate) mod control_port;
 mod guarded;
 pub(crate) mod introduction;
 mod shedding;
