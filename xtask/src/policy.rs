@@ -50,6 +50,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-c/src/session.rs",
     "crates/outlive-fabric/src/mapping.rs",
     "crates/outlive-fabric/src/pages.rs",
+    "crates/outlive-fabric/src/tcp/retransmission.rs",
     "crates/outlive-fabric/src/tcp/round_trip.rs",
     "crates/outlive-fabric/src/tcp/silence.rs",
     "crates/outlive-fabric/src/verbs/sys/adapter.rs",

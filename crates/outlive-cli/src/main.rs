@@ -82,7 +82,7 @@ fn main() -> ExitCode {
             return failure.exit.into();
         }
     };
-    logging::start(arguments.shared.verbose);
+    logging::start(arguments.shared.verbose, arguments.shared.json);
     outlive_proto::formats::set_version(VERSION);
     outgrow_limits_alive();
     if let Err(error) = first_process::end_by_signals() {

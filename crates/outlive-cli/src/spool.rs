@@ -51,6 +51,11 @@ pub(crate) fn start() {
     tracing::info!("outlive {}", crate::VERSION);
 }
 
+/// Whether [`start`] was called, which only the commands that keep running do.
+pub(crate) fn is_started() -> bool {
+    Stream::Err.queue().is_used
+}
+
 /// Waits, for a bounded time, until all lines are printed.
 pub(crate) fn drain() {
     let end = Instant::now() + LAST_LINES;

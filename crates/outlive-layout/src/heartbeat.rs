@@ -1,8 +1,8 @@
 //! The heartbeat block: a word that the primary keeps changing, and a floor record.
 //!
-//! The word has no checksum: readers only check whether it changed. The floor record is sealed and
-//! advisory. Readers use the highest floor of all records that verify, so a torn floor record costs
-//! only recent information, never data.
+//! The word has no checksum: it decides only when a standby suspects. The floor record is sealed
+//! and advisory. Readers use the highest floor of all records that verify, so a torn floor record
+//! costs only recent information, never data.
 
 use std::ops::Range;
 
@@ -16,6 +16,8 @@ use crate::view::MemberRole;
 
 /// Offset of the heartbeat word (u64) in the region's data.
 pub const WORD_OFFSET: u64 = HEARTBEAT_OFFSET;
+/// Set in the heartbeat word while the owner's network is lossy. Standbys then wait longer.
+pub const LOSSY_BIT: u64 = 1 << 63;
 /// Offset of the floor record, in a cache line of its own.
 pub const FLOOR_OFFSET: u64 = HEARTBEAT_OFFSET + 64;
 /// Length of the floor record.

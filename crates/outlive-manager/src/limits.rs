@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use outlive_proto::timing;
+
 /// Regions of one unit. Each costs about 200 bytes here and in the catalog's snapshot.
 pub const REGIONS: usize = 200_000;
 
@@ -35,11 +37,11 @@ pub const DAMAGE_TEXT_BYTES: usize = 300;
 
 /// How long a ticket stays valid until its connection: a slow client's connection set-up, with
 /// reserve.
-pub const TICKET_VALID: Duration = Duration::from_secs(5);
+pub const TICKET_VALID: Duration = timing::TICKET_VALID;
 
 /// How long a successor can take a region over without its manager: well beyond an hour without
 /// any. A successor that has gone occupies a place at the unit for as long.
-pub const SUCCESSOR_VALID: Duration = Duration::from_secs(2 * 3600);
+pub const SUCCESSOR_VALID: Duration = timing::SUCCESSOR_VALID;
 
 /// The same, at units of earlier builds, which refuse more.
 pub const SUCCESSOR_VALID_AT_OLD_UNITS: Duration = Duration::from_secs(3600);
@@ -113,18 +115,18 @@ pub const FAILURE_BURST: u32 = 1_000;
 
 /// How long after an attachment an owner that was recorded as alive may take to reconnect before it
 /// counts as gone. Clients notice the lost connection immediately and retry within 500 ms.
-pub const RECONNECT_GRACE: Duration = Duration::from_secs(2);
+pub const RECONNECT_GRACE: Duration = timing::RECONNECT_GRACE;
 
 /// An owner whose host has answered no unit for this time gives way to a process that opens its
 /// region. Its connections last longer, so a pause of the network costs it nothing otherwise.
 pub(crate) const OWNER_HOST_SILENT: Duration = Duration::from_secs(3);
 
 /// The members of a pair have reported to a new manager after this time.
-pub(crate) const MEMBERS_REPORT: Duration = Duration::from_secs(2);
+pub(crate) const MEMBERS_REPORT: Duration = timing::MEMBERS_FIND_MANAGER;
 
 /// How long an owner may take to confirm another minimum of copies. It asks for news every three
 /// seconds, and reports a second later.
-pub(crate) const OWNER_CONFIRMS: Duration = Duration::from_secs(15);
+pub(crate) const OWNER_CONFIRMS: Duration = timing::MIRROR_REPORT_OVERDUE;
 
 /// Generations that one owner may skip: more than any region has had, and so few that no owner can
 /// exhaust them.
@@ -215,7 +217,7 @@ pub const UNIT_AWAY: Duration = Duration::from_secs(5);
 pub const ATTACH_PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// Longest pause between attempts to attach again: a restarted unit is found within this time.
-pub const ATTACH_PAUSE_MAX: Duration = Duration::from_millis(500);
+pub const ATTACH_PAUSE_MAX: Duration = timing::ATTACH_PAUSE;
 
 /// Pairs that may report their state, which is kept in memory only.
 pub const PAIRS: usize = 10_000;
@@ -253,14 +255,14 @@ pub const MEMBER_LOST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Longest wait of a member's long poll: well below the time after which proxies and clients
 /// consider a connection dead.
-pub const MEMBER_WAIT: Duration = Duration::from_secs(10);
+pub const MEMBER_WAIT: Duration = timing::LONG_POLL;
 
 /// Longest time that a caller may wait for a switchover.
 pub const SWITCHOVER: Duration = Duration::from_secs(300);
 
 /// How long most units must have been without a manager before a standby takes its place. A manager
 /// that has lost its connections attaches again within [`ATTACH_PAUSE_MAX`].
-pub(crate) const UNMANAGED: Duration = Duration::from_secs(1);
+pub(crate) const UNMANAGED: Duration = timing::UNMANAGED;
 
 /// How long a manager that has attached to one unit has for the others, and how long one that has
 /// lost etcd's seat has to take it again. No standby manager takes its place meanwhile.
@@ -268,7 +270,7 @@ pub const VACANT: Duration = Duration::from_secs(2);
 
 /// How often a standby manager asks a unit while all is well. That delays no election, because the
 /// unit itself times the vacancy, which must last for [`UNMANAGED`].
-pub(crate) const QUIET_STANDBY_POLL: Duration = Duration::from_millis(300);
+pub(crate) const QUIET_STANDBY_POLL: Duration = timing::QUIET_STANDBY_POLL;
 
 /// How often a standby manager asks a unit otherwise.
 pub const STANDBY_POLL: Duration = Duration::from_millis(100);

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use outlive::timing;
 use outlive::{Level, RegionSpec};
 use thiserror::Error;
 
@@ -80,10 +81,10 @@ impl PairConfig {
             max_size: None,
             advertise: advertise.into(),
             level: None,
-            heartbeat: Duration::from_millis(20),
-            suspect_after: Duration::from_millis(200),
+            heartbeat: timing::HEARTBEAT,
+            suspect_after: timing::SUSPECT_AFTER,
             follow_every: Duration::from_millis(5),
-            restart_grace: Duration::from_secs(2),
+            restart_grace: timing::RECONNECT_GRACE,
             replies: ReplyBounds::default(),
             flow: FlowBounds::default(),
             long_request_bytes: 0,

@@ -10,12 +10,14 @@ mod causes;
 #[cfg(feature = "server")]
 mod epoch;
 pub mod error;
+pub mod events;
 pub mod formats;
 #[cfg(feature = "server")]
 mod known_hosts;
 pub mod location;
 mod secrets;
 pub mod sentences;
+pub mod timing;
 mod transports;
 #[cfg(feature = "server")]
 mod unit_client;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use outlive_fabric::{RegionId, TicketId, TicketSecret};
 use outlive_media::MediaError;
 use outlive_media::superblock::BLOCK;
+use outlive_proto::timing;
 use outlive_proto::v1::{ErrorCode, Successor};
 use outlive_proto::{ControlError, with_causes};
 
@@ -24,7 +25,7 @@ const MAX_EXTENTS: usize = 1 << 16;
 const MAX_TICKET_LIFE: Duration = Duration::from_secs(60);
 /// The longest life of a successor's ticket. Its manager may be unreachable for as long, and renews
 /// the ticket before it expires.
-const MAX_SUCCESSOR_LIFE: Duration = Duration::from_secs(2 * 3600);
+const MAX_SUCCESSOR_LIFE: Duration = timing::SUCCESSOR_VALID;
 /// The maximum length of a client's identity.
 const MAX_IDENTITY_BYTES: usize = 256;
 

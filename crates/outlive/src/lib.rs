@@ -144,6 +144,9 @@ pub use outlive_layout::bugs;
 pub use outlive_layout::catalog::{Content, Duty, WHOLE_SITE};
 pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
 pub use outlive_layout::survey::{RawChunk, RawFormat};
+// For the crates of this workspace that build on this one.
+#[doc(hidden)]
+pub use outlive_proto::timing;
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;

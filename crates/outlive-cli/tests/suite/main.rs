@@ -44,6 +44,7 @@ mod killed_units;
 mod kv_copy;
 mod last_checkpoint;
 mod leaving_units;
+mod logs;
 mod medium_flips;
 mod medium_missing;
 mod members;

@@ -44,15 +44,19 @@ impl Site {
 
     /// Starts the manager for the units on the first three hosts.
     pub(crate) fn manager(&self) -> Process {
+        let mut command = self.manager_command();
+        command.arg("--json").env("RUST_LOG", LOG);
+        Process::start(command)
+    }
+
+    pub(crate) fn manager_command(&self) -> Command {
         let trust = self.world.path("trust");
-        let mut command = self
-            .world
-            .command(["manager", "--json", "--control", "127.0.0.1:0"]);
-        command.arg("--trust").arg(trust).env("RUST_LOG", LOG);
+        let mut command = self.world.command(["manager", "--control", "127.0.0.1:0"]);
+        command.arg("--trust").arg(trust);
         for host in &self.hosts[..3] {
             command.args(["--unit", &host.to_string()]);
         }
-        Process::start(command)
+        command
     }
 
     /// The trust folder that the manager makes for a host, once it is there.

@@ -12,7 +12,7 @@ use crate::wait::{Interest, await_ready};
 
 /// The interval between checks. At each one, an initiator whose target waits for the medium gets a
 /// keepalive. A client of several units tells a slow disk from a dead host by that, within 100 ms.
-const CHECK_EVERY: Duration = Duration::from_millis(20);
+pub const KEEPALIVE_EVERY: Duration = Duration::from_millis(20);
 /// After this many checks, data is received ahead of a thread. That is soon enough that no window
 /// closes, and spares an ordinary flush the copy.
 const CHECKS_BEFORE_READING: u32 = 12;
@@ -66,8 +66,8 @@ pub(super) fn serve_busy_lines(hub: &Hub) {
             thread::park();
             continue;
         }
-        if await_ready(&hub.wake, Interest::Input, None, Some(CHECK_EVERY)).is_err() {
-            thread::sleep(CHECK_EVERY);
+        if await_ready(&hub.wake, Interest::Input, None, Some(KEEPALIVE_EVERY)).is_err() {
+            thread::sleep(KEEPALIVE_EVERY);
         }
         if !hub.ahead.has_absent() {
             continue;

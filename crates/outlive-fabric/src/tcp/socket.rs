@@ -23,9 +23,11 @@ pub(super) enum Received {
     End,
 }
 
-/// Sets the options of every connection: no Nagle delay, detection of a silent host, nonblocking.
+/// Sets the options of every connection: no Nagle delay, early retransmission, detection of a
+/// silent host, nonblocking.
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    super::retransmit_sooner(stream);
     stream.set_nonblocking(true)?;
     let socket = SockRef::from(stream);
     let keepalive = TcpKeepalive::new()

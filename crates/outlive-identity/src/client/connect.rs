@@ -64,6 +64,7 @@ async fn attempt(tls: &ClientTls, address: &str, lookup: &Lookup) -> Result<Clie
         .map_err(|error| ConnectError::Unreachable(format!("cannot connect to {address}: {error}")))?;
     // Disable Nagle's algorithm: calls are small, and each would wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
+    outlive_fabric::tcp::retransmit_sooner(&stream);
     let own = || {
         let certified = config.client_auth_cert_resolver.resolve(&[], &[])?;
         let chain = certified.cert.iter().filter_map(|der| Outline::of(der));

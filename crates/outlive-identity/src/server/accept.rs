@@ -52,6 +52,7 @@ pub(super) async fn accept(
         .map_err(|error| failed(error.to_string()))?;
     // Disable Nagle's algorithm: answers are small, and each would wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
+    outlive_fabric::tcp::retransmit_sooner(&stream);
     let handshake = async {
         match stream.peek(&mut [0]).await? {
             0 => Ok(None),

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_proto::ControlError;
+use outlive_proto::events;
 use outlive_proto::v1::archives_server::Archives;
 use outlive_proto::v1::manager_server::Manager;
 use outlive_proto::v1::pairs_server::Pairs;
@@ -467,6 +468,15 @@ impl Takeovers for Service {
             label::check("the previous owner", &report.fenced_owner)?;
             if let Some(steps) = &report.takeover {
                 label::check("the new owner", &steps.member)?;
+                tracing::info!(
+                    target: events::TARGET,
+                    region = region.name,
+                    from = Some(&report.fenced_owner).filter(|owner| !owner.is_empty()),
+                    to = steps.member,
+                    generation = steps.generation,
+                    why = events::explain(report.cause()),
+                    "a region was taken over"
+                );
             }
             if let Some(said) = &report.declaration {
                 let living = shared.pairs.attendance(&report.name).living;

@@ -105,7 +105,6 @@ impl ManagerState {
             watches: Arc::new(Watches {
                 units: units.clone(),
                 inspector: inspector.clone(),
-                takeovers: takeovers.clone(),
                 quota: quota(
                     "streams that watch regions",
                     limits::WATCHERS,

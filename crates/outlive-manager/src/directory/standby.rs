@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError, Validity};
+use outlive_proto::timing;
 use outlive_proto::v1::unit_watch_client::UnitWatchClient;
 use outlive_proto::v1::{Build, ManagerProcess, ManagerStateRequest, ManagerStateResponse, StandbyManager};
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ type Connect = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 type Obstacle = Arc<dyn Fn(Duration) -> Option<String> + Send + Sync>;
 
 /// A standby that a unit has not heard from for this long may be gone.
-const HEARD_WITHIN_MS: u64 = 1_000;
+const HEARD_WITHIN_MS: u64 = timing::ms(timing::REPORT_OVERDUE);
 /// Units ignore a standby with a longer text.
 const TEXT_BYTES: usize = 300;
 

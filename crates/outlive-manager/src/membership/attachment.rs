@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use outlive_fabric::RegionId;
 use outlive_layout::UnitId;
+use outlive_proto::events::TARGET;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::unit_event::Event;
 use outlive_proto::v1::{ErrorCode, LiveConnection, UnitEvent};
@@ -59,12 +60,14 @@ async fn keep(membership: Arc<Membership>, unit: Arc<ManagedUnit>, first: Option
             membership.units.set_superseded(&unit, why);
             return;
         }
-        tracing::warn!(%why, "the unit was lost; attaching again");
+        let address = unit.entry().address;
+        tracing::warn!(target: TARGET, unit = address, %why, "a unit is lost: attaching again");
         unit.set_unreachable(&why);
         match attach_again(&membership, &unit, manager_generation).await {
             Some(new) => events = new,
             None => return,
         }
+        tracing::info!(target: TARGET, unit = address, "a unit is back");
     }
 }
 

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use outlive_proto::timing;
 use outlive_proto::v1::{Build, MemberState, StatusResponse};
 use outlive_proto::{ControlError, formats};
 
@@ -23,7 +24,7 @@ use crate::status::Inspector;
 use crate::unit::managed_unit::ManagedUnit;
 
 /// Running members and standby managers report within this time, also to a new manager.
-const REPORT_WITHIN_MS: u64 = 3_000;
+const REPORT_WITHIN_MS: u64 = timing::ms(timing::MEMBER_ABSENT);
 /// Most obstacles that a refusal names, because its message travels in a header.
 const NAMED_OBSTACLES: usize = 8;
 

@@ -14,6 +14,7 @@ use outlive_layout::catalog::Record;
 use outlive_layout::view::MAX_MEMBERS;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
+use outlive_proto::events::TARGET;
 use outlive_proto::v1::{CheckOutcome, CopyCheck, Damage, ErrorCode, ReportDamageRequest};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -257,7 +258,7 @@ impl Damages {
             self.reconcile.notify_one();
             let what = &what[..what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
             let host = self.host(unit);
-            tracing::warn!(region = region.name, host, by, ?what, "a mirror is damaged");
+            tracing::warn!(target: TARGET, region = region.name, host, by, ?what, "a mirror is damaged");
         }
     }
 
@@ -281,6 +282,7 @@ impl Damages {
                 mirror.repairs = mirror.repairs.saturating_add(1);
                 *known.repairs.entry(unit).or_default() += 1;
                 tracing::warn!(
+                    target: TARGET,
                     region,
                     host,
                     "a damaged mirror was repaired: check the disk of this host"

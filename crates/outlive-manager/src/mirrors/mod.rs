@@ -4,6 +4,7 @@
 pub(crate) mod damage;
 mod findings;
 pub(crate) mod growing;
+mod outages;
 pub(crate) mod replacement;
 pub(crate) mod reports;
 pub(crate) mod scrubs;

@@ -332,7 +332,7 @@ impl Replacement {
         if let Some(part) = new {
             part.commit(next, now.rule, now.purpose.clone()).await?;
         }
-        tracing::info!(region = region.name, revision, "a region has other units");
+        tracing::info!(target: outlive_proto::events::TARGET, region = region.name, revision, "a region has other units");
         self.make_owner_ask(&now).await
     }
 

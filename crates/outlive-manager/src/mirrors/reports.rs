@@ -2,22 +2,23 @@
 
 use std::collections::HashMap;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use outlive_fabric::RegionId;
 use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::timing::MIRROR_REPORT_OVERDUE;
 use outlive_proto::v1::{CopyReport, CopyState, TendRequest};
 use tokio::time::Instant;
 
+use super::outages::Outages;
 use crate::locks::lock;
 use crate::site::parts::KnownRegion;
 
-/// Owners repeat their report every 3 seconds, those of earlier builds every 10.
-const UNHEARD_AFTER: Duration = Duration::from_secs(15);
-
 /// The last report about each mirrored region. It goes with the region.
 #[derive(Debug, Default)]
-pub(crate) struct Reports(Mutex<HashMap<RegionId, Report>>);
+pub(crate) struct Reports {
+    last: Mutex<HashMap<RegionId, Report>>,
+    outages: Outages,
+}
 
 #[derive(Debug)]
 struct Report {
@@ -31,7 +32,7 @@ impl Reports {
     /// One entry for each member that the region's present owner knows; empty if it has said
     /// nothing yet.
     pub(crate) fn of(&self, region: &KnownRegion) -> Vec<CopyReport> {
-        let reports = lock(&self.0);
+        let reports = lock(&self.last);
         let report = reports.get(&region.id);
         let report = report.filter(|report| report.generation == region.generation);
         report.map_or_else(Vec::new, |report| report.members.clone())
@@ -39,7 +40,7 @@ impl Reports {
 
     /// What the region's present owner has said about one member, and when.
     pub(crate) fn about(&self, region: &KnownRegion, unit: &[u8]) -> Option<(CopyReport, Instant)> {
-        let reports = lock(&self.0);
+        let reports = lock(&self.last);
         let report = reports.get(&region.id)?;
         let member = report.members.iter().find(|member| member.unit == unit)?;
         (report.generation == region.generation).then(|| (member.clone(), report.heard))
@@ -47,14 +48,14 @@ impl Reports {
 
     /// The time of the last report, of any generation, if it calls this member in sync.
     pub(crate) fn confirmed(&self, region: RegionId, unit: UnitId) -> Option<Instant> {
-        let reports = lock(&self.0);
+        let reports = lock(&self.last);
         let report = reports.get(&region)?;
         is_in_sync(&report.members, unit).then_some(report.heard)
     }
 
     /// The minimum of copies that the region's present owner goes by, if it has said that.
     pub(crate) fn min_copies(&self, region: &KnownRegion) -> Option<u32> {
-        let reports = lock(&self.0);
+        let reports = lock(&self.last);
         let report = reports.get(&region.id)?;
         report
             .min_copies
@@ -84,6 +85,7 @@ impl Reports {
 
     /// Keeps a report. Returns whether it says something new about the members.
     pub(crate) fn note(&self, region: &KnownRegion, request: &TendRequest) -> bool {
+        self.outages.log(region, &request.members);
         let members = request.members.iter().take(outlive_layout::view::MAX_MEMBERS);
         let report = Report {
             generation: region.generation,
@@ -91,7 +93,7 @@ impl Reports {
             members: members.cloned().collect(),
             min_copies: Some(request.min_copies.max(1)),
         };
-        let mut reports = lock(&self.0);
+        let mut reports = lock(&self.last);
         let known = reports.get(&region.id);
         let is_news = known
             .is_none_or(|known| (known.generation, &known.members) != (report.generation, &report.members));
@@ -111,17 +113,18 @@ impl Reports {
             members: Vec::new(),
             min_copies: None,
         };
-        lock(&self.0).insert(region.id, blank);
+        lock(&self.last).insert(region.id, blank);
     }
 
     /// Whether the region is mirrored, and no owner has called this manager lately.
     pub(crate) fn is_overdue(&self, region: &KnownRegion) -> bool {
-        let heard = lock(&self.0).get(&region.id).map(|report| report.heard);
-        region.members.is_some() && heard.is_none_or(|at| at.elapsed() > UNHEARD_AFTER)
+        let heard = lock(&self.last).get(&region.id).map(|report| report.heard);
+        region.members.is_some() && heard.is_none_or(|at| at.elapsed() > MIRROR_REPORT_OVERDUE)
     }
 
     pub(crate) fn forget(&self, region: RegionId) {
-        lock(&self.0).remove(&region);
+        lock(&self.last).remove(&region);
+        self.outages.forget(region);
     }
 }
 

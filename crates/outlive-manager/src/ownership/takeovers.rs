@@ -55,7 +55,7 @@ impl TakeoverLog {
         self.is_kept.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_kept(&self) -> bool {
+    fn is_kept(&self) -> bool {
         self.is_kept.load(Ordering::Relaxed)
     }
 

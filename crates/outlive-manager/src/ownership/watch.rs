@@ -19,7 +19,6 @@ use crate::access::quota::Quota;
 use crate::access::rights::Want;
 use crate::limits;
 use crate::ownership::successors::{StandbyTickets, issue_standby_tickets};
-use crate::ownership::takeovers::TakeoverLog;
 use crate::site::units::Units;
 use crate::status::Inspector;
 use crate::unit::managed_unit::ManagedUnit;
@@ -45,7 +44,6 @@ struct Watcher {
 pub(crate) struct Watches {
     pub(crate) units: Arc<Units>,
     pub(crate) inspector: Arc<Inspector>,
-    pub(crate) takeovers: Arc<TakeoverLog>,
     pub(crate) quota: Arc<Quota>,
 }
 
@@ -126,7 +124,7 @@ impl Watches {
                     Some(_) => 0,
                 },
                 kind: kind.into(),
-                reports_takeover: self.takeovers.is_kept(),
+                reports_takeover: true,
                 ..RegionEvent::default()
             },
             None => RegionEvent {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use outlive_proto::sentences;
+use outlive_proto::timing;
 use outlive_proto::v1::{
     Build, ClientAccess, Condition, Conditions, MemberKind, MemberState, MemberStatus, Role,
 };
@@ -12,7 +13,7 @@ use super::lines::Line;
 use crate::limits;
 
 /// A member that reported within this time (or waits in a long poll now) counts as present.
-pub(super) const PRESENT: Duration = Duration::from_secs(3);
+pub(super) const PRESENT: Duration = timing::MEMBER_ABSENT;
 /// Neither side gives up on a connection after so short a silence.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use outlive_proto::timing;
 use outlive_proto::v1::MemberStatus;
 use tokio::time::{Instant, timeout_at};
 
 use super::Pairs;
 
-/// See `ReportMemberResponse.rest_ms`. Reports then come every 0.6 s. After a second without one,
-/// the `status` of every release calls the member silent.
-pub(super) const REST_MS: u64 = 400;
+/// See `ReportMemberResponse.rest_ms`.
+pub(super) const REST_MS: u64 = timing::ms(timing::MEMBER_REST);
 
 impl Pairs {
     /// Waits for at most `wait`, until the member may have new orders. This is no sign of life.

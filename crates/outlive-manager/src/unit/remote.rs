@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError, connect_tcp, connector};
 use outlive_proto::UnitClient;
+use outlive_proto::timing;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::unit::serial::SerialExecutor;
@@ -11,10 +12,10 @@ use crate::unit::serial::SerialExecutor;
 /// How long connecting, including the handshake, may take before the unit counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A unit that has sent nothing for this time gets a ping.
-const PING_AFTER: Duration = Duration::from_millis(500);
+const PING_AFTER: Duration = timing::UNIT_PING_AFTER;
 /// A unit that does not answer a ping within this time is unreachable, and all calls to it end. It
 /// answers without its disk, so a slow flush is not taken for silence.
-const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
+const PING_TIMEOUT: Duration = timing::UNIT_PING_TIMEOUT;
 /// Never resolved: the connector knows the address.
 const NAME: &str = "http://unit.invalid";
 

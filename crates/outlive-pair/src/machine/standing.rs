@@ -28,9 +28,11 @@
 //! One case remains: if the unit's memory, the last owner and the reports of its successor are lost
 //! together, no member knows the latest state. Then the backups wait for an operator.
 
+use outlive::timing;
+
 /// How long a manager must have received reports before a member without a report counts as gone.
 /// Members report several times a second, and find a restarted manager within this time.
-pub const LISTEN_MS: u64 = 1000;
+pub const LISTEN_MS: u64 = timing::ms(timing::REPORT_OVERDUE);
 
 /// How complete the state in a member's memory is, by the role in which the member got it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1421,7 +1421,7 @@ pub struct RegionEvent {
     /// another owner. The next one follows after 5 minutes, and voids the one before the last.
     #[prost(message, optional, tag = "4")]
     pub successor: ::core::option::Option<Opened>,
-    /// The manager has a console, so a client that takes the region over reports that (see
+    /// The manager records takeovers, so a client that takes the region over reports that (see
     /// console.proto).
     #[prost(bool, tag = "5")]
     pub reports_takeover: bool,

@@ -16,6 +16,7 @@ mod wait_log;
 use std::time::Duration;
 
 use outlive_manager::Manager;
+use outlive_proto::timing;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use self::candidates::{Candidates, Obstacle};
@@ -27,7 +28,7 @@ pub use self::wait_log::WaitLog;
 const CHECK: Duration = Duration::from_millis(250);
 /// After this time without most of its units, it looks for another active manager. No standby takes
 /// over sooner.
-const CUT_OFF: Duration = Duration::from_secs(1);
+const CUT_OFF: Duration = timing::UNMANAGED;
 
 /// Returns when another manager has replaced this one. `another_is_active` says whether another
 /// manager accepts clients.

@@ -64,7 +64,9 @@ pub(crate) fn alternate<E: From<ServerError>>(
         match roles.take_over(&list, vacant) {
             Ok(active) => match roles.serve(active)? {
                 Ended::Asked => break,
-                Ended::Replaced => tracing::warn!("another manager is active now"),
+                Ended::Replaced => {
+                    tracing::warn!(target: outlive_proto::events::TARGET, "another manager is active now")
+                }
             },
             Err(error) if error.is_transient() => {
                 tracing::warn!(reason = with_causes(&error), "cannot take over");

@@ -5,10 +5,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use outlive_proto::timing;
+
 /// Members report several times a second, and reconnect to a new manager within this time.
-pub(super) const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
+pub(super) const MEMBERS_FIND_MANAGER: Duration = timing::MEMBERS_FIND_MANAGER;
 /// A member or standby manager that is silent for this long has missed several reports.
-pub(super) const SILENT: Duration = Duration::from_secs(1);
+pub(super) const SILENT: Duration = timing::REPORT_OVERDUE;
 /// Clients begin to time out when a small write takes this long.
 pub(super) const SLOW_WRITE: Duration = Duration::from_secs(2);
 /// A backup that follows confirms even an idle region every 10 s.

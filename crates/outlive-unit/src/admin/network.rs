@@ -14,6 +14,7 @@ use outlive_identity::{
     Caller, Connection, Incoming, ListenEvent, ListenOptions, Name, Rejected, ServerTls, listen,
 };
 use outlive_proto::ControlError;
+use outlive_proto::timing;
 use outlive_proto::v1::ErrorCode;
 use outlive_proto::v1::unit_admin_server::UnitAdminServer;
 use outlive_proto::v1::unit_watch_server::UnitWatchServer;
@@ -28,10 +29,10 @@ use tonic::{Request, Status};
 use crate::admin::AdminService;
 
 /// A manager that has sent nothing for this time gets a ping.
-const PING_AFTER: Duration = Duration::from_millis(500);
+const PING_AFTER: Duration = timing::UNIT_PING_AFTER;
 /// A manager that does not answer a ping within this time loses its connection. Then another
 /// manager can take its place.
-const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
+const PING_TIMEOUT: Duration = timing::UNIT_PING_TIMEOUT;
 /// Connections of one identity. A manager needs one. Connections left over from a host that
 /// vanished last until that is noticed.
 const MAX_CONNECTIONS_PER_IDENTITY: usize = 64;

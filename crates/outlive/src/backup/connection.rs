@@ -295,6 +295,12 @@ impl Connection {
         })
     }
 
+    /// See [`ViewCheck::heartbeats_ns`].
+    pub(super) fn heartbeats_elsewhere(&self) -> Vec<u64> {
+        let view_check = self.link.iter().filter_map(|link| link.view_check.as_ref());
+        view_check.flat_map(ViewCheck::heartbeats_ns).collect()
+    }
+
     /// See [`Link::pulse`].
     pub(super) fn pulse(&mut self) -> Result<Option<Pulse>> {
         self.with_link(Link::pulse)

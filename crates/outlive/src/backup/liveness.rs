@@ -5,12 +5,19 @@
 //! is busy and the primary's writes wait in the unit. So while the word is unchanged, the backup
 //! also asks the unit for the primary's [`Pulse`]. Either one is a sign of life.
 //!
+//! A lost packet also stops the word, until TCP repeats it. That stalls only one connection, so a
+//! later heartbeat on another member of a mirrored region is a sign of life too. An owner whose
+//! connections keep stalling says so in the word, and is then given more time.
+//!
 //! An idle standby does not look at each heartbeat. The times in the heartbeats tell it for how
 //! much of its rest the primary was already silent, so it suspects no later for that.
 
 use std::time::{Duration, Instant};
 
 use outlive_fabric::Pulse;
+use outlive_layout::bugs::is_made;
+use outlive_layout::heartbeat::LOSSY_BIT;
+use outlive_proto::timing::{LOSS_ALLOWANCE, SUSPECT_AFTER};
 
 use super::{BackupOptions, Suspicion};
 use crate::control::Watched;
@@ -40,6 +47,8 @@ pub(super) struct Liveness {
     word: Option<u64>,
     /// See [`Beat::sent`].
     sent: Option<(u64, u64)>,
+    /// The times of the heartbeats that the other members had at the last look.
+    elsewhere_ns: Vec<u64>,
     /// The last look found a later heartbeat of the same owner.
     is_beating: bool,
     /// How long the caller wants to rest between two looks at a primary that is beating.
@@ -75,6 +84,7 @@ impl Liveness {
             grace_until: now,
             word: None,
             sent: None,
+            elsewhere_ns: Vec::new(),
             is_beating: false,
             rest: Duration::ZERO,
             generation: 0,
@@ -138,6 +148,19 @@ impl Liveness {
         (self.word, self.sent) = (Some(beat.word), beat.sent);
         self.blind = None;
         self.last_look = Some(now);
+    }
+
+    /// The other members show heartbeats of these times. One counts if it is later than that of the
+    /// mirror which is read. It counts only once, since it may stem from another owner's clock.
+    pub(super) fn saw_elsewhere(&mut self, times_ns: Vec<u64>, now: Instant) {
+        let here_ns = self.sent.map_or(0, |(_, time_ns)| time_ns);
+        let is_new = |time_ns: &u64| *time_ns > here_ns && !self.elsewhere_ns.contains(time_ns);
+        if times_ns.iter().any(is_new) && !is_made("standby-hears-one-mirror") {
+            (self.silent, self.last_sign) = (Duration::ZERO, now);
+            (self.pulse, self.has_beaten) = (None, true);
+            self.blind = self.blind.map(|_| Duration::ZERO);
+        }
+        self.elsewhere_ns = times_ns;
     }
 
     /// How much of the time since the last look can count as silence. That is only time in which
@@ -303,6 +326,10 @@ impl Liveness {
         let counts = !self.suspect_after.is_zero() && !in_grace;
         let (silent, bound) = match self.blind {
             Some(silent) => (silent, self.suspect_after.saturating_mul(BLIND_FACTOR)),
+            None if self.word.is_some_and(|word| word & LOSSY_BIT != 0) => (
+                self.silent,
+                self.suspect_after.max(SUSPECT_AFTER + LOSS_ALLOWANCE),
+            ),
             None => (self.silent, self.suspect_after),
         };
         let known_silence = self.word.is_some() || self.blind.is_some();
@@ -409,6 +436,43 @@ mod tests {
             ..Watched::default()
         };
         matches!(liveness.judge(&known), Some(Suspicion::Silent { .. }))
+    }
+
+    /// When a backup suspects whose mirror has had this word since 1,000 by the owner's clock.
+    fn suspects_at_ms(word: u64, suspect_after_ms: u32, elsewhere: fn(u64) -> Vec<u64>) -> Option<u64> {
+        let mut liveness = Liveness::new(&BackupOptions {
+            suspect_after: suspect_after_ms * MS,
+            ..BackupOptions::default()
+        });
+        let (start, sent) = (Instant::now(), Some((1, 1000)));
+        (0..5000).step_by(20).find(|ms| {
+            let now = start + Duration::from_millis(*ms);
+            liveness.saw(Beat { word, sent }, now, now);
+            liveness.saw_elsewhere(elsewhere(*ms), now);
+            liveness.suspect(&Watched::default(), true, false).is_some()
+        })
+    }
+
+    #[test]
+    fn only_new_and_later_heartbeats_on_other_members_are_signs_of_life() {
+        assert_eq!(suspects_at_ms(7, 200, |ms| vec![1000 + ms.min(800)]), Some(1000));
+        assert_eq!(
+            suspects_at_ms(7, 200, |ms| vec![ms]),
+            Some(200),
+            "a lagging mirror"
+        );
+        assert_eq!(
+            suspects_at_ms(7, 200, |_| vec![u64::MAX]),
+            Some(200),
+            "another clock"
+        );
+        assert_eq!(suspects_at_ms(7, 200, |ms| vec![u64::MAX, 1000 + ms]), None);
+    }
+
+    #[test]
+    fn an_owner_on_a_lossy_network_has_at_least_a_second() {
+        let times = [0, 200, 3000].map(|ms| suspects_at_ms(LOSSY_BIT | 7, ms, |_| Vec::new()));
+        assert_eq!(times, [None, Some(1000), Some(3000)]);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use outlive_proto::timing;
+
 use crate::{Level, OpenOptions};
 
 /// Which snapshots [`Backup::read_new`](crate::Backup::read_new) returns.
@@ -22,6 +24,8 @@ pub struct BackupOptions {
     pub follow: Follow,
     /// How long the heartbeat word may stay unchanged before the primary is suspected. Zero:
     /// silence alone never raises a suspicion.
+    ///
+    /// While the owner of a mirrored region finds its network lossy, the time is at least a second.
     pub suspect_after: Duration,
     /// How often the heartbeat word is read while waiting.
     pub heartbeat: Duration,
@@ -49,7 +53,7 @@ impl Default for BackupOptions {
             follow: Follow::Everything,
             suspect_after: Duration::from_millis(500),
             heartbeat: Duration::from_millis(100),
-            grace: Duration::from_secs(2),
+            grace: timing::RECONNECT_GRACE,
             retry_for: None,
             stand_by: None,
             batch_bytes: 64 << 20,

@@ -162,6 +162,8 @@ impl Backup {
             Err(Error::Unreadable { .. }) => self.liveness.blind(),
             beat => self.liveness.saw(beat?, asked, Instant::now()),
         }
+        self.liveness
+            .saw_elsewhere(self.connection.heartbeats_elsewhere(), Instant::now());
         if self.liveness.wants_pulse() {
             let pulse = self.connection.pulse()?;
             self.liveness.note_pulse(pulse);

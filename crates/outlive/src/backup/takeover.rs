@@ -4,14 +4,18 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::Refusal;
 use outlive_layout::{Cursor, Finding, Reader, Recovery, Start};
+use outlive_proto::events;
 use outlive_proto::v1::Successor;
 
 use super::following::clear_mark;
 use super::{Backup, Follow, Marks, Overrun, TakeoverOptions, Trail};
+use crate::control::Predecessor;
 use crate::link::{Granted, Link, LinkError};
 use crate::primary::{self, Brought, Known, Recovered};
 use crate::session::label;
-use crate::{Ahead, Certificate, Error, Level, OpenOptions, Primary, Relation, Result, Set, SetKind};
+use crate::{
+    Ahead, Certificate, Error, Level, OpenOptions, Primary, Relation, Result, Session, Set, SetKind,
+};
 
 /// The result of a takeover.
 #[non_exhaustive]
@@ -181,11 +185,7 @@ impl Backup {
             primary.region(),
         );
         certificate.is_vouched_for = is_vouched_for;
-        tracing::info!(region = self.name, %certificate, "taken over");
-        if let Some(from) = predecessor {
-            let control = self.session.control();
-            control.report_takeover(&self.name, from, label(&open.owner), &certificate);
-        }
+        announce(&self.session, &self.name, predecessor, &open.owner, &certificate);
         Ok(TakenOver {
             primary,
             unread: unread.sets,
@@ -337,6 +337,26 @@ impl Backup {
         Some(granted.inspect_err(|error| {
             tracing::debug!(region = self.name, %error, "could not take over without the manager");
         }))
+    }
+}
+
+/// Logs a takeover with its cause, and reports it to the manager.
+fn announce(
+    session: &Session,
+    region: &str,
+    predecessor: Option<Predecessor>,
+    owner: &str,
+    certificate: &Certificate,
+) {
+    let from = predecessor
+        .as_ref()
+        .map(|it| &it.owner)
+        .filter(|it| !it.is_empty());
+    let why = events::explain(predecessor.as_ref().map(|it| it.cause).unwrap_or_default());
+    tracing::info!(target: events::TARGET, region, from, why, %certificate, "taken over");
+    if let Some(from) = predecessor.filter(|it| it.is_reported) {
+        let control = session.control();
+        control.report_takeover(region, from, label(owner), certificate);
     }
 }
 

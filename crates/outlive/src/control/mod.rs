@@ -17,6 +17,7 @@ pub(crate) use managers::learn_managers;
 pub(crate) use orders::OrderWatch;
 pub(crate) use renewal::authority_marks;
 pub(crate) use retry::{Answer, Backoff, UNIT_OF_MANAGER};
+pub(crate) use takeover_report::Predecessor;
 pub(crate) use watch::{StandbyReader, Watch, Watched};
 
 use std::future::Future;
@@ -26,6 +27,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use outlive_identity::ConnectError;
+use outlive_proto::timing;
 use outlive_proto::v1::archives_client::ArchivesClient;
 use outlive_proto::v1::console_client::ConsoleClient;
 use outlive_proto::v1::manager_client::ManagerClient;
@@ -49,10 +51,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// for several flushes of the unit's disk, and each may take seconds.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A manager that has sent nothing for this time gets a ping, also during a call.
-const PING_AFTER: Duration = Duration::from_secs(1);
+const PING_AFTER: Duration = timing::CLIENT_PING_AFTER;
 /// A manager that does not answer a ping within this time is abandoned, however long its calls may
 /// take. Another manager is active by then, or about to be.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = timing::CLIENT_PING_TIMEOUT;
 /// Largest answer accepted: a list of 100,000 regions.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use outlive_proto::timing;
 use outlive_proto::v1;
 use tokio::task::AbortHandle;
 
@@ -11,7 +12,7 @@ use super::Control;
 /// takeover must not wait for these.
 pub(super) const WATCHES: usize = 64;
 /// The longest wait that a manager grants.
-const WAIT_MS: u64 = 10_000;
+const WAIT_MS: u64 = timing::ms(timing::LONG_POLL);
 
 /// Runs in the background, until it is answered or dropped.
 pub(crate) struct OrderWatch(AbortHandle);

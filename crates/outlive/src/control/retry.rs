@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use outlive_identity::ConnectError;
 use outlive_proto::FromStatus;
+use outlive_proto::timing;
 use outlive_proto::v1::ErrorCode;
 use tonic::{Code, Response, Status};
 
@@ -14,7 +15,7 @@ use crate::{Error, Result};
 /// First pause between attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between attempts. A restarted unit is found within this time.
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = timing::RETRY_PAUSE;
 
 /// The result of a call.
 pub(crate) struct Answer<T> {

@@ -11,13 +11,17 @@ use crate::{Certificate, TakeoverView};
 const DELAY: Duration = Duration::from_millis(20);
 /// The manager often dies with the previous owner. A declaration waits this long for the next one.
 const DECLARES_FOR: Duration = Duration::from_secs(24 * 3600);
+/// A report only outlasts an election, because the manager dates it by its arrival.
+const REPORTS_FOR: Duration = Duration::from_secs(15);
 /// Longest time for one attempt.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 /// The owner that a backup is about to replace.
 pub(crate) struct Predecessor {
-    pub(super) owner: String,
-    pub(super) cause: TakeoverCause,
+    pub(crate) owner: String,
+    pub(crate) cause: TakeoverCause,
+    /// Whether the manager wants a report.
+    pub(crate) is_reported: bool,
 }
 
 impl Control {
@@ -42,7 +46,7 @@ impl Control {
             cause: from.cause.into(),
             ..ReportTakeoverRequest::default()
         };
-        self.send_report(request, Duration::ZERO);
+        self.send_report(request, REPORTS_FOR);
     }
 
     /// Sends, in the background, the declaration of an owner that the manager has not admitted.

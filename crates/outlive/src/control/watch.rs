@@ -37,7 +37,7 @@ pub(crate) struct Watched {
     pub(crate) closed: bool,
     /// The region was deleted.
     pub(crate) deleted: bool,
-    /// The manager wants a report of a takeover, for its console.
+    /// The manager wants a report of a takeover, for its log and its console.
     pub(crate) reports_takeover: bool,
     /// A manager sends the events now, as far as is known.
     pub(crate) has_manager: bool,
@@ -77,10 +77,10 @@ impl Watch {
         self.shared.lock().events
     }
 
-    /// The owner that a takeover would replace now. `None` if the manager wants no report.
+    /// The owner that a takeover would replace now. `None` before the first event.
     pub(crate) fn predecessor(&self, is_suspected: bool) -> Option<Predecessor> {
         let state = self.shared.lock();
-        let region = state.region.as_ref().filter(|_| state.reports_takeover)?;
+        let region = state.region.as_ref()?;
         let cause = match region.owner_alive {
             true if is_suspected => TakeoverCause::Silent,
             true => TakeoverCause::Asked,
@@ -88,7 +88,11 @@ impl Watch {
             false => TakeoverCause::Lost,
         };
         let owner = region.owner.clone();
-        Some(Predecessor { owner, cause })
+        Some(Predecessor {
+            owner,
+            cause,
+            is_reported: state.reports_takeover,
+        })
     }
 
     /// The standby ticket for the owner of `generation`, if the manager has sent one.

@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
+use outlive_proto::timing;
+
 use super::handle::{Membership, Phase};
 use super::rest::Rest;
 use super::standing::{Member, Profile, Standing};
@@ -10,7 +12,7 @@ use crate::{Error, MemberNotes, MemberOrders, MemberReport, MemberState, Role, S
 
 /// Bounds how old the output of `status` is, and how long a switchover waits to begin. An idle
 /// member looks for news as often, but may [leave the report out](Rest).
-const REPORT_EVERY: Duration = Duration::from_millis(200);
+const REPORT_EVERY: Duration = timing::MEMBER_REPORT;
 /// How long a leaving process waits for its last report. The manager also notices a silent member.
 const LAST_REPORT: Duration = Duration::from_millis(500);
 

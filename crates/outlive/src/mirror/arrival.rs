@@ -30,6 +30,8 @@ pub(super) struct Arrival {
     views: [Option<View>; 2],
     /// The floor record that was read together with the views.
     pub(super) floor: Option<FloorRecord>,
+    /// The time in the last floor record that it has shown, even in an answer that came too late.
+    pub(super) heartbeat_ns: Option<u64>,
     /// How far a mirror has come, if it was [measured](Self::measure) since.
     pub(super) progress: Option<Progress>,
     /// When the outstanding read of the view was posted, if there is one.
@@ -141,6 +143,7 @@ impl Arrival {
             is_volatile: opened.strongest() == v1::Level::Placed,
             views,
             floor,
+            heartbeat_ns: None,
             progress: None,
             asked: None,
             answers: Vec::new(),
@@ -165,6 +168,7 @@ impl Arrival {
             is_volatile: link.is_volatile,
             views: [None, None],
             floor: None,
+            heartbeat_ns: None,
             progress: None,
             asked: None,
             answers: Vec::new(),
@@ -232,6 +236,7 @@ impl Arrival {
             return Ok(false);
         }
         let answers = std::mem::take(&mut self.answers);
+        self.note_heartbeat(&answers);
         let Some(asked) = self.asked.take().filter(|_| !answers.is_empty()) else {
             for (offset, len) in records(self.role) {
                 let len = u32::try_from(len).expect("less than a block");
@@ -248,6 +253,14 @@ impl Arrival {
             None => read_records(&mut *self.endpoint, &self.data, self.role)?,
         };
         Ok(true)
+    }
+
+    fn note_heartbeat(&mut self, answers: &[Completion]) {
+        let record = answers.iter().find_map(|answer| match &answer.result {
+            Ok(Outcome::Read(bytes)) => FloorRecord::decode(RegionId(self.data.region.0), bytes),
+            _ => None,
+        });
+        self.heartbeat_ns = record.map(|record| record.time_ns).or(self.heartbeat_ns);
     }
 
     /// Sets [`progress`](Self::progress), unless the head is too damaged to tell. A mirror that is

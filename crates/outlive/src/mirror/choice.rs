@@ -92,7 +92,7 @@ pub(crate) fn connect_accepting_loss(
 impl Dialling {
     /// The link over the members that have answered.
     fn grant(mut self, opened: v1::Opened, choice: Choice) -> Result<Granted, LinkError> {
-        let region = opened.region.clone().unwrap_or_default().into();
+        let region: RegionView = opened.region.clone().unwrap_or_default().into();
         let ahead = mem::take(&mut self.found[choice.source].ahead);
         let lead = &self.found[choice.source];
         let link = if lead.data.rights.allows_write() {
@@ -104,6 +104,7 @@ impl Dialling {
             let is_vouched_for = is_unchanged(&choice.view, lead);
             let mirrors = Mirrors::new(Start {
                 region: RegionId(lead.data.region.0),
+                name: region.name.clone(),
                 generation: opened.generation,
                 view: choice.view,
                 arrivals: self.found,

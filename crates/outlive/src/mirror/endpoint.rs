@@ -11,6 +11,7 @@
 mod aligning;
 mod gaps;
 mod hearing;
+mod logging;
 mod loss;
 mod polling;
 mod repairing;
@@ -30,11 +31,12 @@ use outlive_fabric::{Completion, Endpoint, FabricError, OpId, Outcome, Refusal, 
 use outlive_layout::bugs::is_made;
 use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::view::{MAX_MEMBERS, VIEW_OFFSETS, View};
-use outlive_layout::{MemberRole, RegionId, UnitId};
+use outlive_layout::{FloorRecord, MemberRole, RegionId, UnitId};
 
 use self::aligning::Peer;
 use self::gaps::Standing;
 use self::hearing::Probes;
+use self::logging::Log;
 use self::loss::Loss;
 use self::repairing::Repairs;
 use self::resyncing::Resync;
@@ -44,6 +46,7 @@ use super::events::Events;
 use super::members::Members;
 use super::ops::Ops;
 use super::quorum::Quorum;
+use super::stalls::Stalls;
 use super::status::MirrorStatus;
 use super::timeouts::{LATE, LONG_SILENCE};
 
@@ -68,6 +71,10 @@ pub(crate) struct Mirrors {
     /// The other mirrors that it names, until this owner's first view.
     peers: Vec<Peer>,
     probes: Probes,
+    stalls: Stalls,
+    /// The record of the last heartbeat, until it is passed on because a mirror is silent.
+    heartbeat: Option<FloorRecord>,
+    log: Log,
     /// Whether this process has begun to write.
     owns: bool,
     ops: Ops,
@@ -123,6 +130,7 @@ struct Member {
 /// The initial state of an endpoint.
 pub(super) struct Start {
     pub(super) region: RegionId,
+    pub(super) name: String,
     pub(super) generation: u64,
     /// The authoritative view.
     pub(super) view: View,
@@ -165,6 +173,9 @@ impl Mirrors {
             lead: 0,
             peers: Vec::new(),
             probes: Probes::new(),
+            stalls: Stalls::default(),
+            heartbeat: None,
+            log: Log::new(start.name),
             owns: false,
             ops: Ops::default(),
             borrowers: Members::default(),
@@ -324,6 +335,7 @@ impl Mirrors {
         if let Loss::Silent(_) = why {
             self.doubt_hearing();
         }
+        self.log_loss(index, why);
         self.peers.retain(|peer| peer.index != index);
         self.resync.take_if(|resync| resync.target == index);
         self.repairs.forget(index);

@@ -23,6 +23,7 @@ mod quorum;
 mod reporting;
 mod resync;
 mod staleness;
+mod stalls;
 mod status;
 #[cfg(test)]
 mod tests;

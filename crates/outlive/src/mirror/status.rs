@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use outlive_layout::UnitId;
+use outlive_proto::timing;
 use outlive_proto::v1;
 
 use super::arrival::MemberEvent;
@@ -17,7 +18,7 @@ use crate::locks::lock;
 /// How often the manager is asked for the members that are missing.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How often an unchanged report is repeated: another manager may be active by now, or have news.
-const REPEAT_REPORT: Duration = Duration::from_secs(3);
+const REPEAT_REPORT: Duration = timing::MIRROR_REPORT;
 
 /// The time between reports while a member that was just lost may return at any moment, and before
 /// the report that it has.
@@ -44,6 +45,7 @@ pub(crate) struct MirrorStatus {
     least_copies: AtomicU32,
     is_busy: AtomicBool,
     is_cut_off: AtomicBool,
+    is_lossy: AtomicBool,
     /// What the owner has found, until it begins to write.
     in_flight: Mutex<Option<InFlight>>,
     footprint: Mutex<Arc<Footprint>>,
@@ -103,6 +105,7 @@ impl MirrorStatus {
             least_copies: AtomicU32::new(1),
             is_busy: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
+            is_lossy: AtomicBool::new(false),
             in_flight: Mutex::default(),
             footprint: Mutex::default(),
             commits_persist: AtomicBool::new(true),
@@ -161,6 +164,15 @@ impl MirrorStatus {
 
     pub(super) fn set_cut_off(&self, is_cut_off: bool) {
         self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    /// Whether the owner's connections [keep stalling](super::stalls).
+    pub(crate) fn is_lossy(&self) -> bool {
+        self.is_lossy.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_lossy(&self, is_lossy: bool) {
+        self.is_lossy.store(is_lossy, Ordering::Relaxed);
     }
 
     pub(crate) fn set_in_flight(&self, in_flight: InFlight) {

@@ -7,19 +7,12 @@
 use std::time::Duration;
 
 use outlive_layout::bugs::is_made;
+use outlive_proto::timing::{self, ms};
+pub(super) use outlive_proto::timing::{CUT_OFF, LATE, LONG_SILENCE, READER_SILENCE, SILENCE};
 
-/// How much longer than the fastest mirror another one may take for an operation before it is late.
-pub(super) const LATE: Duration = Duration::from_millis(50);
-/// After this much silence a reader switches to another mirror, which costs it nothing.
-pub(super) const READER_SILENCE: Duration = Duration::from_millis(100);
-/// After this much silence of a majority, an owner stops its heartbeats.
-pub(super) const CUT_OFF: Duration = Duration::from_millis(150);
-/// After this much silence an owner continues without a mirror. TCP retransmits a lost packet
-/// sooner.
-pub(super) const SILENCE: Duration = Duration::from_millis(250);
-/// After this much silence a blocking call gives its member up. A mirror that is left out stays
-/// connected, but is reported as unreachable.
-pub(super) const LONG_SILENCE: Duration = Duration::from_secs(1);
+// The fabric does not depend on the crate that relates the times.
+const _: () = assert!(ms(outlive_fabric::tcp::KEEPALIVE_EVERY) == ms(timing::KEEPALIVE));
+
 /// How long a client that has met damage waits for a mirror which may have the piece intact.
 /// Without that mirror, it fails or gives the piece up.
 pub(super) const FOR_INTACT_MIRROR: Duration = Duration::from_secs(3);
@@ -42,6 +35,7 @@ pub(super) fn takeover_patience(silent: Duration, unheard: Duration) -> Duration
 pub(super) struct Lag {
     /// How much longer it takes than the fastest mirror did.
     pub(super) late: Duration,
+    /// Its silence, less what a [lossy network](super::stalls) is allowed.
     pub(super) silent: Duration,
     /// Mirrors in sync that have completed the operation.
     pub(super) others: u32,

@@ -87,6 +87,14 @@ impl ViewCheck {
         self.others.members.iter().map(Arrival::unique_incarnation)
     }
 
+    /// The times of the last heartbeats that the other members have shown, by the owner's clock.
+    pub(crate) fn heartbeats_ns(&self) -> impl Iterator<Item = u64> {
+        self.others
+            .members
+            .iter()
+            .filter_map(|member| member.heartbeat_ns)
+    }
+
     /// The unit that is read, and the other members that answer.
     pub(crate) fn answering(&self) -> impl Iterator<Item = UnitId> {
         self.others.answering().chain([self.unit])

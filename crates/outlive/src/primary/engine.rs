@@ -14,8 +14,9 @@ use std::time::Instant;
 
 use outlive_fabric::{Completion, Outcome, PersistMethod, Refusal};
 use outlive_layout::geometry::BLOCK_BYTES;
-use outlive_layout::heartbeat::{FLOOR_OFFSET, WORD_OFFSET};
+use outlive_layout::heartbeat::{FLOOR_OFFSET, LOSSY_BIT, WORD_OFFSET};
 use outlive_layout::{RegionWrite, SetPlan, Writer, bugs};
+use outlive_proto::events;
 
 pub(super) use snapshot::{Ending, Saves, SnapshotRun};
 
@@ -230,7 +231,10 @@ impl Engine {
         self.heartbeat += 1;
         let pad = usize::try_from(FLOOR_OFFSET - WORD_OFFSET - 8).expect("a cache line");
         let record = self.writer.floor_record(now_ns()).encode(self.writer.region());
-        let mut block = self.heartbeat.to_le_bytes().to_vec();
+        let mirrors = self.channel.link.as_ref().and_then(|link| link.mirrors.as_ref());
+        let is_lossy = mirrors.is_some_and(|mirrors| mirrors.is_lossy());
+        let word = self.heartbeat | if is_lossy { LOSSY_BIT } else { 0 };
+        let mut block = word.to_le_bytes().to_vec();
         block.resize(8 + pad, 0);
         block.extend_from_slice(&record);
         self.write_unflushed(&(WORD_OFFSET, block));
@@ -341,6 +345,9 @@ impl Engine {
 
     /// Ends the primary permanently. The first reason stays.
     pub(super) fn end(&mut self, error: Error) {
+        if self.ended.is_none() && error.is_fenced() {
+            tracing::warn!(target: events::TARGET, region = self.name, %error, "this process no longer owns the region");
+        }
         let error = self.ended.get_or_insert(error).clone();
         if let Some(run) = self.saves.run.take() {
             run.fail(error);

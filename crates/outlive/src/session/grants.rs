@@ -4,16 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use outlive_proto::timing::UNUSED_GRANT_ENDS;
 use outlive_proto::v1;
 
 use super::Session;
 use crate::control::{Answer, Backoff};
 use crate::link::{self, Granted, Link};
 use crate::{Error, RegionId, Result};
-
-/// A manager gives up on an owner that never connects within this time: a ticket is valid for 5 s,
-/// and a new manager waits 2 s for the owners that it finds.
-const UNUSED_GRANT_ENDS: Duration = Duration::from_secs(8);
 
 impl Session {
     /// A session that raises `generation` whenever it is granted the next one. So a caller whose

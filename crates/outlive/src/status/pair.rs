@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use outlive_proto::timing;
 use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
@@ -432,7 +433,7 @@ impl From<&MemberReport> for v1::ReportMemberRequest {
 impl MemberState {
     /// Managers of earlier releases also list members that have ended. After this silence a member
     /// counts as ended, because members report several times a second.
-    const SILENT_MS: u64 = 3000;
+    const SILENT_MS: u64 = timing::ms(timing::MEMBER_ABSENT);
 
     fn of(member: &v1::MemberStatus) -> Self {
         match member.state() {

@@ -238,4 +238,14 @@ pub(super) const OF_HOSTS: &[Bug] = &[
         what: "two backups that race each get one of the mirrors",
         seed: 77,
     },
+    Bug {
+        name: "standby-hears-one-mirror",
+        what: "a backup ignores the heartbeats that reach other members",
+        seed: 21,
+    },
+    Bug {
+        name: "stalls-are-not-counted",
+        what: "the timeouts stay short on a lossy network",
+        seed: 37,
+    },
 ];

@@ -9,6 +9,7 @@
 
 mod drills;
 mod joins;
+mod loss;
 
 use std::process::{Command, Output};
 

@@ -48,18 +48,35 @@ impl Mirrors {
     /// Probes idle members periodically. An owner that hears too few to go on stops its probes and
     /// its heartbeats: a backup takes whatever arrives as a sign of life, and would not take over.
     pub(super) fn listen(&mut self) {
-        let silent = self.silent(CUT_OFF);
+        let now = Instant::now();
+        let connections = self
+            .members
+            .iter()
+            .filter_map(|member| member.connection.as_ref());
+        let longest = connections.map(Connection::silent_for).max().unwrap_or_default();
+        self.stalls.observe(longest, now);
+        self.status.set_lossy(self.stalls.is_lossy());
+        self.log_changes(now);
+        let is_suspicious = longest >= LATE;
+        let silent = match is_suspicious {
+            true => self.silent(CUT_OFF + self.stalls.allowance()),
+            false => Members::default(),
+        };
         let heard = self.connected(|_| true).without(silent);
-        let is_cut_off = !silent.is_empty() && !self.quorum.can_settle(heard);
+        let in_sync = self.quorum.in_sync();
+        let hears_no_mirror = !in_sync.is_empty() && silent.includes(in_sync);
+        let is_cut_off = !silent.is_empty() && (hears_no_mirror || !self.quorum.can_settle(heard));
         self.status
             .set_cut_off(is_cut_off && !is_made("deaf-owner-shrinks-view"));
         // Each silent member still owes an answer, which shows when it is back.
         if self.status.is_cut_off() && !is_made("cut-off-owner-probes") {
             return;
         }
-        let since = self.probes.probed.elapsed();
-        let is_suspicious = || !self.silent(LATE).is_empty();
-        if since >= PROBE_EVERY || since >= LATE && is_suspicious() {
+        if is_suspicious {
+            self.beat_at_witnesses();
+        }
+        let since = now - self.probes.probed;
+        if since >= PROBE_EVERY || since >= LATE && is_suspicious {
             self.probe(self.connected(Connection::is_idle));
         }
         if self.probes.views_read.elapsed() >= CHECK_VIEWS_EVERY {

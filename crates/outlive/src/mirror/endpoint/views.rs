@@ -156,7 +156,11 @@ impl Mirrors {
         for index in (0..self.members.len()).filter(|index| lagging.contains(*index)) {
             let member = &mut self.members[index];
             let silent = member.connection.as_ref().map_or(late, Connection::silent_for);
-            let lag = Lag { late, silent, others };
+            let lag = Lag {
+                late,
+                silent: silent.saturating_sub(self.stalls.allowance()),
+                others,
+            };
             if in_sync.contains(index) {
                 if lag.is_too_long(self.status.least_copies()) {
                     tracing::warn!(region = %self.region, unit = member.address, ?late, ?silent, "a mirror is late: going on without it");

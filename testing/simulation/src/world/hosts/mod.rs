@@ -10,9 +10,11 @@
 //! - regions can be opened and created again within 5 s of a host's death;
 //! - a takeover after a host's death reads less than a large snapshot;
 //! - neither a switchover nor a slow disk leaves one mirror alone in sync;
+//! - stalled connections cause no takeover;
 //! - the site becomes whole again, and the manager resyncs a region that no client uses;
 //! - in the end, new members find every acknowledged write on the media.
 
+mod loss;
 mod script;
 pub(super) mod site;
 
@@ -36,6 +38,8 @@ const SEED_BLOCK: u64 = 64;
 const RACE_SEED: u64 = 13;
 const ONE_MIRROR_SEED: u64 = 29;
 const LONG_DEATH_SEED: u64 = 45;
+const STALL_SEED: u64 = 21;
+const LOSS_SEED: u64 = 37;
 /// So rarely a run ends with [`HostFault::OneMirror`].
 const ONE_MIRROR_ONE_IN: u64 = 8;
 
@@ -88,6 +92,11 @@ pub enum HostFault {
     Deaf { victim: Victim, for_ms: u64 },
     /// The host receives, but nothing that it sends arrives.
     Mute { victim: Victim, for_ms: u64 },
+    /// The primary's connection to each mirror stalls in turn, while the backups' connections to
+    /// one of the other two members stall too.
+    Stall { for_ms: u64, idle: bool },
+    /// The connections of the pair keep stalling at random. Then the network is clean again.
+    Loss { for_ms: u64, idle: bool },
     /// The disk of a mirror outside the primary's host is slow. Then the primary's host dies.
     Hiccup { flush_ms: u64, for_ms: u64 },
     /// The primary hands over. As soon as its successor serves, this host dies.
@@ -149,7 +158,13 @@ impl Subject for Hosts {
             let hidden = chance.below(2) == 0;
             plan.events = vec![HostFault::Election { hidden }];
         }
+        let idle = (seed / SEED_BLOCK).is_multiple_of(2);
         let events = match seed % SEED_BLOCK {
+            STALL_SEED => vec![HostFault::Stall {
+                for_ms: 800 >> (seed / SEED_BLOCK % 3),
+                idle,
+            }],
+            LOSS_SEED => vec![HostFault::Loss { for_ms: 10_000, idle }],
             RACE_SEED => vec![HostFault::Race { lead_ms: 1 }],
             // The hard case is the mirror that the backup reads, which may change in each round.
             ONE_MIRROR_SEED => [0, 1, 1, 0].map(|mirror| HostFault::OneMirror { mirror }).into(),

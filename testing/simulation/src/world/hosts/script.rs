@@ -9,7 +9,7 @@ use std::time::Duration;
 use outlive::{Commit, Error, OpenOptions, RegionSpec, RegionView, ScrubOptions, Scrubber, Session};
 
 use super::site::{BALLAST_BYTES, Site};
-use super::{AfterRot, HostFault, HostPlan, Victim};
+use super::{AfterRot, HostFault, HostPlan, Victim, loss};
 use crate::machine;
 use crate::world::actor::{Actor, UNITS};
 use crate::world::client::Clients;
@@ -42,6 +42,8 @@ const MANAGERS_READY: Duration = Duration::from_secs(1);
 /// When the first tickets of a race arrive. Both backups have sent theirs by then, and neither
 /// considers a unit silent yet.
 const RACE_BEGINS: Duration = Duration::from_millis(60);
+/// After this time without a stall, an owner goes back to its usual timeouts.
+const CLEAN_AGAIN: Duration = Duration::from_secs(21);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const CLIENTS: usize = 3;
 /// A region that is opened while a host is dead.
@@ -156,6 +158,12 @@ impl Script {
             }
             HostFault::Mute { victim, for_ms } => self.one_way(victim, true, ms(for_ms)),
             HostFault::Hiccup { flush_ms, for_ms } => self.hiccup(region, ms(flush_ms), ms(for_ms)),
+            HostFault::Stall { for_ms, idle } => {
+                self.without_takeover(region, idle, |it| it.stall(region, ms(for_ms)))
+            }
+            HostFault::Loss { for_ms, idle } => {
+                self.without_takeover(region, idle, |it| it.loss(region, ms(for_ms)))
+            }
             HostFault::Handover { victim } => self.handover(victim),
             HostFault::Race { lead_ms } => self.race(region, ms(lead_ms)),
             HostFault::RollingReboot { first } => {
@@ -292,6 +300,41 @@ impl Script {
         self.site.cut_off(host, receives, !receives);
         self.wait(time);
         self.site.cut_off(host, true, true);
+    }
+
+    /// Runs `part`, in which all processes live, so that the primary must stay.
+    fn without_takeover(&mut self, region: &RegionView, idle: bool, part: impl FnOnce(&Self)) {
+        self.clients.resting.store(idle, Ordering::SeqCst);
+        self.watch(Duration::MAX);
+        part(self);
+        self.clients.resting.store(false, Ordering::SeqCst);
+        let takeovers = self.await_whole().generation - region.generation;
+        if takeovers > 0 {
+            violation("false-takeover", format!("stalls caused {takeovers} takeovers"));
+        }
+    }
+
+    fn stall(&self, region: &RegionView, time: Duration) {
+        let primary = self.site.host_of(Victim::Primary);
+        for mirror in Site::mirrors(region) {
+            for unheard in (0..UNITS).filter(|unit| *unit != mirror) {
+                let unit_of = |host| Actor::Unit(if host == primary { mirror } else { unheard });
+                let ways: Vec<_> = (0..UNITS)
+                    .map(|host| (Actor::Member(host), unit_of(host)))
+                    .collect();
+                loss::stall(&self.site.networks, &ways, time);
+                self.wait(DOWN);
+                self.await_whole();
+            }
+        }
+    }
+
+    /// The stalls come one at a time at first, which shows the owner that its network is lossy.
+    fn loss(&self, region: &RegionView, time: Duration) {
+        self.stall(region, Duration::from_millis(220));
+        self.on_two_copies(|script| loss::stall_at_random(&script.site.networks, time));
+        self.clients.resting.store(true, Ordering::SeqCst);
+        std::thread::sleep(CLEAN_AGAIN);
     }
 
     fn hiccup(&mut self, region: &RegionView, flush: Duration, time: Duration) {

@@ -8,13 +8,14 @@ use std::future::pending;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::try_join_all;
+use outlive_proto::timing;
 use tokio::time::{sleep, timeout};
 
 use crate::daemon::host::asking::ask_host;
 use crate::election::JoinedHost;
 
 /// Well below the second for which returning hosts wait before they elect a manager.
-const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE: Duration = timing::FORMER_HOSTS_POLL;
 /// How long a returning host is spared while another address may still reveal a rehearsal.
 const GRACE: Duration = Duration::from_millis(400);
 /// After this time, their addresses are likely to belong to other machines.
