@@ -39,15 +39,22 @@ impl Log {
 }
 
 impl Mirrors {
-    /// Keeps the reason for a lost connection, and logs the first resync of an outage that fails.
+    /// Keeps the reason for a lost connection.
     pub(super) fn log_loss(&mut self, index: usize, loss: &Loss) {
         let (Loss::Silent(why) | Loss::Other(why)) = loss else {
             return;
         };
         let mirror = self.log.mirrors.entry(self.quorum.unit(index)).or_default();
         mirror.why = Some(why.clone());
-        let was_resynced = self.resync.as_ref().is_some_and(|resync| resync.target == index);
-        if was_resynced && !std::mem::replace(&mut mirror.has_failed, true) {
+        if self.resync.as_ref().is_some_and(|resync| resync.target == index) {
+            self.log_failed_resync(index, why);
+        }
+    }
+
+    /// Logs only the first failure of an outage.
+    pub(super) fn log_failed_resync(&mut self, index: usize, why: &str) {
+        let mirror = self.log.mirrors.entry(self.quorum.unit(index)).or_default();
+        if !std::mem::replace(&mut mirror.has_failed, true) {
             let (region, unit) = (&self.log.region, &self.members[index].address);
             tracing::warn!(target: TARGET, region, unit, why, "a mirror could not be resynced: trying again");
         }

@@ -163,6 +163,7 @@ impl Mirrors {
     }
 
     fn give_up(&mut self, target: usize, why: &str) {
+        self.log_failed_resync(target, why);
         self.suspects = self.suspects.with(target);
         self.lose(target, &Loss::Other(why.to_owned()));
     }
