@@ -4,6 +4,8 @@
 //! [`Recorder`]. Only this file system changes the directory, so the kernel may keep what it was
 //! told. Locks are left to the kernel.
 
+#[cfg(target_env = "gnu")]
+mod allocator;
 mod attributes;
 mod cache;
 mod filesystem;
@@ -98,6 +100,8 @@ pub fn mount_options(device: BorrowedFd<'_>) -> String {
 }
 
 pub(crate) fn serve(directory: &Owned, device: OwnedFd, usage: Usage) -> io::Result<Mounted> {
+    #[cfg(target_env = "gnu")]
+    allocator::map_large_blocks();
     let (recorder, options, gate) = directory.parts();
     let mut config = Config::default();
     config.mount_options = vec![MountOption::DefaultPermissions];
