@@ -7,7 +7,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::verbs::Buffer;
-use crate::{PersistMethod, Pulse, Refusal, RemoteKey, SessionInfo, Ticket};
+use crate::{Contact, PersistMethod, Pulse, Refusal, RemoteKey, SessionInfo, Ticket};
 
 /// The size of one piece of a longer read: large enough that the cost of its header is negligible.
 const PIECE_BYTES: u32 = 1 << 20;
@@ -207,6 +207,13 @@ pub trait Endpoint: Send {
     /// keeps within the window of each. Providers whose posts never wait for the network ignore
     /// this.
     fn keep_unsent(&mut self) {}
+
+    /// From now on, polls and waits keep `contact` up to date, also while operations wait for a
+    /// slow link or disk. Posts may then [keep unsent bytes](Self::keep_unsent). Only the first
+    /// call counts. It is ignored where the provider or the target cannot tell.
+    fn track_contact(&mut self, contact: &Contact) {
+        let _ = contact;
+    }
 
     /// Whether posted bytes are not sent yet. A caller that waits for
     /// [`readiness`](Self::readiness) then waits for output as well as input, and polls.

@@ -26,6 +26,7 @@
 pub mod access;
 #[doc(hidden)]
 pub mod conformance;
+mod contact;
 pub mod endpoint;
 pub mod local;
 #[doc(hidden)]
@@ -51,6 +52,7 @@ mod wait;
 pub use access::{
     AccessInfo, ExposedPart, PersistMethod, RegionId, RemoteKey, Rights, SessionInfo, TicketId,
 };
+pub use contact::Contact;
 pub use endpoint::{Completion, Endpoint, FabricError, OpId, Outcome};
 pub use pulse::Pulse;
 pub use refusal::Refusal;

@@ -10,7 +10,8 @@ use super::offer::Offer;
 use super::window::{Reader, Writer};
 use crate::tcp::{AttachStep, TcpEndpoint};
 use crate::{
-    Carrier, Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
+    Carrier, Completion, Contact, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey,
+    SessionInfo, Ticket,
 };
 
 /// Asking for the memory and opening it takes about as long as this many writes over TCP, or as
@@ -329,6 +330,10 @@ impl Endpoint for LocalEndpoint {
             self.writer = Shortcut::Unavailable;
         }
         self.control.keep_unsent();
+    }
+
+    fn track_contact(&mut self, contact: &Contact) {
+        self.control.track_contact(contact);
     }
 
     fn has_unsent(&self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
+use super::arrivals;
 use super::buffers::Inbox;
 use super::frame::{ANSWER_HEADER_BYTES, Answer, Op};
 use super::handshake::messages::MAX_WELCOME_BYTES;
@@ -68,6 +69,7 @@ pub(super) struct Answers {
     /// The current part of a read, while some of its bytes are still to come.
     part: Option<Part>,
     stopped: Option<Refusal>,
+    arrived_bytes: u64,
 }
 
 struct Pending {
@@ -112,6 +114,7 @@ impl Answers {
             ready: Vec::new(),
             part: None,
             stopped: None,
+            arrived_bytes: 0,
         }
     }
 
@@ -190,6 +193,11 @@ impl Answers {
 
     pub(super) fn undelivered(&self) -> usize {
         self.pending.len() + self.ready.len()
+    }
+
+    /// The highest count of an arrival report.
+    pub(super) fn arrived_bytes(&self) -> u64 {
+        self.arrived_bytes
     }
 
     pub(super) fn stopped(&self) -> Option<&Refusal> {
@@ -274,6 +282,11 @@ impl Answers {
                 if self.part.is_some() {
                     return Ok(());
                 }
+            }
+            if let Some(bytes) = arrivals::decode(self.inbox.bytes()) {
+                self.arrived_bytes = self.arrived_bytes.max(bytes);
+                self.inbox.consume(ANSWER_HEADER_BYTES);
+                continue;
             }
             let answer = Answer::decode(self.inbox.bytes());
             let Some(answer) = answer.map_err(|error| Failure::Protocol(error.to_string()))? else {

@@ -15,17 +15,19 @@ use std::time::{Duration, Instant};
 use self::unsent::Unsent;
 use super::ConnectOptions;
 use super::answers::{Answers, Failure};
+use super::arrivals::{self, SendTimes};
 use super::frame::{AttachStep, Op, OpFrame};
 use super::handshake::initiator;
 use super::handshake::messages::{Extras, HelloError, Reply};
 use super::redeem;
 use super::sink::Sink;
+use super::socket;
 use super::wire::Wire;
 use crate::proof::{Handshake, Proof};
 use crate::route::OwnRoute;
 use crate::spin::{INITIATOR_SPINNERS, Spinner};
 use crate::{
-    Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
+    Completion, Contact, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
 };
 
 /// Writes up to this size are gathered, so that they share a send with later operations. Longer
@@ -57,6 +59,9 @@ pub fn connect(address: &str, ticket: &Ticket, options: &ConnectOptions) -> Resu
         max_op_bytes: established.max_op_bytes,
         extras: established.extras,
         answers_local: established.answers_local,
+        reports_arrivals: established.reports_arrivals,
+        sent_bytes: 0,
+        send_times: None,
         answers: Answers::new(),
         unsent: Unsent::new(),
         keeps_unsent: false,
@@ -86,6 +91,11 @@ pub struct TcpEndpoint {
     max_op_bytes: u32,
     extras: Extras,
     answers_local: bool,
+    reports_arrivals: bool,
+    /// Bytes that the wire has accepted since the handshake.
+    sent_bytes: u64,
+    /// Present once the target was asked to report arrivals.
+    send_times: Option<SendTimes>,
     options: ConnectOptions,
     answers: Answers,
     unsent: Unsent,
@@ -363,6 +373,19 @@ impl Endpoint for TcpEndpoint {
 
     fn keep_unsent(&mut self) {
         self.keeps_unsent = true;
+    }
+
+    fn track_contact(&mut self, contact: &Contact) {
+        if !self.reports_arrivals || self.send_times.is_some() {
+            return;
+        }
+        // A report proves only when its bytes entered the socket, so they should not wait there.
+        if let Err(error) = socket::shorten_queue(self.wire.stream()) {
+            tracing::debug!(%error, "the socket keeps its long queue");
+        }
+        self.keeps_unsent = true;
+        self.send_times = Some(SendTimes::new(contact.clone()));
+        self.unsent.push(&arrivals::REQUEST);
     }
 
     fn has_unsent(&self) -> bool {

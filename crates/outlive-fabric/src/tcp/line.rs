@@ -9,7 +9,8 @@
 //!
 //! - receive ahead of it, so that the initiator's window stays open and its signs of life are
 //!   counted ([`Line::read_ahead`]);
-//! - send the initiator a keepalive ([`Line::send_keepalive`]).
+//! - send the initiator a keepalive ([`Line::send_keepalive`]), and arrival reports if it has asked
+//!   for them.
 //!
 //! Only the connection's thread carries out operations that were received ahead, in order.
 
@@ -19,8 +20,9 @@ use std::ops::{Deref, DerefMut};
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::arrivals::{Report, Reporter};
 use super::frame::Answer;
 use super::read_ahead::ReadAhead;
 use super::socket::Received;
@@ -45,6 +47,10 @@ pub(super) struct Line {
     taken: usize,
     /// Changes whenever something arrives.
     received: Arc<AtomicU64>,
+    /// Bytes that have arrived since the handshake.
+    received_bytes: u64,
+    /// Present once the initiator has asked for arrival reports.
+    reporter: Option<Reporter>,
     shared: Arc<ReadAhead>,
     /// The rest of a message that the socket accepted only in part.
     unsent: Vec<u8>,
@@ -67,6 +73,8 @@ impl Line {
             wire,
             ahead: VecDeque::new(),
             taken: 0,
+            received_bytes: 0,
+            reporter: None,
             received,
             shared,
             unsent: Vec::new(),
@@ -80,8 +88,8 @@ impl Line {
     pub(super) fn receive(&mut self, into: &mut [u8]) -> io::Result<Received> {
         let Some(first) = self.ahead.front() else {
             let received = self.wire.receive(into);
-            if let Ok(Received::Bytes(_)) = received {
-                self.note_received();
+            if let Ok(Received::Bytes(count)) = received {
+                self.note_received(count);
             }
             return received;
         };
@@ -124,7 +132,8 @@ impl Line {
     }
 
     /// Records that something arrived from the initiator.
-    pub(super) fn note_received(&self) {
+    pub(super) fn note_received(&mut self, bytes: usize) {
+        self.received_bytes += bytes as u64;
         // Only the thread that holds the line writes this counter, so no update is lost.
         let received = self.received.load(Ordering::Relaxed);
         self.received.store(received + 1, Ordering::Relaxed);
@@ -136,7 +145,7 @@ impl Line {
             if self.ahead.len() * PIECE_BYTES >= MOST_AHEAD || !self.has_room() {
                 // The buffers are full, so the initiator cannot deliver more. Count this as a sign
                 // of life: its silence is not its fault.
-                self.note_received();
+                self.note_received(0);
                 return;
             }
             let Some(last) = self.ahead.back_mut() else { return };
@@ -154,14 +163,36 @@ impl Line {
             if received == 0 {
                 return;
             }
-            self.note_received();
+            self.note_received(received);
         }
+    }
+
+    /// The initiator has asked for arrival reports.
+    pub(super) fn begin_reports(&mut self) {
+        self.reporter.get_or_insert_with(|| Reporter::new(Instant::now()));
+    }
+
+    /// The arrival report, if one is due. It may be sent only if the connection is not being
+    /// stopped after this call. `may_lag`: more than the thread has taken may wait in the socket.
+    pub(super) fn due_report(&mut self, may_lag: bool) -> Option<Report> {
+        let (reporter, now) = (self.reporter.as_mut()?, Instant::now());
+        if (may_lag || !self.ahead.is_empty()) && reporter.begin_drain(now) {
+            self.read_ahead();
+        }
+        self.reporter.as_mut()?.report(self.received_bytes, now)
     }
 
     /// Sends a keepalive, as far as the socket accepts the message now.
     pub(super) fn send_keepalive(&mut self) {
-        if self.understands && self.unsent.is_empty() {
-            self.unsent.extend_from_slice(&Answer::AtWork.encode());
+        if self.understands {
+            self.send_between(&Answer::AtWork.encode());
+        }
+    }
+
+    /// Sends a message while the thread is busy, unless the socket has not accepted the last one.
+    pub(super) fn send_between(&mut self, message: &[u8]) {
+        if self.unsent.is_empty() {
+            self.unsent.extend_from_slice(message);
         }
         // The connection's own thread will meet the error, and handles it.
         let _ = self.push();

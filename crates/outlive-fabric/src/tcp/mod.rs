@@ -9,6 +9,7 @@
 //! granted.
 
 mod answers;
+mod arrivals;
 mod batch;
 mod buffers;
 mod connection;

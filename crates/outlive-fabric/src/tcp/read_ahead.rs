@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use super::connection::TcpConnection;
 use super::hub::Hub;
 use super::line::Line;
 use crate::wait::{Interest, await_ready};
@@ -73,18 +74,20 @@ pub(super) fn serve_busy_lines(hub: &Hub) {
             continue;
         }
         for connection in hub.connections_whose(|connection| connection.while_busy(|_| ()).is_some()) {
-            connection.while_busy(serve_line);
+            connection.while_busy(|line| serve_line(line, &connection));
         }
     }
 }
 
 /// Services a line on behalf of its busy thread.
-fn serve_line(line: &mut Line) {
+fn serve_line(line: &mut Line, connection: &TcpConnection) {
     let checks = line.note_busy();
     if checks > CHECKS_BEFORE_READING {
         line.read_ahead();
     }
-    if checks > 1 {
+    if let Some(report) = line.due_report(true).filter(|_| !connection.is_stopping()) {
+        line.send_between(&report);
+    } else if checks > 1 {
         line.send_keepalive();
     }
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use self::large_writes::Body;
 use super::Limits;
+use super::arrivals;
 use super::batch::{Batch, Ready, SmallWrite};
 use super::buffers::{Inbox, Outbox};
 use super::connection::TcpConnection;
@@ -139,6 +140,7 @@ impl Server<'_> {
     fn run(&mut self) -> Result<std::convert::Infallible, CloseReason> {
         loop {
             self.carry_out()?;
+            self.report_arrivals()?;
             // The answer of a large write is delayed, so that it shares a send with the answers of
             // operations that came directly after it.
             let may_go_with_more = self.among_large && self.body.is_none() && self.outbox.is_empty();
@@ -163,6 +165,11 @@ impl Server<'_> {
                     continue;
                 }
                 return Ok(());
+            }
+            if self.inbox.bytes().starts_with(&arrivals::REQUEST) {
+                self.inbox.consume(OP_HEADER_BYTES);
+                self.memory.line.begin_reports();
+                continue;
             }
             let frame = OpFrame::decode(self.inbox.bytes()).map_err(|error| broken(&error))?;
             let Some(frame) = frame else {
@@ -192,6 +199,21 @@ impl Server<'_> {
                 self.answer_batch()?;
             }
         }
+    }
+
+    /// Queues an arrival report if one is due, so that it shares a packet with the answers.
+    fn report_arrivals(&mut self) -> Step<()> {
+        let Some(report) = self.memory.line.due_report(self.among_large) else {
+            return Ok(());
+        };
+        self.check_stop()?;
+        self.make_room(report.len())?;
+        self.outbox.push(&report);
+        if self.batch.awaits_persist() {
+            // Those answers wait for the device.
+            self.send_all()?;
+        }
+        Ok(())
     }
 
     /// Checks that the next header continues the numbering. Returns its operation's number.

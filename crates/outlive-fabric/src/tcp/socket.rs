@@ -14,6 +14,8 @@ const USER_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_RETRIES: u32 = 9;
+/// Enough to keep a fast link busy between two sends. A link of 10 Mbit/s sends it in 0.1 s.
+const SHORT_QUEUE_BYTES: u32 = 128 << 10;
 
 /// The result of one nonblocking receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,11 @@ pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
         .with_retries(KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
     socket.set_tcp_user_timeout(Some(USER_TIMEOUT))
+}
+
+/// Makes the socket accept only what it can send soon. Otherwise it queues megabytes.
+pub(super) fn shorten_queue(stream: &TcpStream) -> io::Result<()> {
+    SockRef::from(stream).set_tcp_notsent_lowat(SHORT_QUEUE_BYTES)
 }
 
 pub(super) fn receive(mut stream: &TcpStream, into: &mut [u8]) -> io::Result<Received> {

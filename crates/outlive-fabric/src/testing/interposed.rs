@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use crate::verbs::Buffer;
-use crate::{Completion, Endpoint, FabricError, OpId, Pulse, RemoteKey, SessionInfo, Ticket};
+use crate::{Completion, Contact, Endpoint, FabricError, OpId, Pulse, RemoteKey, SessionInfo, Ticket};
 
 /// An operation to post: its key, its offset, and its bytes or their number.
 #[derive(Clone, Copy, Debug)]
@@ -165,6 +165,10 @@ impl<E: Endpoint + ?Sized, I: Interpose<E>> Endpoint for Interposed<E, I> {
 
     fn keep_unsent(&mut self) {
         self.inner.keep_unsent();
+    }
+
+    fn track_contact(&mut self, contact: &Contact) {
+        self.inner.track_contact(contact);
     }
 
     fn has_unsent(&self) -> bool {

@@ -10,7 +10,8 @@ use outlive_fabric::tcp::{
 };
 use outlive_fabric::testing::{KEY, Memory, TestTarget};
 use outlive_fabric::{
-    Admission, Completion, Connection, Endpoint, FabricError, Outcome, PersistMethod, Refusal, Rights,
+    Admission, Completion, Connection, Contact, Endpoint, FabricError, Outcome, PersistMethod, Refusal,
+    Rights,
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -198,5 +199,48 @@ fn a_stop_that_comes_before_the_flush_is_confirmed_when_that_begins() {
     let _ = bench.endpoint.post_persist(KEY, 0, 8);
     let _ = bench.endpoint.flush();
     assert!(stopped.join().expect("no panic"));
+    bench.target.memory().hold_flushes(false);
+}
+
+impl Bench {
+    /// Sends a heartbeat, and waits a moment. Returns how many operations have completed.
+    fn beat(&mut self) -> usize {
+        self.write(0, b"a beat");
+        let waited = self.endpoint.wait(&mut Vec::new(), Duration::from_millis(20));
+        waited.expect("alive")
+    }
+}
+
+#[test]
+fn contact_goes_on_behind_a_long_flush_and_a_backlog_until_the_fence() {
+    for policy in [TlsPolicy::Off, TlsPolicy::Require] {
+        let (mut bench, contact) = (Bench::new(policy, PATIENCE), Contact::default());
+        bench.endpoint.track_contact(&contact);
+        bench.begin_persist();
+        bench.write(0, &vec![7; 12 << 20]);
+        for _ in 0..3 {
+            let since = Instant::now();
+            while contact.last() < Some(since) {
+                assert_eq!(bench.beat(), 0);
+                assert!(since.elapsed() < PATIENCE, "no contact");
+            }
+        }
+        bench.connection.stop(Refusal::Fenced { generation: 2 });
+        let fenced = Instant::now();
+        (0..25).for_each(|_| assert_eq!(bench.beat(), 0));
+        assert!(contact.last() < Some(fenced));
+        bench.target.memory().hold_flushes(false);
+    }
+}
+
+#[test]
+fn keepalives_of_a_target_that_hears_nothing_are_no_contact() {
+    let (mut bench, contact) = (Bench::new(TlsPolicy::Off, PATIENCE), Contact::default());
+    bench.endpoint.track_contact(&contact);
+    bench.begin_persist();
+    let silent = Instant::now();
+    let waited = bench.endpoint.wait(&mut Vec::new(), Duration::from_millis(500));
+    assert_eq!(waited.expect("alive"), 0);
+    assert!(contact.last() < Some(silent));
     bench.target.memory().hold_flushes(false);
 }

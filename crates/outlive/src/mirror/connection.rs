@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_fabric::verbs::Buffer;
-use outlive_fabric::{Completion, Endpoint, FabricError, OpId, RemoteKey};
+use outlive_fabric::{Completion, Contact, Endpoint, FabricError, OpId, RemoteKey};
 use outlive_layout::FloorRecord;
 use outlive_layout::bugs::is_made;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, WITNESS_BYTES};
@@ -80,6 +80,10 @@ pub(super) struct Connection {
     /// What is in flight, each with the bytes that it writes, and their sum.
     in_flight: VecDeque<(Sent, u64)>,
     bytes: u64,
+    /// When an operation last completed.
+    pub(super) progressed: Instant,
+    /// When the unit last heard this owner, if that is tracked.
+    pub(super) contact: Contact,
     watches_output: bool,
     /// Whether something was posted since the last poll. The next one would send it.
     has_posted: bool,
@@ -113,6 +117,8 @@ impl Connection {
             persists: session.persist.is_some(),
             in_flight: VecDeque::new(),
             bytes: 0,
+            progressed: Instant::now(),
+            contact: Contact::default(),
             watches_output: false,
             has_posted: false,
             is_ready: false,
@@ -263,6 +269,9 @@ impl Connection {
 
     pub(super) fn poll(&mut self, completions: &mut Vec<Completion>) -> Posted {
         self.has_posted = false;
-        self.endpoint.poll(completions).map(drop)
+        if self.endpoint.poll(completions)? > 0 {
+            self.progressed = Instant::now();
+        }
+        Ok(())
     }
 }

@@ -9,6 +9,7 @@
 //! without a mirror in sync, the connection as a whole is lost.
 
 mod aligning;
+mod contact;
 mod gaps;
 mod hearing;
 mod logging;
@@ -27,7 +28,9 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::spin::{INITIATOR_SPINNERS, Spinner};
 use outlive_fabric::verbs::Buffer;
-use outlive_fabric::{Completion, Endpoint, FabricError, OpId, Outcome, Refusal, RemoteKey, SessionInfo};
+use outlive_fabric::{
+    Completion, Contact, Endpoint, FabricError, OpId, Outcome, Refusal, RemoteKey, SessionInfo,
+};
 use outlive_layout::bugs::is_made;
 use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::view::{MAX_MEMBERS, VIEW_OFFSETS, View};
@@ -104,6 +107,8 @@ pub(crate) struct Mirrors {
     /// Since when no mirror in sync is connected, only late ones.
     alone_since: Option<Instant>,
     failure: Option<Loss>,
+    /// Present if the caller tracks its contact with the mirrors.
+    contact: Option<Contact>,
 }
 
 #[derive(Default)]
@@ -194,6 +199,7 @@ impl Mirrors {
             completions: Vec::new(),
             alone_since: None,
             failure: None,
+            contact: None,
         };
         for mut arrival in arrivals {
             if start.peers.iter().any(|(peer, _)| *peer == arrival.unit) {
@@ -486,6 +492,7 @@ impl Endpoint for Mirrors {
 
     fn poll(&mut self, completions: &mut Vec<Completion>) -> Result<usize, FabricError> {
         self.advance();
+        self.note_contact();
         let before = completions.len();
         if let Some(awaited) = self.awaited() {
             self.end_loans_except(awaited);
@@ -561,6 +568,10 @@ impl Endpoint for Mirrors {
 
     fn outstanding(&self) -> usize {
         self.ops.len()
+    }
+
+    fn track_contact(&mut self, contact: &Contact) {
+        self.contact.get_or_insert_with(|| contact.clone());
     }
 
     fn readiness(&self) -> Option<BorrowedFd<'_>> {

@@ -7,6 +7,7 @@ mod keeping;
 mod lending;
 mod returning;
 mod silence;
+mod slowness;
 
 use std::io::IoSlice;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use outlive_fabric::tcp::ConnectOptions;
 use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{
-    Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
+    Completion, Contact, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
 };
 
 use super::timeouts::LONG_SILENCE;
@@ -170,6 +170,10 @@ impl Endpoint for TimedEndpoint {
 
     fn keep_unsent(&mut self) {
         self.inner.keep_unsent();
+    }
+
+    fn track_contact(&mut self, contact: &Contact) {
+        self.inner.track_contact(contact);
     }
 
     fn has_unsent(&self) -> bool {

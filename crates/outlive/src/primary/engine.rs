@@ -12,7 +12,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Instant;
 
-use outlive_fabric::{Completion, Outcome, PersistMethod, Refusal};
+use outlive_fabric::{Completion, Contact, Outcome, PersistMethod, Refusal};
 use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::heartbeat::{FLOOR_OFFSET, LOSSY_BIT, WORD_OFFSET};
 use outlive_layout::{RegionWrite, SetPlan, Writer, bugs};
@@ -85,6 +85,10 @@ pub(super) struct Engine {
     completed: u64,
     pub(super) ended: Option<Error>,
     pub(super) phase: Phase,
+    /// The holder of a pause is using a new connection, which the engine gets afterwards.
+    pub(super) pause_has_link: bool,
+    /// Present if each connection is to track its contact with the units.
+    pub(super) contact: Option<Contact>,
 }
 
 /// How many ownership confirmations were asked for, posted, and done.
@@ -125,6 +129,8 @@ impl Engine {
             completed: 0,
             ended: None,
             phase: Phase::Running,
+            pause_has_link: false,
+            contact: None,
         }
     }
 
@@ -363,7 +369,8 @@ impl Engine {
             // An open connection would show the owner as alive.
             return;
         }
-        let (link, first_missing) = checked.into_parts();
+        let (mut link, first_missing) = checked.into_parts();
+        self.track_contact(&mut link);
         let next = self.window.committed() + 1;
         if self.incarnations.enter(link.incarnation, next)
             && let Some(run) = &mut self.saves.run
@@ -387,6 +394,13 @@ impl Engine {
         self.turn();
         // The record may have been lost with the connection or the power.
         self.record_epoch();
+    }
+
+    /// Has a new connection track its contact with the units, if that was asked for.
+    pub(super) fn track_contact(&self, link: &mut Link) {
+        if let Some(contact) = &self.contact {
+            link.endpoint.track_contact(contact);
+        }
     }
 
     /// Takes the connection, without closing it. The outcome of what was in flight is unknown.

@@ -5,6 +5,7 @@ mod bounds;
 mod channel;
 mod commit;
 mod commit_delay;
+mod contact;
 mod driver;
 mod engine;
 mod flush_policy;

@@ -57,11 +57,14 @@ impl<'a> Pause<'a> {
                 let link = checked.link();
                 // On a slow disk, one flush can outlast a backup's patience.
                 let heartbeat = std::mem::replace(&mut link.heartbeat, shared.heartbeat);
+                shared.lock().track_contact(link);
+                shared.lock().pause_has_link = true;
                 let done = act(link).map_err(|error| link.error(error))?;
                 link.heartbeat = heartbeat;
                 shared.lock().resume(checked);
                 Ok(done)
             });
+            shared.lock().pause_has_link = false;
             let is_lost = matches!(outcome, Err(Error::Unreachable { .. }));
             if !is_lost || shared.retry_left(&mut began).is_zero() {
                 return outcome.map_err(|error| error.tried_for(began.elapsed()));

@@ -301,6 +301,10 @@ impl PrimaryShared {
             return engine;
         };
         let ready = link.readiness();
+        let awaited = match link.endpoint.has_unsent() {
+            true => PollFlags::IN | PollFlags::OUT,
+            false => PollFlags::IN,
+        };
         let longest = if link.mirrors.is_some() {
             BLOCK_MIRRORED
         } else {
@@ -313,7 +317,7 @@ impl PrimaryShared {
                 let left = deadline.map_or(BLOCK, |deadline| {
                     deadline.saturating_duration_since(Instant::now())
                 });
-                block(&ready, &wake, left.min(longest));
+                block(&ready, awaited, &wake, left.min(longest));
             }
             // A provider without a descriptor, as the simulated one, is polled.
             None => {
@@ -327,11 +331,8 @@ impl PrimaryShared {
 }
 
 /// Blocks until the connection has something, or another thread took it.
-fn block(ready: &OwnedFd, wake: &OwnedFd, timeout: Duration) {
-    let mut fds = [
-        PollFd::new(ready, PollFlags::IN),
-        PollFd::new(wake, PollFlags::IN),
-    ];
+fn block(ready: &OwnedFd, awaited: PollFlags, wake: &OwnedFd, timeout: Duration) {
+    let mut fds = [PollFd::new(ready, awaited), PollFd::new(wake, PollFlags::IN)];
     let timeout = Timespec::try_from(timeout).ok();
     // An error counts as ready: the next poll of the connection will name it.
     let _ = poll(&mut fds, timeout.as_ref());

@@ -169,6 +169,11 @@ fn placed(mut stream: &[u8]) -> Option<Vec<u8>> {
 
 fn check_answers(mut answers: &[u8]) {
     while answers.len() >= ANSWER_HEADER_BYTES {
+        // An arrival report answers no operation.
+        if answers.starts_with(b"LO\x08") {
+            answers = &answers[ANSWER_HEADER_BYTES..];
+            continue;
+        }
         let answer = Answer::decode(answers)
             .expect("the protocol")
             .expect("a whole header");

@@ -45,6 +45,7 @@ impl TcpEndpoint {
         let total = before + parts.iter().map(|part| part.len()).sum::<usize>();
         let mut done = 0;
         while done < total {
+            self.mark_send();
             let mut pieces = [IoSlice::new(&[]); PIECES];
             let rest = rest(self.unsent.bytes(), parts, done, &mut pieces);
             match self.wire.send(rest) {
@@ -55,7 +56,7 @@ impl TcpEndpoint {
                 }
                 Ok(count) => {
                     done += count;
-                    self.note_sent();
+                    self.note_sent(count);
                 }
                 Err(error) => return Err(self.fail_after_receiving(Failure::lost(&error))),
             }
@@ -88,11 +89,12 @@ impl TcpEndpoint {
         if self.unsent.is_empty() {
             return Ok(0);
         }
+        self.mark_send();
         match self.wire.send(&[IoSlice::new(self.unsent.bytes())]) {
             Ok(count) => {
                 self.unsent.consume(count);
                 if count > 0 {
-                    self.note_sent();
+                    self.note_sent(count);
                 }
                 self.is_full = !self.unsent.is_empty();
                 Ok(count)
@@ -101,12 +103,20 @@ impl TcpEndpoint {
         }
     }
 
+    fn mark_send(&mut self) {
+        if let Some(times) = &mut self.send_times {
+            times.mark(self.sent_bytes, Instant::now());
+        }
+    }
+
     /// The socket has accepted bytes. That is progress only if it was full: then the other host has
     /// taken earlier ones.
-    fn note_sent(&mut self) {
+    fn note_sent(&mut self, count: usize) {
+        self.sent_bytes += count as u64;
         self.on_way = self.last_op;
         if self.is_full || self.waiting_since.is_none() {
-            self.waiting_since = Some(Instant::now());
+            // The request for arrival reports has no answer.
+            self.waiting_since = self.answers.any_pending().then(Instant::now);
         }
     }
 
@@ -132,6 +142,9 @@ impl TcpEndpoint {
         }
         if any {
             self.waiting_since = self.answers.waits_for(self.on_way).then(Instant::now);
+            if let Some(times) = &mut self.send_times {
+                times.arrived(self.answers.arrived_bytes());
+            }
         }
         Ok(any)
     }

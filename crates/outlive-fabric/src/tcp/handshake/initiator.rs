@@ -9,7 +9,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use super::TOO_SLOW;
 use super::messages::{
     Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION,
-    answers_local, sealed_parts,
+    answers_local, reports_arrivals, sealed_parts,
 };
 use crate::lookup::Lookup;
 use crate::proof::{ChannelBinding, Handshake, Nonce, Proof, Transcript, UNBOUND};
@@ -27,6 +27,7 @@ pub(in crate::tcp) struct Established {
     /// The optional features that the target offers.
     pub(in crate::tcp) extras: Extras,
     pub(in crate::tcp) answers_local: bool,
+    pub(in crate::tcp) reports_arrivals: bool,
     /// The values that both sides keep from the handshake.
     pub(in crate::tcp) handshake: Handshake,
     /// The proof with which this connection's adapter is admitted.
@@ -67,6 +68,7 @@ pub(in crate::tcp) fn connect(
         binding: UNBOUND,
         extras: Extras::default(),
         answers_local: false,
+        reports_arrivals: false,
     };
     attempt.encrypt()?;
     let challenge = attempt.challenge()?;
@@ -87,6 +89,7 @@ pub(in crate::tcp) fn connect(
             max_op_bytes,
             extras,
             answers_local: attempt.answers_local,
+            reports_arrivals: attempt.reports_arrivals,
             handshake,
             adapter_proof,
             wire: attempt.wire,
@@ -107,6 +110,7 @@ struct Attempt<'a> {
     /// The optional features that the target offered in its last message.
     extras: Extras,
     answers_local: bool,
+    reports_arrivals: bool,
 }
 
 impl Attempt<'_> {
@@ -162,6 +166,7 @@ impl Attempt<'_> {
         let head = ReplyHead::decode(&bytes).map_err(broken)?;
         let head = head.ok_or_else(|| broken(HelloError::Field))?;
         (self.extras, self.answers_local) = (Extras::offered(&bytes), answers_local(&bytes));
+        self.reports_arrivals = reports_arrivals(&bytes);
         let mut body = vec![0; head.body_len];
         receive_exactly(&mut self.wire, &mut body, deadline).map_err(|error| failed(address, error))?;
         if let Some(transcript) = sealed {

@@ -53,11 +53,19 @@ const SIGNS_OF_LIFE: u16 = 1;
 /// The target answers requests for [shared memory](crate::local). An initiator need not accept
 /// this, so it is none of the [`Extras`].
 const ANSWERS_LOCAL: u16 = 2;
+/// The target sends [arrival reports](crate::tcp::arrivals) to an initiator that asks for them.
+const REPORTS_ARRIVALS: u16 = 4;
 
 /// Whether the target says in this head that it answers requests for shared memory.
 pub(super) fn answers_local(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
     let raw: &RawReply = zerocopy::transmute_ref!(head);
     raw.extras.get() & ANSWERS_LOCAL != 0
+}
+
+/// Whether the target says in this head that it can report arrivals.
+pub(super) fn reports_arrivals(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
+    let raw: &RawReply = zerocopy::transmute_ref!(head);
+    raw.extras.get() & REPORTS_ARRIVALS != 0
 }
 
 impl Extras {
@@ -317,7 +325,7 @@ impl Reply {
             body_len: 0.into(),
             incarnation: 0.into(),
             max_op_bytes: 0.into(),
-            extras: (Extras::ALL.bits() | ANSWERS_LOCAL).into(),
+            extras: (Extras::ALL.bits() | ANSWERS_LOCAL | REPORTS_ARRIVALS).into(),
             reserved: [0; 26],
             connection: 0.into(),
             nonce: [0; 32],

@@ -97,7 +97,7 @@ impl Server<'_> {
             Ok(None) => Ok(None),
             Ok(Some(Ok(0))) => Err(CloseReason::Closed),
             Ok(Some(Ok(count))) => {
-                self.memory.line.note_received();
+                self.memory.line.note_received(count);
                 self.advance_body(count as u64);
                 Ok(Some(true))
             }

@@ -156,6 +156,9 @@ impl Mirrors {
         for index in (0..self.members.len()).filter(|index| lagging.contains(*index)) {
             let member = &mut self.members[index];
             let silent = member.connection.as_ref().map_or(late, Connection::silent_for);
+            // The only other copy may be far behind on a slow link, as long as it moves on.
+            let second_copy = member.connection.as_ref().filter(|_| others == 1);
+            let late = second_copy.map_or(late, |it| late.min(it.progressed.elapsed()));
             let lag = Lag {
                 late,
                 silent: silent.saturating_sub(self.stalls.allowance()),

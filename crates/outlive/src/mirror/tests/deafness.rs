@@ -1,8 +1,8 @@
-//! Connections on which a test can withhold everything that a unit sends, and count what it reads.
+//! Connections on which a test can withhold or delay what a unit sends, and count what it reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_fabric::tcp::{self, ConnectOptions, TcpEndpoint};
 use outlive_fabric::testing::{Interpose, Interposed, Post, TestTarget};
@@ -64,7 +64,31 @@ impl Drop for Paused {
     }
 }
 
+/// Addresses whose completions arrive one at a time, and the interval between two.
+static TRICKLING: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+pub(super) const TRICKLE_EVERY: Duration = Duration::from_millis(100);
+
+/// Until this is dropped, a unit completes its operations as behind a slow link.
+pub(super) struct Trickling(String);
+
+impl Trickling {
+    pub(super) fn of(unit: &Unit) -> Self {
+        let address = unit.listener.as_ref().expect("it runs").local_addr().to_string();
+        TRICKLING.lock().unwrap().insert(address.clone());
+        Self(address)
+    }
+}
+
+impl Drop for Trickling {
+    fn drop(&mut self) {
+        TRICKLING.lock().unwrap().remove(&self.0);
+    }
+}
+
 struct Ear {
+    /// Completions that are held back, and when the last one was passed on.
+    delayed: Vec<Completion>,
+    trickled: Instant,
     address: String,
     /// Held as by an adapter, until the unit has answered.
     borrowed: Vec<Buffer>,
@@ -105,6 +129,15 @@ impl Interpose<TcpEndpoint> for Ear {
     }
 
     fn poll(&mut self, inner: &mut TcpEndpoint, into: &mut Vec<Completion>) -> Result<usize, FabricError> {
+        if !self.delayed.is_empty() || TRICKLING.lock().unwrap().contains(&self.address) {
+            inner.poll(&mut self.delayed)?;
+            if self.delayed.is_empty() || self.trickled.elapsed() < TRICKLE_EVERY {
+                return Ok(0);
+            }
+            self.trickled = Instant::now();
+            into.push(self.delayed.remove(0));
+            return Ok(1);
+        }
         match self.hears() {
             true => inner.poll(into).inspect(|count| {
                 if *count > 0 {
@@ -143,6 +176,8 @@ pub(super) fn connect(
     let hooks = Ear {
         address: address.to_owned(),
         borrowed: Vec::new(),
+        delayed: Vec::new(),
+        trickled: Instant::now(),
     };
     hooks.await_hearing();
     let inner = Box::new(tcp::connect(address, ticket, options)?);
