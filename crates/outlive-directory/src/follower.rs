@@ -560,8 +560,13 @@ impl Follower {
     fn apply_change(&self, change: &Change<'_>) -> std::io::Result<()> {
         let lost = self.replica.exclusively(change, || {
             self.replica.admit(change)?;
+            let span = self.replica.span_after(change)?;
             self.replica.make(change)?;
-            std::io::Result::Ok(self.replica.note(change)?)
+            let lost = self.replica.note(change)?;
+            if let Some((file, offset, bytes)) = span {
+                self.replica.note_span(file, offset, &bytes);
+            }
+            std::io::Result::Ok(lost)
         })?;
         if let Some(file) = lost {
             self.replica.forget(file);

@@ -19,7 +19,7 @@ const KERNEL_IS_LATE: Duration = Duration::from_millis(100);
 /// An owner's lease, as its file system sees it.
 #[derive(Clone)]
 pub struct Gate {
-    /// When the last question was asked that the unit has confirmed; see [`clock`].
+    /// The time from which the lease counts; see [`clock`].
     confirmed: Arc<Mutex<Duration>>,
     /// Zero: the owner needs no lease.
     lease: Duration,
@@ -33,8 +33,17 @@ impl Gate {
         }
     }
 
+    /// The unit has confirmed a question that was asked at this time.
     pub(crate) fn confirm(&self, asked: Duration) {
-        *lock(&self.confirmed) = asked;
+        let mut confirmed = lock(&self.confirmed);
+        *confirmed = asked.max(*confirmed);
+    }
+
+    /// The unit has heard this owner after this time, but may not have placed its heartbeats. That
+    /// is worth half a lease: a standby sees it only in the owner's pulse, which it watches during
+    /// the second half of a silence.
+    pub(crate) fn note_contact(&self, time: Duration) {
+        self.confirm(time.saturating_sub(self.lease / 2));
     }
 
     pub(crate) fn confirmed(&self) -> Duration {

@@ -6,6 +6,7 @@
 //! never see an error for the lack of it.
 
 mod gathered;
+mod pages;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +18,7 @@ use rustix::io::Errno;
 
 use self::gathered::{Gathered, Need, Set};
 pub(crate) use self::gathered::{LEAST_JOURNAL_BYTES, Unsent};
+use self::pages::Pages;
 use crate::change::{Change, note_set};
 use crate::chunks::Table;
 use crate::locks::{lock, read, write};
@@ -27,6 +29,8 @@ use crate::snapshot::Snapshot;
 const SEND_AFTER: Duration = Duration::from_millis(10);
 /// How often an idle owner checks whether it was fenced: as often as it writes heartbeats.
 const CHECK_AFTER: Duration = Duration::from_millis(100);
+/// Interval between two looks at the contact with the unit, while a confirmation waits.
+const CONTACT_LOOK: Duration = Duration::from_millis(50);
 /// Pause before something is tried again that failed without ending the primary.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Longest single wait for a commit. The result of a commit is not lost in between.
@@ -36,6 +40,9 @@ const WAIT_SLICE: Duration = Duration::from_secs(3600);
 pub struct Journal {
     /// `None` after it was closed.
     primary: RwLock<Option<Primary>>,
+    /// Locked before `gathered` while a change is recorded, and while a snapshot begins.
+    pages: Mutex<Pages>,
+    /// Never locked during a wait for the unit, because the threads that renew the lease need it.
     gathered: Mutex<Gathered>,
     /// Signals room in the region.
     room: Condvar,
@@ -73,6 +80,7 @@ impl Journal {
         Self {
             gathered: Mutex::new(Gathered::new(primary.usage(), chunks)),
             primary: RwLock::new(Some(primary)),
+            pages: Mutex::default(),
             room: Condvar::new(),
             need: Condvar::new(),
             end: Condvar::new(),
@@ -98,8 +106,12 @@ impl Journal {
         loop {
             self.check()?;
             if let Some(need) = gathered.room.reserve(record_bytes, chunks) {
+                if gathered.room.waiting == 0 {
+                    gathered.room.full_since = None;
+                }
                 return Ok(Reserved { journal: self, need });
             }
+            gathered.room.full_since.get_or_insert_with(Instant::now);
             self.signal(&gathered);
             gathered.room.waiting += 1;
             gathered = wait(&self.room, gathered);
@@ -115,12 +127,15 @@ impl Journal {
         change: &Change<'_>,
         replica: &Replica,
     ) -> io::Result<bool> {
+        let mut pages = lock(&self.pages);
         let mut gathered = lock(&self.gathered);
         let is_followed = replica.tree().is_followed(change);
         replica.note(change)?;
         gathered.room.wrote(replica.tree().written());
         if is_followed {
-            gathered.add(change, std::mem::take(&mut reserved.need.bytes));
+            let parts = pages.shorten(change);
+            let records = parts.as_deref().unwrap_or(std::slice::from_ref(change));
+            gathered.add(records, std::mem::take(&mut reserved.need.bytes));
         }
         let is_much = gathered.is_much();
         drop(gathered);
@@ -258,13 +273,10 @@ impl Journal {
         // would wait for the lock in the threads that also serve reads.
         self.sync()?;
         let mut last = self.turn_to_send()?;
+        let mut pages = lock(&self.pages);
+        *pages = Pages::default();
+        self.send_in_order(&mut last)?;
         self.with_primary(|primary| {
-            let mut gathered = lock(&self.gathered);
-            while let Some(set) = gathered.first() {
-                let commit = primary.append(&set.bytes)?;
-                gathered.sent_first(commit.sequence(), primary.usage());
-                *last = Some(Arc::new(commit));
-            }
             let saving = primary.begin_save()?;
             let described = describe(saving.sequence());
             Ok((saving, described))
@@ -320,10 +332,14 @@ impl Journal {
     }
 
     /// Returns once the unit has said that this owner still was one when this was called.
-    pub(crate) fn confirm(&self) -> Result<(), Error> {
+    /// Meanwhile, `heard` is told of each [contact](Primary::last_contact) with the unit.
+    pub(crate) fn confirm(&self, heard: impl Fn(Instant)) -> Result<(), Error> {
         let confirm = self.with_primary(Primary::confirm)?;
-        while confirm.wait_for(CHECK_AFTER)?.is_none() {
+        while confirm.wait_for(CONTACT_LOOK)?.is_none() {
             self.check().map_err(|_| Error::Closed)?;
+            if let Some(contact) = self.with_primary(|primary| Ok(primary.last_contact()))? {
+                heard(contact);
+            }
         }
         Ok(())
     }

@@ -63,8 +63,8 @@ pub struct OwnedStatus {
     pub sequence: u64,
     /// Bytes of changes that are not committed yet.
     pub uncommitted_bytes: u64,
-    /// For how long the oldest of them has been waiting. More than a second or two: the unit is
-    /// unreachable or overloaded.
+    /// For how long the oldest of them has been waiting, or a change has been waiting for a
+    /// snapshot to make room. More than a second or two: the unit is unreachable or overloaded.
     pub waiting: Option<Duration>,
     /// How full the region's journal is. At one half at the latest, a snapshot begins.
     pub journal: JournalUsage,
@@ -318,6 +318,9 @@ impl Owned {
         replica
             .note(&history_change(&history.encode()))
             .map_err(|refusal| failed(refusal.into()))?;
+        if !keeping.lease.is_zero() {
+            primary.track_contact();
+        }
         let grower = Grower::new(keeping.growth.clone(), primary.name());
         let owned = Arc::new(Self {
             recorder: Arc::new(Recorder::new(primary, replica, restored_from, began, grower)),
@@ -382,7 +385,7 @@ impl Owned {
         move |ports| *lock(&new_ports) = Some(ports)
     }
 
-    /// The last time at which this host is known to have been the owner, by [`crate::clock`].
+    /// The time from which the lease counts, by [`crate::clock`]. This host was the owner then.
     pub fn confirmed(&self) -> Duration {
         self.watched.gate.confirmed()
     }
@@ -396,7 +399,7 @@ impl Owned {
     pub fn is_connected(&self) -> bool {
         self.recorder
             .journal
-            .with_primary(|primary| Ok(primary.copies() > 0))
+            .with_primary(|primary| Ok(primary.is_connected()))
             .unwrap_or(false)
     }
 

@@ -17,6 +17,7 @@ mod mounts;
 mod reading;
 mod restore;
 mod scan;
+mod spans;
 mod stamps;
 mod survey;
 mod unswept;

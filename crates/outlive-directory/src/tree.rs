@@ -138,6 +138,14 @@ impl Tree {
         }
     }
 
+    /// Takes the checksum of bytes that a file is known to have.
+    pub(crate) fn note_span(&mut self, file: FileId, offset: u64, bytes: &[u8]) {
+        let chunk_bytes = self.chunk_bytes();
+        if let Some(node) = self.files.get_mut(&file) {
+            node.written.note(offset, bytes, chunk_bytes);
+        }
+    }
+
     /// These chunks of a file were found to have data.
     pub(crate) fn found_data(&mut self, file: FileId, chunks: impl IntoIterator<Item = Range<u64>>) {
         self.measure(file, |node| {

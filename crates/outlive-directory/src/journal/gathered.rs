@@ -59,6 +59,8 @@ pub(crate) struct Room {
     reserved: Need,
     /// Threads that wait for room.
     pub(crate) waiting: u32,
+    /// Since when there have been such threads.
+    pub(crate) full_since: Option<Instant>,
     /// The region has damage that no mirror can repair, and only this directory is whole.
     pub(crate) is_damaged: bool,
 }
@@ -93,6 +95,7 @@ impl Gathered {
                 written: 0,
                 reserved: Need::default(),
                 waiting: 0,
+                full_since: None,
                 is_damaged: false,
             },
             last_committed: 0,
@@ -101,17 +104,19 @@ impl Gathered {
         }
     }
 
-    /// Adds a record, for which `reserved` bytes were reserved.
-    pub(crate) fn add(&mut self, change: &Change<'_>, reserved: u64) {
-        let fits = |set: &&mut Set| set.bytes.len() + change.record_bytes() <= SET_BYTES;
+    /// Adds the records of one change, for which `reserved` bytes were reserved. They share a set,
+    /// so the region has all of them or none.
+    pub(crate) fn add(&mut self, records: &[Change<'_>], reserved: u64) {
+        let length: usize = records.iter().map(Change::record_bytes).sum();
+        let fits = |set: &&mut Set| set.bytes.len() + length <= SET_BYTES;
         if let Some(set) = self.sets.back_mut().filter(fits) {
-            change.encode(&mut set.bytes);
+            records.iter().for_each(|record| record.encode(&mut set.bytes));
             set.reserved += reserved;
             return;
         }
-        let mut bytes = Vec::with_capacity(change.record_bytes() * 2);
+        let mut bytes = Vec::with_capacity(length * 2);
         begin_set(&mut bytes);
-        change.encode(&mut bytes);
+        records.iter().for_each(|record| record.encode(&mut bytes));
         self.sets.push_back(Set {
             bytes,
             reserved,
@@ -153,19 +158,6 @@ impl Gathered {
         self.on_their_way.back().is_some_and(|set| set.sequence.is_none())
     }
 
-    /// The next set, to send it without letting go of the lock.
-    pub(crate) fn first(&self) -> Option<&Set> {
-        self.sets.front()
-    }
-
-    /// The primary has the [first](Self::first) set.
-    pub(crate) fn sent_first(&mut self, sequence: u64, usage: JournalUsage) {
-        if let Some(set) = self.sets.pop_front() {
-            self.on_their_way.push_back(OnItsWay::new(&set));
-            self.sent(&set, sequence, usage);
-        }
-    }
-
     /// Drops what is committed from the books.
     pub(crate) fn committed(&mut self, through: u64) {
         while self
@@ -185,7 +177,7 @@ impl Gathered {
         let waiting = all.peek().map(|(_, since)| since.elapsed());
         Unsent {
             bytes: all.map(|(bytes, _)| bytes).sum(),
-            waiting,
+            waiting: waiting.max(self.room.full_since.map(|since| since.elapsed())),
             journal: JournalUsage {
                 used: self.room.used,
                 capacity: self.room.capacity,
@@ -293,7 +285,7 @@ mod tests {
         };
         for _ in 0..5 {
             let reserved = gathered.room.reserve(write.record_bytes(), 0).expect("room");
-            gathered.add(&write, reserved.bytes);
+            gathered.add(&[write], reserved.bytes);
         }
         assert!(gathered.is_much());
         let sets = gathered.take();

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::{Owned, Watched, record_findings};
-use crate::clock;
+use crate::clock::Reading;
 use crate::error::RunError;
 use crate::locks::lock;
 use crate::patrol::{Finding, Patrol};
@@ -66,11 +66,18 @@ fn keep_stamping(recorder: &Recorder, watched: &Watched) {
 }
 
 fn keep_confirming(recorder: &Recorder, watched: &Watched, interval: Duration) {
+    let mut asked_before = Reading::now();
     loop {
-        let asked = clock::now();
-        if recorder.journal.confirm().is_ok() {
-            watched.gate.confirm(asked);
+        let asked = Reading::now();
+        let heard = |contact| {
+            if let Some(time) = asked.time_of(contact).or(asked_before.time_of(contact)) {
+                watched.gate.note_contact(time);
+            }
+        };
+        if recorder.journal.confirm(heard).is_ok() {
+            watched.gate.confirm(asked.time);
         }
+        asked_before = asked;
         if !recorder.journal.rest(interval) {
             return;
         }

@@ -188,7 +188,7 @@ fn a_sync_fails_if_another_thread_could_not_send_its_changes() {
     let _next = backup
         .takeover(&TakeoverOptions::owner("next"))
         .expect("the region");
-    recorder.journal.confirm().expect_err("it was fenced");
+    recorder.journal.confirm(drop).expect_err("it was fenced");
     for caller in ["the thread that sends in the background", "the program"] {
         assert!(recorder.journal.sync().expect_err(caller).is_fenced());
     }
@@ -260,4 +260,73 @@ fn a_snapshot_that_waits_for_the_unit_blocks_no_sync() {
         server.resume();
         answered.expect("no call waits for the unit");
     });
+}
+
+fn write_log(offset: u64, bytes: &[u8]) -> Change<'_> {
+    Change::Write {
+        file: FileId(2),
+        offset,
+        bytes,
+        time: Time::now(),
+    }
+}
+
+#[test]
+fn a_rewritten_page_costs_what_has_changed_and_reaches_every_follower() {
+    let site = crate::testing::Site::new();
+    std::fs::write(site.folder("owner").join("log"), [9; 20_000]).expect("a file");
+    let (owner, mut backup, mut follower) = (site.adopt("owner"), site.backup(), site.follower());
+    follower.apply(backup.read_new().unwrap().sets).unwrap();
+    let log = |name| std::fs::read(site.folder(name).join("log")).unwrap();
+    let mut page = [0; 8192];
+    for row in 0..80 {
+        if row == 50 {
+            owner.parts().0.save().expect("the unit");
+        }
+        page[row * 100..][..100].fill(1);
+        owner.change(&write_log(8192, &page)).expect("room");
+        owner.sync().expect("the unit");
+        let sets = backup.read_new().unwrap().sets;
+        let sent = sets.last().expect("a set").bytes.len();
+        // No record relies on what a snapshot has read from the disk.
+        assert!(
+            if row % 50 == 0 { sent > 8192 } else { sent < 200 },
+            "{row}: {sent}"
+        );
+        follower.apply(sets).unwrap();
+        assert!(log("dir") == log("owner"), "{row}");
+    }
+    let mut late = crate::Follower::open(&site.folder("late"), &mut backup, false).unwrap();
+    late.apply(site.sets()).unwrap();
+    assert!(log("late") == log("owner"));
+
+    // After a takeover, either would verify the whole page.
+    let mut rotten = page;
+    rotten[5000] ^= 1;
+    for follower in [follower, late] {
+        let replica = follower.into_base().unwrap().replica;
+        let written = replica.tree().node(FileId(2)).unwrap().written.clone();
+        assert_eq!(
+            [page, rotten].map(|it| written.contradicts(3, &it[4096..])),
+            [false, true]
+        );
+    }
+}
+
+#[test]
+fn a_write_is_recorded_although_only_the_local_disk_has_its_bytes_already() {
+    let site = crate::testing::Site::new();
+    std::fs::write(site.folder("owner").join("log"), "").expect("a file");
+    let owner = site.adopt("owner");
+    let recorder = owner.parts().0;
+    owner.change(&write_log(0, &[b'a'; 4096])).expect("room");
+    let write = write_log(0, &[b'b'; 4096]);
+    let fails_late = || recorder.replica.make(&write).and(Err(Errno::IO.into()));
+    recorder
+        .change_by(&write, fails_late)
+        .expect_err("the disk has failed");
+    owner.change(&write).expect("room");
+    owner.sync().expect("the unit");
+    site.follower().apply(site.sets()).unwrap();
+    assert_eq!(site.text("log"), Some("b".repeat(4096)));
 }

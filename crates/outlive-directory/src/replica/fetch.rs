@@ -274,6 +274,7 @@ impl<'a> Fetch<'a> {
                 }
             }
             recipe.update(index, &mut bytes);
+            replica.note_span(*file, index * chunk_bytes, &bytes[..local.length_of(index)]);
             if *local.read(index).map_err(failed)? != *bytes {
                 let write = || handle.write_all_at(&bytes[..local.length_of(index)], index * chunk_bytes);
                 replica.restamping(*file, write).map_err(failed)?;

@@ -20,6 +20,14 @@ struct Span {
     sum: u32,
 }
 
+/// A span that holds more than the bytes of a write.
+pub(crate) struct Around {
+    /// Its bytes before those of the write.
+    pub(crate) before: usize,
+    pub(crate) length: usize,
+    pub(crate) sum: u32,
+}
+
 impl Written {
     pub(super) fn note(&mut self, mut offset: u64, mut bytes: &[u8], chunk_bytes: u64) {
         let length = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -33,6 +41,14 @@ impl Written {
             (span.end, span.sum) = (start + piece.len(), crc32c::crc32c_append(span.sum, piece));
             (offset, bytes) = (offset + piece.len() as u64, rest);
         }
+    }
+
+    /// The span of which a write of so many bytes would change only a part.
+    pub(crate) fn around(&self, offset: u64, bytes: usize, chunk_bytes: u64) -> Option<Around> {
+        let Span { start, end, sum } = *self.0.get(&(offset / chunk_bytes))?;
+        let before = usize::try_from(offset % chunk_bytes).ok()?.checked_sub(start)?;
+        let length = end - start;
+        (bytes < length && before + bytes <= length).then_some(Around { before, length, sum })
     }
 
     /// Forgets chunks that were cleared in whole or in part.

@@ -5,6 +5,9 @@
 //! starts the program only after a silence that is longer. This assumes that the clocks of two
 //! hosts differ by less than a fifth in their rate. Writes do not depend on it: they have the
 //! fence.
+//!
+//! A question waits behind the owner's writes. So on a slow link or disk, the program also runs for
+//! half a lease after it sent the last bytes whose arrival the unit has reported.
 
 use std::time::Duration;
 
