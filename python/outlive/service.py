@@ -22,6 +22,9 @@ class Service(ABC):
     stable_snapshots: bool = True
     """Set it to False if snapshots depend on more than the state, such as the time."""
 
+    queries_use_time: bool = True
+    """Set it to False if `query` ignores `at`. Reads then write to no disk."""
+
     try_snapshots: bool = True
     """Set it to False if `restore` must not be tried in a forked copy of the process."""
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::panic::resume_unwind;
 
-use outlive_pair::{Moment, RestoreError, Trials};
+use outlive_pair::{Journalled, Led, Moment, RestoreError, Trials, Turn};
 use pyo3::exceptions::{PyException, PyMemoryError};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -25,6 +25,7 @@ pub(crate) struct Service {
     undoes: bool,
     is_stable: bool,
     has_trials: bool,
+    queries_use_time: bool,
     /// The warning of the last trial, which the pair can read without the interpreter.
     omission: RefCell<Option<String>>,
     /// The request for which `is_read_only` has just raised, and the reply that says so.
@@ -56,6 +57,7 @@ impl Service {
             is_stable: flag("stable_snapshots", true)?,
             undoes: flag("undo_exceptions", false)?,
             has_trials: flag("try_snapshots", true)?,
+            queries_use_time: flag("queries_use_time", true)?,
             omission: RefCell::default(),
             refused: RefCell::default(),
             state: state.unbind(),
@@ -103,6 +105,14 @@ impl outlive_pair::Service for Service {
             fail(&String::from_utf8_lossy(text));
         }
         reply
+    }
+
+    fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        Some(match self.is_read_only(request) {
+            true if self.queries_use_time => Led::new(self.query(request, turn.at), Journalled::Read),
+            true => Led::timeless_read(self.query(request, turn.at)),
+            false => Led::new(self.apply(request, turn.at), Journalled::Request),
+        })
     }
 
     /// The journal has requests that raised, if they were not undone at their time.

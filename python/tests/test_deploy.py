@@ -563,3 +563,27 @@ def test_other_seats_are_noticed_or_not_compared(join, server, name, hall, said)
     join(lambda: hall(first=-1), "backup")
     primary.call(b"customer").wait()
     assert warns(server, name, said)
+
+
+@pytest.mark.parametrize("uses_time", [True, False])
+def test_queries_commit_the_time_unless_they_ignore_it(session, name, uses_time):
+    times = set()
+
+    class Asked(Deposits):
+        queries_use_time = uses_time
+        try_snapshots = False
+
+        def is_read_only(self, request):
+            return True
+
+        def query(self, request, at):
+            times.add(at)
+            return b""
+
+    member = session.join(name, Asked, address="first", size="1MiB")
+    assert member.settled().wait() == "primary"
+    reader = session.read(name)
+    while len(times) < 20:
+        member.call(b"").wait()
+    assert (len(reader.read_new()) >= 19) == uses_time
+    member.leave().wait()

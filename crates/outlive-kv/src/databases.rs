@@ -98,7 +98,20 @@ impl Databases {
 
     /// Ends the watch of a guarded transaction. Returns whether its keys are unchanged.
     pub(crate) fn passes_watch(&self, guarded: &Call<'_>, now_ms: u64) -> bool {
-        count(guarded.args()[0]).is_ok_and(|id| self.watches.finish(id as u64, now_ms))
+        let passes = count(guarded.args()[0]).is_ok_and(|id| self.watches.finish(id as u64, now_ms));
+        if !passes {
+            // A watched key may have expired.
+            self.stores[guarded.database].observed.raise(now_ms);
+        }
+        passes
+    }
+
+    /// The latest time on which a reply has relied.
+    pub(crate) fn observed_ms(&self) -> u64 {
+        self.stores
+            .iter()
+            .map(|store| store.observed.unix_ms())
+            .fold(0, u64::max)
     }
 
     /// The commands of a transaction. `None` if a key no longer holds what its stamp says.

@@ -50,6 +50,43 @@ impl Kv {
         self.databases.stats.clone()
     }
 
+    /// Carries out a request as primary.
+    fn carry_out(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        let words = words(request).unwrap_or_default();
+        let Ok(call) = Call::resolve(&words) else {
+            return Some(Led::new(self.query(request, turn.at), Journalled::Read));
+        };
+        let (version, changes) = (journal_version(&words, Some(&call)), can_change(&call));
+        if version == NEWEST && turn.format_level < LEVEL_OF_NEWEST && (changes || turn.is_numbered) {
+            return Some(refuse_until_upgraded());
+        }
+        if !changes {
+            let reply = self.databases.read(call, turn.at.unix_ms);
+            return Some(Led::new(
+                reply.unwrap_or_else(Reply::from).to_vec(),
+                Journalled::Read,
+            ));
+        }
+        let is_step = self.local.needs_step(&call);
+        if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
+            return None;
+        }
+        let journalled = match call.command.handler {
+            Handler::Guarded if !self.databases.passes_watch(&call, turn.at.unix_ms) => {
+                return Some(Led::new(Reply::NilArray.to_vec(), Journalled::Nothing));
+            }
+            _ if is_step => return Some(Step::new(&mut self.databases, &self.local, turn).lead(call)),
+            Handler::Guarded => {
+                let passed: [&[u8]; 2] = [b"outlive.exec", b"0"];
+                Journalled::Instead(encode(&[&passed[..], &call.args()[1..]].concat()).into())
+            }
+            _ => Journalled::Request,
+        };
+        let mut led = Led::new(self.apply_entry(Ok(call), turn.at), journalled);
+        led.journal_version = Some(version);
+        Some(led)
+    }
+
     /// Carries out a journal entry.
     fn apply_entry(&mut self, call: Result<Call<'_>, CommandError>, at: Moment) -> Vec<u8> {
         self.databases.advance(at.unix_ms);
@@ -107,38 +144,11 @@ impl Service for Kv {
     }
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
-        let words = words(request).unwrap_or_default();
-        let Ok(call) = Call::resolve(&words) else {
-            return Some(Led::new(self.query(request, turn.at), Journalled::Read));
-        };
-        let (version, changes) = (journal_version(&words, Some(&call)), can_change(&call));
-        if version == NEWEST && turn.format_level < LEVEL_OF_NEWEST && (changes || turn.is_numbered) {
-            return Some(refuse_until_upgraded());
+        let mut led = self.carry_out(request, turn)?;
+        if matches!(led.journalled, Journalled::Read | Journalled::Nothing) && !led.rolls_back {
+            let unix_ms = self.databases.observed_ms();
+            led.valid_since = Some(Moment { unix_ms });
         }
-        if !changes {
-            let reply = self.databases.read(call, turn.at.unix_ms);
-            return Some(Led::new(
-                reply.unwrap_or_else(Reply::from).to_vec(),
-                Journalled::Read,
-            ));
-        }
-        let is_step = self.local.needs_step(&call);
-        if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
-            return None;
-        }
-        let journalled = match call.command.handler {
-            Handler::Guarded if !self.databases.passes_watch(&call, turn.at.unix_ms) => {
-                return Some(Led::new(Reply::NilArray.to_vec(), Journalled::Nothing));
-            }
-            _ if is_step => return Some(Step::new(&mut self.databases, &self.local, turn).lead(call)),
-            Handler::Guarded => {
-                let passed: [&[u8]; 2] = [b"outlive.exec", b"0"];
-                Journalled::Instead(encode(&[&passed[..], &call.args()[1..]].concat()).into())
-            }
-            _ => Journalled::Request,
-        };
-        let mut led = Led::new(self.apply_entry(Ok(call), turn.at), journalled);
-        led.journal_version = Some(version);
         Some(led)
     }
 
@@ -220,6 +230,9 @@ impl Service for Kv {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod read_tests;
 
 #[cfg(test)]
 mod tests {

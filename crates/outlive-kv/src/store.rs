@@ -10,12 +10,14 @@
 mod deadlines;
 mod keys;
 mod names;
+mod observed;
 mod view;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use keys::Frozen;
 use keys::Keys;
+use observed::ObservedTime;
 pub(crate) use view::{View, next_places};
 
 use crate::error::CommandError;
@@ -34,6 +36,7 @@ pub(crate) struct Store {
     now_ms: u64,
     /// Expired keys that were removed since [`Store::take_expired`]. Not part of the state.
     expired: usize,
+    pub observed: ObservedTime,
 }
 
 impl PartialEq for Store {

@@ -66,6 +66,12 @@ pub struct Led {
     pub reply: Vec<u8>,
     /// What backups apply.
     pub journalled: Journalled,
+    /// For a request without a journal entry: the reply would have been the same at every time from
+    /// this one to [`Turn::at`]. `None` means that it may depend on that very time.
+    ///
+    /// A successor must not go back before a time on which a reply has relied. So the pair commits
+    /// the time first, unless its journal has this one already.
+    pub valid_since: Option<Moment>,
     /// The entry's [version](crate::Service::journal_version). Without it, the service is asked.
     #[doc(hidden)]
     pub journal_version: Option<u8>,
@@ -84,9 +90,18 @@ impl Led {
         Self {
             reply,
             journalled,
+            valid_since: None,
             journal_version: None,
             rolls_back: false,
             after_commit: Vec::new(),
+        }
+    }
+
+    /// The result of a read whose reply does not depend on the time. It needs no write to a disk.
+    pub fn timeless_read(reply: Vec<u8>) -> Self {
+        Self {
+            valid_since: Some(Moment::default()),
+            ..Self::new(reply, Journalled::Read)
         }
     }
 }

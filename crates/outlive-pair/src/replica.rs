@@ -109,6 +109,11 @@ impl<S: Service> Replica<S> {
         self.at_ms
     }
 
+    /// Undoes an [`advance`](Self::advance) on which neither the state nor a reply has relied.
+    pub(crate) fn rewind(&mut self, journalled_ms: u64) {
+        self.at_ms = journalled_ms;
+    }
+
     /// Whether `entry` only reads, and does not even change a session.
     pub fn is_plain_read(&self, entry: &Entry<'_>) -> bool {
         matches!(entry, Entry::Plain(body) if guard(|| self.service.is_read_only(body.0)) == Ok(true))

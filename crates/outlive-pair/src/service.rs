@@ -184,6 +184,9 @@ pub trait Service: Send + 'static {
     }
 
     /// Answers a read-only request.
+    ///
+    /// The reply may depend on `at`, so the pair commits that time, at most every 10 ms. To avoid
+    /// this for replies that do not, return [`Led::timeless_read`] from [`lead`](Self::lead).
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8>;
 
     /// The whole state as bytes. No request is applied meanwhile, so this must be fast. Otherwise

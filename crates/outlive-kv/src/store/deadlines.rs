@@ -25,17 +25,20 @@ impl Deadlines {
         self.heap.len()
     }
 
-    /// The number and the sum of the deadlines after this time. It visits only the others.
-    pub(super) fn after(&self, now_ms: u64) -> (usize, u128) {
+    /// The number and the sum of the deadlines after this time, and the latest of the others. It
+    /// visits only those others.
+    pub(super) fn after(&self, now_ms: u64) -> (usize, u128, u64) {
+        let mut latest_ms = 0;
         let (mut count, mut sum_ms, mut open) = (self.len(), self.sum_ms, vec![0]);
         while let Some(at) = open.pop() {
             if let Some((deadline_ms, _)) = self.heap.get(at).filter(|(ms, _)| *ms <= now_ms) {
                 count -= 1;
+                latest_ms = latest_ms.max(*deadline_ms);
                 sum_ms -= u128::from(*deadline_ms);
                 open.extend([2 * at + 1, 2 * at + 2]);
             }
         }
-        (count, sum_ms)
+        (count, sum_ms, latest_ms)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {

@@ -31,6 +31,7 @@ impl<'a> View<'a> {
 
     /// The time of this view, in Unix milliseconds.
     pub(crate) fn now_ms(self) -> u64 {
+        self.store.observed.raise(self.now_ms);
         self.now_ms
     }
 
@@ -95,7 +96,9 @@ impl<'a> View<'a> {
 
     /// Number of keys with a deadline in the future, and their mean time to live in milliseconds.
     pub(crate) fn expiring(self) -> (usize, i64) {
-        let (count, sum_ms) = self.store.keys.deadlines().after(self.now_ms);
+        let (count, sum_ms, expired_ms) = self.store.keys.deadlines().after(self.now_ms);
+        // The mean is only a statistic, and is not worth a commit.
+        self.store.observed.raise(expired_ms);
         let mean_ms = sum_ms
             .checked_div(count as u128)
             .map_or(0, |ms| ms - u128::from(self.now_ms));
@@ -107,7 +110,7 @@ impl<'a> View<'a> {
         self.store
             .keys
             .iter()
-            .filter(move |(_, entry)| !entry.is_expired(self.now_ms))
+            .filter(move |(_, entry)| self.is_live(entry))
     }
 
     /// Visits the next `count` places of an iteration. It begins with cursor 0. The returned cursor
@@ -123,7 +126,7 @@ impl<'a> View<'a> {
         let found = places
             .rev()
             .filter_map(|place| keys.get_index(place))
-            .filter(|(_, entry)| !entry.is_expired(self.now_ms))
+            .filter(|(_, entry)| self.is_live(entry))
             .collect();
         (found, next)
     }
@@ -136,12 +139,17 @@ impl<'a> View<'a> {
         let found = (from..keys.len())
             .chain(0..from)
             .filter_map(|place| keys.get_index(place));
-        let mut found = found.filter(|(_, entry)| !entry.is_expired(self.now_ms));
+        let mut found = found.filter(|(_, entry)| self.is_live(entry));
         found.next().map(|(key, _)| key)
     }
 
     fn live(self, entry: Option<&Entry>) -> Option<&Entry> {
-        entry.filter(|entry| !entry.is_expired(self.now_ms))
+        entry.filter(|entry| self.is_live(entry))
+    }
+
+    fn is_live(self, entry: &Entry) -> bool {
+        let expired_ms = entry.deadline_ms.filter(|_| entry.is_expired(self.now_ms));
+        expired_ms.inspect(|ms| self.store.observed.raise(*ms)).is_none()
     }
 
     fn count(self, found: &[Option<&Entry>]) {

@@ -13,7 +13,7 @@ use super::event::{Ask, Call, Effect};
 /// Limit on how far the journalled time may lag behind the clock when reads are answered. A read
 /// sees the journalled time, so that a successor whose clock is behind can never show an earlier
 /// one. To advance that time without requests, a set with nothing but the time is appended, at most
-/// this often.
+/// this often, and only if a reply [relies on it](crate::Led::valid_since).
 const TIME_GRAIN_MS: u64 = 10;
 
 /// The same limit while the pair is full, when the space that such sets take is not freed.
@@ -78,8 +78,8 @@ pub(super) fn serve<S: Service>(
 ) -> Served {
     let before_ms = replica.at_ms();
     let stale = unix_ms.saturating_sub(replica.at_ms()) >= TIME_GRAIN_MS;
-    // The journalled time advances only with a set. So decide whether to append one before the
-    // first read sees the time.
+    // The journalled time advances only with a set. So decide whether one may be appended before
+    // the first read sees the time.
     let journal = stale || calls.iter().any(|call| !replica.is_plain_read(&entry(&call.ask)));
     if journal {
         replica.advance(unix_ms);
@@ -88,6 +88,7 @@ pub(super) fn serve<S: Service>(
     let (mut served, mut grown_bytes, mut version) = (Served::default(), 0, 1);
     let mut entries = Vec::with_capacity(if journal { calls.len() } else { 0 });
     let mut answers = Vec::with_capacity(calls.len());
+    let mut relies_on_time = false;
     for (call, place) in calls.iter().zip(&replacements) {
         let asked = entry(&call.ask);
         let own_bytes = asked.body().len();
@@ -105,6 +106,8 @@ pub(super) fn serve<S: Service>(
             Ok(other) => (replica.lead(&asked.with_body(other.as_deref()), turn), other),
             Err(error) => (Err(error), None),
         };
+        let valid_since = led.as_ref().ok().and_then(|led| led.as_ref()?.valid_since);
+        relies_on_time |= valid_since.is_none_or(|since| since.unix_ms > before_ms);
         let earlier_entries = entries.len();
         let result = match led {
             Ok(Some(led)) => {
@@ -140,6 +143,11 @@ pub(super) fn serve<S: Service>(
         }
     }
     served.answered = answers.len();
+    if entries.is_empty() && !relies_on_time {
+        replica.rewind(before_ms);
+        served.effects = vec![Effect::Confirm { answers }];
+        return served;
+    }
     // Requests without effects must not use up the journal of a full pair, or no deletion would fit
     // any more. Its next tidying journals their time.
     let needs_no_time = replica.at_ms() == before_ms || budget.is_full;

@@ -106,6 +106,10 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
     /// switchover needs no snapshot.
     const REPLAYS_ALIKE: bool = false;
 
+    /// Whether a reply of [`query`](Self::query) may depend on `at`. The pair then commits the time
+    /// before it answers, at most every 10 ms. With `false`, queries write to no disk.
+    const QUERIES_USE_TIME: bool = true;
+
     /// Name of the data in the pair's region. Data with another name is refused. The default is the
     /// name of the type: return the old name after renaming the type.
     fn name() -> &'static str {

@@ -7,7 +7,7 @@ use tracing::error;
 
 use super::State;
 use super::format::{self, FormatError, Part};
-use crate::{Frozen, Moment, RestoreError, Service, Weight};
+use crate::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 /// Buffer size for snapshots, because the encoder writes single fields.
 const WRITE_BYTES: usize = 64 << 10;
@@ -44,6 +44,14 @@ impl<S: State> Service for Typed<S> {
         self.carry_out(request, at).unwrap_or_else(|why| {
             error!(%why, "a command was not carried out");
             Vec::new()
+        })
+    }
+
+    fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        Some(match self.is_read_only(request) {
+            true if S::QUERIES_USE_TIME => Led::new(self.query(request, turn.at), Journalled::Read),
+            true => Led::timeless_read(self.query(request, turn.at)),
+            false => Led::new(self.apply(request, turn.at), Journalled::Request),
         })
     }
 
@@ -181,6 +189,8 @@ mod tests {
             type Query = ();
             type Reply = ();
 
+            const QUERIES_USE_TIME: bool = false;
+
             fn apply(&mut self, (): (), _at: Moment) {
                 self.closed = true;
             }
@@ -242,6 +252,19 @@ mod tests {
         let error = service.follow(b"\x01cnonsense", NOW).expect_err("no command");
         assert!(error.to_string().contains("`Book`"), "{error}");
         assert_eq!(service.state.orders.len(), 1);
+    }
+
+    #[test]
+    fn a_query_relies_on_the_time_unless_its_state_says_otherwise() {
+        let valid_since = |service: &mut dyn Service| {
+            let led = service.lead(&encoded(Part::Query, &()), Turn::new(NOW));
+            led.expect("it does not wait").valid_since
+        };
+        assert_eq!(valid_since(&mut Typed::<Book>::default()), None);
+        assert_eq!(
+            valid_since(&mut Typed::<next::Book>::default()),
+            Some(Moment::default())
+        );
     }
 
     #[test]
