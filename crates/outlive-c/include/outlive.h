@@ -123,7 +123,8 @@ int outlive_stand_by(outlive_session *session, const char *name, const outlive_o
                      outlive_backup **backup);
 /* Delivers the state and then new sets, until the timeout or until the region needs an owner.
  * It waits through an outage, and ends with OUTLIVE_UNREACHABLE if that outlasts the timeout: call
- * it again then. A read that has begun may outlast the timeout. */
+ * it again then. A read that has begun may outlast the timeout. It polls every 10 ms, and down
+ * to every 100 ms while there are few sets. */
 int outlive_follow(outlive_backup *backup, int timeout_ms, outlive_on_set *on_set, void *user,
                    bool *needs_owner);
 /* Fences the owner, and delivers the remaining sets. After OUTLIVE_OWNED, follow the winner. Rivals

@@ -222,7 +222,7 @@ extern "C" fn outlive_follow(
             let pause = if fresh.more {
                 Duration::ZERO
             } else {
-                left.min(FOLLOW_PAUSE)
+                left.min(backup.inner.next_pause(FOLLOW_PAUSE))
             };
             backup.failed = match backup.inner.region().generation {
                 0 => Some(0),

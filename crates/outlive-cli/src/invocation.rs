@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use outlive::threads::check_room;
-use outlive::{Context, Rdma, Session, SessionOptions};
+use outlive::{BriefUse, Context, Rdma, Session, SessionOptions};
 use outlive_server::daemon::ContextFile;
 
 use crate::exit::Exit;
@@ -72,12 +72,25 @@ impl Invocation {
 
     /// Connects to the manager of `context`.
     pub(crate) fn session_of(&self, context: &Context) -> Result<Session, Failure> {
-        let options = SessionOptions {
-            retry_for: self.retry_for,
-        };
+        Ok(Session::connect_with(context, self.session_options()?)?)
+    }
+
+    /// Connects to the manager in the context file, to write to this region.
+    pub(crate) fn session_for(&self, region: &str) -> Result<BriefUse, Failure> {
+        Ok(BriefUse::connect(
+            &self.context()?,
+            self.session_options()?,
+            region,
+        )?)
+    }
+
+    /// Fails if this process has no room for a session's threads.
+    fn session_options(&self) -> Result<SessionOptions, Failure> {
         check_room(SESSION_THREADS)
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
-        Ok(Session::connect_with(context, options)?)
+        Ok(SessionOptions {
+            retry_for: self.retry_for,
+        })
     }
 
     /// The context file for a server to write.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{Primary, Receipt, Session};
+use outlive::{Primary, Receipt, RegionView, Session};
 pub(crate) use outlive_server::health::mirrors::text;
 
 use crate::exit::Exit;
@@ -46,6 +46,11 @@ impl Demand {
         );
         Err(Failure::new(Exit::Unreachable, message))
     }
+}
+
+/// Whether the next commit will be on every mirror of the region.
+pub(crate) fn are_all_in_sync(region: &RegionView, primary: &Primary) -> bool {
+    primary.copies() as usize >= region.members.iter().filter(|member| !member.witness).count()
 }
 
 /// Waits until all reachable mirrors are in sync, because a short command would end before their

@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use outlive::{
-    Backup, Content, Declaration, Duty, Error, Level, OpenOptions, Primary, PurposeView, RegionKind,
-    RegionView, Session,
+    Backup, BriefUse, Content, Declaration, Duty, Error, Level, OpenOptions, Primary, PurposeView,
+    RegionKind, RegionView, Session,
 };
 use outlive_proto::sentences::COPY_OWNER;
 
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::quantity::parse_time;
 use crate::{contents, mirrors};
 
@@ -122,6 +123,28 @@ pub(crate) fn owner(said: Option<&String>) -> String {
 }
 
 impl OpenArgs {
+    /// Connects, and [checks](Self::check) the region, unless [`open`](Self::open) can do that
+    /// without connections of a reader.
+    pub(crate) fn connect(&self, invocation: &Invocation, name: &str) -> Result<BriefUse, Failure> {
+        let target = invocation.session_for(name)?;
+        if !self.checks_as_owner(&target) {
+            self.check(&target.session, &target.region)?;
+        }
+        Ok(target)
+    }
+
+    fn checks_as_owner(&self, target: &BriefUse) -> bool {
+        self.replace_pair.is_none() && target.is_plain(self.duty())
+    }
+
+    fn duty(&self) -> Duty {
+        if self.owner.is_some() {
+            Duty::Service
+        } else {
+            Duty::Job
+        }
+    }
+
     /// Refuses a raw region, which takes no sets. Also refuses a region that belongs to a program,
     /// unless the user named it with the option for that.
     pub(crate) fn check(&self, session: &Session, region: &RegionView) -> Result<(), Failure> {
@@ -161,17 +184,24 @@ impl OpenArgs {
 
     /// Opens a region for writing. If it has an owner, waits for its end as long as the options
     /// allow.
-    pub(crate) fn open(&self, session: &Session, name: &str) -> Result<Primary, Failure> {
+    pub(crate) fn open(&self, target: &BriefUse) -> Result<Primary, Failure> {
+        let (session, name) = (&target.session, &target.region.name);
+        if self.checks_as_owner(target) {
+            let opened = target.open_plain(self.duty(), &self.options());
+            if let Some(primary) = opened.map_err(|error| refused(name, error))? {
+                if !mirrors::are_all_in_sync(&target.region, &primary) {
+                    mirrors::await_copies(session, &primary)?;
+                }
+                primary.await_min_copies()?;
+                return Ok(primary);
+            }
+            self.check(session, &session.describe(name)?)?;
+        }
         let declaration = match self.replace_pair {
             Some(_) => Declaration::replacing(None),
             None => Declaration::of(Content::Checkpoints),
         };
-        let duty = if self.owner.is_some() {
-            Duty::Service
-        } else {
-            Duty::Job
-        };
-        self.open_declared(&session.declaring(declaration.duty(duty)), name)
+        self.open_declared(&session.declaring(declaration.duty(self.duty())), name)
     }
 
     /// The same for a copy that was [checked](Self::check), and gets the purpose of its `original`.

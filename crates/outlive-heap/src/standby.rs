@@ -18,7 +18,7 @@ use crate::{Error, Finder, Heap, Options, Result, region};
 
 /// Updates that are read together. They are all that a standby holds beside the image.
 const BATCH_BYTES: u64 = 1 << 20;
-/// Pause between two reads while commits arrive. It doubles while there are none.
+/// Pause between two reads while many commits arrive. It doubles while there are few.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 /// The longest such pause, and that after a failure. The owner's death ends a pause immediately.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
@@ -36,7 +36,6 @@ pub struct Standby {
     /// A generation that had no living owner when the heap was opened. A backup would give that
     /// owner some seconds to connect.
     vacant: Option<u64>,
-    pause: Duration,
     types_checked: Option<Instant>,
     /// An outage is logged once.
     is_failing: bool,
@@ -104,7 +103,6 @@ impl Standby {
             follower,
             takeover,
             vacant: (!region.owner_alive).then_some(region.generation),
-            pause: SHORTEST_PAUSE,
             types_checked: None,
             is_failing: false,
             suspected: None,
@@ -180,7 +178,6 @@ impl Standby {
 
     /// Reads once, waits for at most `left`, and takes over if the owner has failed.
     fn turn(&mut self, left: Duration) -> Result<Option<Heap>> {
-        let before = self.follower.backup.sequence();
         let is_at_end = self.follower.step()?;
         if is_at_end
             && self
@@ -191,12 +188,8 @@ impl Standby {
             self.types_checked = Some(Instant::now());
         }
         self.post();
-        self.pause = match self.follower.backup.sequence() == before {
-            true => LONGEST_PAUSE.min(2 * self.pause),
-            false => SHORTEST_PAUSE,
-        };
         let wait = if is_at_end {
-            left.min(self.pause)
+            left.min(self.follower.backup.next_pause(SHORTEST_PAUSE))
         } else {
             Duration::ZERO
         };

@@ -85,7 +85,17 @@ impl Head {
         let RawHead {
             bytes, unreadable, ..
         } = raw;
-        let word = at(&bytes, WORD_OFFSET)
+        Ok((Self::decode(region, control, &bytes, unreadable), bytes))
+    }
+
+    /// Decodes the rest of a head that has this control block.
+    pub(crate) fn decode(
+        region: RegionId,
+        control: ControlBlock,
+        bytes: &[u8],
+        unreadable: Vec<Piece>,
+    ) -> Self {
+        let word = at(bytes, WORD_OFFSET)
             .first_chunk()
             .map_or(0, |word| u64::from_le_bytes(*word));
         let seals = (0..control.geometry.slots)
@@ -94,21 +104,20 @@ impl Head {
                 if unreadable.iter().any(|piece| piece.0 == offset) {
                     return SealState::Broken;
                 }
-                Seal::decode(region, &control.geometry, slot, at(&bytes, offset))
+                Seal::decode(region, &control.geometry, slot, at(bytes, offset))
             })
             .collect();
-        let record = at(&bytes, FLOOR_OFFSET);
+        let record = at(bytes, FLOOR_OFFSET);
         let floor = FloorRecord::decode(region, record);
         let record_empty = record.iter().take(FLOOR_BYTES).all(|byte| *byte == 0);
-        let head = Self {
+        Self {
             control,
             heartbeat: word,
             floor,
             floor_broken: floor.is_none() && !record_empty,
             seals,
             unreadable,
-        };
-        Ok((head, bytes))
+        }
     }
 
     /// The sequences of the snapshots that are pinned in the head's `bytes`.

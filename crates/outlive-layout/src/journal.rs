@@ -141,9 +141,16 @@ impl Journal {
         let part = bytes / EXPECTED_PARTS;
         self.set_chunk(part.clamp(FOLLOW_CHUNK_BYTES, READ_CHUNK_BYTES));
         self.begin_with(self.chunk);
-        if part > FOLLOW_CHUNK_BYTES {
+        if bytes >= FOLLOW_CHUNK_BYTES {
             self.steady = 2 * EXPECTED_PARTS;
         }
+    }
+
+    /// Like [`expect`](Self::expect), for a few small sets. One read usually covers them, a further
+    /// set, and the header behind it.
+    pub(crate) fn expect_few(&mut self, bytes: u64) {
+        (self.chunk, self.steady) = (bytes + 4 * HEADER, EXPECTED_PARTS);
+        self.begin_with(self.chunk);
     }
 
     /// Makes the next read begin with this many bytes, instead of a small first read.

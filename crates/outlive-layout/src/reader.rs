@@ -13,6 +13,7 @@ mod progress;
 mod quiet;
 mod ranges;
 mod scrub;
+mod skimming;
 mod snapshots;
 mod streaming;
 mod verifying;
@@ -66,6 +67,8 @@ pub struct Reader {
     /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as
     /// much.
     followed_bytes: u64,
+    /// See [`set_skimming`](Self::set_skimming).
+    skims: bool,
     payloads: Payloads,
 }
 
@@ -180,6 +183,7 @@ impl Reader {
             quiet: None,
             signs: Vec::new(),
             followed_bytes: 0,
+            skims: false,
             payloads: Payloads::Read,
         })
     }
@@ -330,7 +334,10 @@ impl Reader {
     ) -> Result<Fresh, ReadError<S::Error>> {
         self.quiet = None;
         self.journal.forget();
-        self.journal.expect(self.followed_bytes);
+        match self.skims && self.followed_bytes < FOLLOW_CHUNK_BYTES {
+            true => self.journal.expect_few(self.followed_bytes),
+            false => self.journal.expect(self.followed_bytes),
+        }
         let (mut bytes, mut has_lent) = (0, false);
         let mut place = cursor.place;
         let from = cursor.place.sequence;

@@ -68,6 +68,15 @@ pub trait Source {
         Ok(None)
     }
 
+    /// Reads small ranges (offset and length) in one round trip, each to its own offset in `into`.
+    /// `false` if the source cannot do that, or cannot read one. `into` is then ignored.
+    ///
+    /// # Errors
+    /// If the source can no longer answer.
+    fn read_each(&mut self, _ranges: &[(u64, usize)], _into: &mut [u8]) -> Result<bool, Self::Error> {
+        Ok(false)
+    }
+
     /// Whether `error` means that the device cannot read some of these bytes, while others remain
     /// readable. Readers then treat these bytes as damaged, report them, and continue with the
     /// rest. At any other error they stop.
@@ -120,6 +129,10 @@ impl<S: Source + ?Sized> Source for &mut S {
         blank: (u64, u64),
     ) -> Result<Option<Batch>, Self::Error> {
         (**self).read_batch(reads, blank)
+    }
+
+    fn read_each(&mut self, ranges: &[(u64, usize)], into: &mut [u8]) -> Result<bool, Self::Error> {
+        (**self).read_each(ranges, into)
     }
 
     fn is_unreadable(error: &Self::Error) -> bool {

@@ -76,6 +76,7 @@ impl Inspector {
         Ok(Region {
             room,
             has_mirrors_to_grow,
+            is_unattended: self.pairs.attendance(&region.name).living == 0,
             // An owner that is about to close cannot await the verdict.
             is_damaged: described.is_damaged || self.damages.is_suspected(&region),
             ..described

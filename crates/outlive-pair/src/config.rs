@@ -32,9 +32,9 @@ pub struct PairConfig {
     /// Time without a heartbeat after which the backup takes over. It counts only while the
     /// backup's own reads succeed.
     pub suspect_after: Duration,
-    /// How often a backup reads new sets. While there are none it polls less often, down to every
-    /// 100 ms, which does not delay a takeover. The first new set restores this interval. Sets that
-    /// it has not read when the primary fails are read by the takeover.
+    /// How often a backup reads new sets. While there are none, or only few in a mirrored region,
+    /// it [polls less often](outlive::Backup::next_pause), down to every 100 ms. Sets that it has
+    /// not read when the primary fails are read by the takeover.
     pub follow_every: Duration,
     /// How long a backup waits for the primary to reconnect after the unit itself was restarted.
     pub restart_grace: Duration,

@@ -115,6 +115,8 @@ pub use receipt::Receipt;
 pub use scrub::{
     Pace, Paced, PacedError, ScrubFinding, ScrubOptions, ScrubProgress, ScrubReport, ScrubbedSet, Scrubber,
 };
+#[doc(hidden)]
+pub use session::BriefUse;
 pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitSpec};
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};

@@ -19,6 +19,7 @@ use crate::{Error, Level, RegionView};
 
 mod ahead;
 mod connect;
+mod opening;
 mod pieces;
 mod source;
 
@@ -92,6 +93,8 @@ pub(crate) struct Link {
     pub(crate) first_reads: FirstReads,
     /// What was read already, until this owner begins to write.
     pub(crate) ahead: Option<Box<ReadAhead>>,
+    /// The head as a new connection found it; see [`read_for_open`](Self::read_for_open).
+    pub(crate) first_head: Option<Box<ReadAhead>>,
     /// For the owner of a mirrored region: the state of its mirrors.
     pub(crate) mirrors: Option<Arc<MirrorStatus>>,
     /// For the owner of a mirrored region: the last owner has seen the mirror that is read in sync,
@@ -139,6 +142,7 @@ impl Link {
             persist: session.persist,
             first_reads: FirstReads::default(),
             ahead: None,
+            first_head: None,
             mirrors: None,
             is_vouched_for: false,
             view_check: None,
@@ -364,6 +368,14 @@ impl Link {
             return Ok(());
         }
         self.await_owner_durable()
+    }
+
+    /// Like [`own`](Self::own), for a mirrored region, but leaves the work to the first write. That
+    /// write follows the owner's first view without a pause, and completes when that is settled.
+    pub(crate) fn own_with_first_write(&self, level: Level) {
+        if let Some(mirrors) = &self.mirrors {
+            mirrors.set_commits_persist(level == Level::Persistent);
+        }
     }
 
     /// On how many units a committed set is.

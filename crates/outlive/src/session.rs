@@ -1,5 +1,6 @@
 //! The session with a manager, through which regions are managed and opened.
 
+mod brief;
 mod distances;
 mod grants;
 mod next_login;
@@ -26,6 +27,7 @@ use crate::status::{AddressContext, RegionView, StatusView};
 use crate::transport::Transport;
 use crate::{Context, Declaration, Error, RegionId, RegionSpec, Result};
 
+pub use self::brief::BriefUse;
 pub(crate) use self::grants::label;
 pub use self::pairs::{Directed, PairOrder};
 pub use self::promotion::Promotion;
@@ -97,8 +99,15 @@ impl Session {
         control: &str,
         options: SessionOptions,
     ) -> Result<Self> {
+        let session = Self::unconnected(transport, control, options)?;
+        session.check_in()?;
+        Ok(session)
+    }
+
+    /// A session that connects with its first call.
+    fn unconnected(transport: Arc<dyn Transport>, control: &str, options: SessionOptions) -> Result<Self> {
         crate::standard_streams::occupy();
-        let session = Self {
+        Ok(Self {
             control: Arc::new(Control::new(transport, control)?),
             options,
             reaches: Arc::default(),
@@ -107,14 +116,16 @@ impl Session {
             probes: probes::Probes::default(),
             grants: None,
             declaration: Arc::default(),
-        };
-        // Checks that the manager is reachable and accepts this client.
-        let introduction = session.introduce()?;
-        session
-            .control
+        })
+    }
+
+    /// Checks that the manager is reachable and accepts this client, and begins to follow it.
+    fn check_in(&self) -> Result<()> {
+        let introduction = self.introduce()?;
+        self.control
             .follow_managers(introduction.joined, introduction.marks.clone());
-        session.control.keep_renewed(introduction.marks);
-        Ok(session)
+        self.control.keep_renewed(introduction.marks);
+        Ok(())
     }
 
     /// Creates a region. Its mirrors are placed near this process.

@@ -44,18 +44,16 @@ pub(crate) struct Append {
 
 impl Append {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
-        let region = session.describe(&self.name)?;
-        self.opening.check(&session, &region)?;
+        let target = self.opening.connect(invocation, &self.name)?;
         let input = self.payload.open()?;
         let limit = format!("region {} has", self.name);
         if self.lines {
-            let lines = input.lines(region.size, &limit)?;
-            let primary = self.opening.open(&session, &self.name)?;
+            let lines = input.lines(target.region.size, &limit)?;
+            let primary = self.opening.open(&target)?;
             return self.append_lines(invocation, lines, primary);
         }
-        let bytes = input.read_all(region.size, &limit)?;
-        let primary = self.opening.open(&session, &self.name)?;
+        let bytes = input.read_all(target.region.size, &limit)?;
+        let primary = self.opening.open(&target)?;
         let mut receipt = progress::committed(&primary.append(bytes)?)?;
         let demanded = self.demand.wait(invocation, &primary, &mut receipt);
         primary.close()?;

@@ -25,11 +25,9 @@ pub(crate) struct Clear {
 
 impl Clear {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
-        let region = session.describe(&self.name)?;
-        self.opening.check(&session, &region)?;
+        let target = self.opening.connect(invocation, &self.name)?;
         confirm::destroying(&format!("clearing every set of region {}", self.name), self.yes)?;
-        let primary = self.opening.open(&session, &self.name)?;
+        let primary = self.opening.open(&target)?;
         let receipt = primary.clear()?.wait()?;
         primary.close()?;
         invocation.output.result(&views::receipt(&receipt), || {

@@ -44,13 +44,11 @@ pub(crate) struct Save {
 
 impl Save {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
         // Checked before the input is read: the user must not send a gigabyte to a region that does
         // not exist or must not be replaced.
-        let region = session.describe(&self.name)?;
-        self.opening.check(&session, &region)?;
-        let bytes = self.read(region.max_snapshot)?;
-        let primary = self.opening.open(&session, &self.name)?;
+        let target = self.opening.connect(invocation, &self.name)?;
+        let bytes = self.read(target.region.max_snapshot)?;
+        let primary = self.opening.open(&target)?;
         self.check_unchanged(&primary)?;
         let mut receipt = progress::committed(&primary.save(bytes)?)?;
         let demanded = self.demand.wait(invocation, &primary, &mut receipt);

@@ -11,6 +11,7 @@ mod access;
 mod audit;
 mod backup;
 mod bench;
+mod brief_owners;
 mod chaos;
 mod clean_up;
 mod completions;

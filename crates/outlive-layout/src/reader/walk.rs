@@ -123,7 +123,7 @@ impl Reader {
     ) -> Result<Verdict, ReadError<S::Error>> {
         let beyond = self.journal.scan_buffered(place);
         let geometry = self.geometry().sequence;
-        let head = self.head(source)?;
+        let head = self.head_at_end(source, place)?;
         if self.geometry().sequence != geometry {
             return Ok(Verdict::Again);
         }

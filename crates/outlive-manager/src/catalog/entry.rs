@@ -36,6 +36,13 @@ impl RegionRecord {
         &self.entry
     }
 
+    /// The record as it is once its owner has closed the region.
+    pub(crate) fn closed(&self) -> Self {
+        let mut closed = self.clone();
+        closed.entry.owner = None;
+        closed
+    }
+
     /// The record with another entry.
     pub(crate) fn amended(mut self, amend: impl FnOnce(&mut RegionEntry)) -> Self {
         amend(&mut self.entry);

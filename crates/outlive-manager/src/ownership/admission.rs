@@ -46,6 +46,30 @@ impl Part {
         self.issue_ticket(caller, Rights::ReadWrite, generation).await
     }
 
+    /// Stops an owner that closes the region, and renews the metadata page. It does so even if this
+    /// manager has not programmed the region, because a previous one may have.
+    pub(crate) async fn dismiss_owner(
+        &self,
+        caller: &Caller,
+        generation: u64,
+        drops_label: bool,
+    ) -> Result<(), ControlError> {
+        let writing = async {
+            if !drops_label || self.record.generation != generation {
+                return self.write_page().await;
+            }
+            let page = self.record.closed().page();
+            let sent = self.attachment.unit.describe(self.record.id, page, false);
+            self.attachment.checked(sent.await)
+        };
+        match tokio::join!(self.fence(caller, generation, Reach::Through), writing) {
+            (Err(error), _) if error.code == ErrorCode::NoSuchRegion => Ok(()),
+            // A successor has taken the region after the fence.
+            (Ok(()), Err(error)) if error.code == ErrorCode::Fenced => Ok(()),
+            (fenced, written) => fenced.and(written),
+        }
+    }
+
     /// Gives read access.
     pub(crate) async fn admit_reader(&self, caller: &Caller) -> Result<Opened, ControlError> {
         self.ensure_programmed().await?;

@@ -30,9 +30,8 @@ use crate::mirrors::damage::Damages;
 use crate::mirrors::reports::Reports;
 use crate::ownership::former_members::{admit_reader_to_former_members, admit_to_former_members};
 use crate::ownership::locking::{lock_and_refresh, void_standby_tickets};
-use crate::ownership::programming::Reach;
 use crate::ownership::takeovers::TakeoverLog;
-use crate::ownership::tickets::{expecting, hand_out, together};
+use crate::ownership::tickets::{closing, expecting, hand_out, together};
 use crate::site::owner::{check_expected, check_generation, check_label, check_meant};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
 use crate::site::units::Units;
@@ -162,29 +161,31 @@ impl Grants {
         caller: &Caller,
         request: &CloseRegionRequest,
     ) -> Result<CloseRegionResponse, ControlError> {
-        let (_lock, mut region) = lock_and_refresh(&self.units, caller, &request.want()).await?;
+        let (_lock, region) = lock_and_refresh(&self.units, caller, &request.want()).await?;
         check_meant(&region, &request.region_id)?;
         check_generation(&region, request.generation)?;
         let generation = region.generation;
         let closed = |region| Record::Closed { region, generation };
         // After a resync in place of a lost owner, the manager's label stays as the only trace of
         // that owner. It yields to any client, so the region is as free as a closed one.
-        if !region.is_owned_by_manager() || region.lost_owner().is_empty() {
-            region
-                .on_majority(|part| async move { part.commit(closed(part.record.region)).await })
-                .await?;
-        }
-        self.units.regions.notify(region.id, Kind::OwnerClosed);
-        // Fence even if this manager did not program the region: a previous one may have, and then
-        // the region can have connections.
-        let fence = |part: Arc<Part>| async move {
-            match part.fence(caller, generation, Reach::Through).await {
-                Ok(()) => part.write_page().await,
-                Err(error) if error.code == ErrorCode::NoSuchRegion => Ok(()),
-                Err(error) => Err(error),
+        let drops_label = !region.is_owned_by_manager() || region.lost_owner().is_empty();
+        let record = async {
+            if drops_label {
+                let commit = |part: Arc<Part>| async move { part.commit(closed(part.record.region)).await };
+                region.clone().on_majority(commit).await?;
             }
+            self.units.regions.notify(region.id, Kind::OwnerClosed);
+            Ok(())
         };
-        region.on_majority(fence).await?;
+        let dismiss =
+            |part: Arc<Part>| async move { part.dismiss_owner(caller, generation, drops_label).await };
+        // A close grants nothing, and its owner has stopped writing. So the steps need no order.
+        let close = async {
+            let mut fenced = region.clone();
+            let (recorded, dismissed) = tokio::join!(record, fenced.on_majority(dismiss));
+            recorded.and(dismissed).map(drop)
+        };
+        closing(&self.units, &region, close).await?;
         let entry = call_audit::done(Act::Close, caller).region(&region.name);
         self.units.audit.record(&entry.generation(generation));
         Ok(CloseRegionResponse {})
@@ -237,7 +238,9 @@ impl Grants {
     /// R12: clients of earlier releases would take a mirror with an older medium for a source.
     /// Without it in the grant, readers use the other one, and owners resync it.
     async fn leave_out_reverted(&self, region: &mut ReachedRegion) {
+        // A region that has never had an owner has no older state.
         if region.awaits_all
+            && region.highest > 0
             && region.parts.len() == region.units.len()
             && region.parts.len() > region.majority()
         {

@@ -89,10 +89,7 @@ pub(crate) async fn void_standby_tickets(
     units: &Units,
     mut region: ReachedRegion,
 ) -> Result<ReachedRegion, ControlError> {
-    let void = async |part: Arc<Part>| {
-        part.ensure_programmed().await?;
-        part.recall_successors().await
-    };
+    let void = async |part: Arc<Part>| part.program_and_recall().await;
     region.on_majority(void).await?;
     units.refreshed(region)
 }

@@ -115,13 +115,25 @@ impl Part {
     /// Voids the tickets of the region's successors, and records the one that has taken the region
     /// over, if there is one. The caller holds the region's lock.
     pub(crate) async fn recall_successors(&self) -> Result<(), ControlError> {
+        self.record_owner_on(&self.recall().await?).await
+    }
+
+    /// The same, and programs the region meanwhile if necessary. A unit that does not know the
+    /// region yet shows no page, but then the writing of the page finds a successor.
+    pub(crate) async fn program_and_recall(&self) -> Result<(), ControlError> {
+        let (programmed, page) = tokio::join!(self.ensure_programmed(), self.recall());
+        self.record_owner_on(&programmed.and(page)?).await
+    }
+
+    /// Voids the successors' tickets, and returns the metadata page as it was then.
+    async fn recall(&self) -> Result<Vec<u8>, ControlError> {
         let (attachment, region) = (&self.attachment, self.record.id);
         // The operation may be refused after this, and the successors then need new tickets.
         self.unit.regions.notify_recall(region);
         match attachment.checked(attachment.unit.recall(region).await) {
             // No manager has programmed the region since the unit started, so it has no tickets.
-            Err(error) if error.code == ErrorCode::NoSuchRegion => Ok(()),
-            page => self.record_owner_on(&page?).await,
+            Err(error) if error.code == ErrorCode::NoSuchRegion => Ok(Vec::new()),
+            page => page,
         }
     }
 

@@ -60,6 +60,19 @@ pub(crate) async fn expecting(
     granted
 }
 
+/// Runs the steps of a close. The owner counts as alive meanwhile, so that stopping its connections
+/// is not reported as a loss, unless the close fails.
+pub(crate) async fn closing(
+    units: &Units,
+    region: &ReachedRegion,
+    close: impl Future<Output = Result<(), ControlError>>,
+) -> Result<(), ControlError> {
+    let expected = Expected::on(&region.parts, region.generation, limits::GRANT);
+    let closed = close.await;
+    expected.forget();
+    closed.inspect_err(|_| units.notify_if_owner_lost(region.id))
+}
+
 /// Counts a region's owner as alive for a while although its connection is about to be stopped.
 /// Its loss is reported if it does not connect again.
 pub(crate) fn expect_owner_again(units: &Arc<Units>, region: RegionId, part: &Arc<Part>, generation: u64) {

@@ -70,6 +70,9 @@ impl ReachedRegion {
     /// As [`check_unowned`](Self::check_unowned), for a caller that fences the owner and keeps its
     /// sets. For that, an owner whose host is silent need not be certainly dead.
     pub(crate) async fn check_free_to_open(&mut self) -> Result<(), ControlError> {
+        if !self.is_open() {
+            return Ok(());
+        }
         self.check_no_owner_heard(limits::OWNER_HOST_SILENT).await
     }
 

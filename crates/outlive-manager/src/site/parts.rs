@@ -34,7 +34,7 @@ pub(crate) struct KnownRegion {
 }
 
 /// A region with the units that can be reached, for one operation.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ReachedRegion {
     pub(crate) known: KnownRegion,
     /// The parts on which the operation goes on.

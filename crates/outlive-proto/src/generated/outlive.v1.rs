@@ -1000,6 +1000,10 @@ pub struct Region {
     /// release 0.1.0 never set it, and need all mirrors.
     #[prost(bool, tag = "41")]
     pub has_mirrors_to_grow: bool,
+    /// Only from DescribeRegion: no living member of a service reports under its name. Managers
+    /// before release 0.3.0 never set it.
+    #[prost(bool, tag = "50")]
+    pub is_unattended: bool,
     /// Set if one zone holds most of the members.
     #[prost(message, optional, tag = "23")]
     pub zone_risk: ::core::option::Option<ZoneRisk>,

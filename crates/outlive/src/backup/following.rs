@@ -1,7 +1,7 @@
 //! How a backup follows its primary: the sets after a cursor, and the cursor as a stored position.
 
 use outlive_layout::reader::FOLLOW_BATCH_BYTES;
-use outlive_layout::{Cursor, Fresh as Followed, Position, SetHeader, SetKind as Stored, View, bugs};
+use outlive_layout::{Cursor, Fresh as Followed, Position, Reader, SetHeader, SetKind as Stored, View, bugs};
 
 use super::{Backup, Follow, Trail};
 use crate::{Error, Relation, Result, Set, SetKind, Sets};
@@ -46,7 +46,8 @@ impl Backup {
     /// Returns the sets after the cursor and moves the cursor after them. The first call begins
     /// with the newest snapshot. With [`Follow::Updates`], each call also has the unit sum up to a
     /// mebibyte of a snapshot that is not returned, until that is verified. While the region is
-    /// idle, a call takes one round trip and about a kilobyte.
+    /// idle, a call takes one round trip and about a kilobyte. Otherwise it takes about two
+    /// kilobytes more than the new sets.
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -226,6 +227,7 @@ impl Backup {
         verifies: bool,
     ) -> Result<()> {
         let before = self.cursor.clone().unwrap_or_else(Cursor::beginning);
+        let skims = self.polling.may_skim();
         let read = self.connection.with(|reader, link| {
             // A read may be repeated, and then begins at the same place.
             let mut cursor = before.clone();
@@ -234,7 +236,10 @@ impl Backup {
             let keep = |header: &SetHeader, payload: &[u8]| {
                 fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
             };
-            let followed = reader.follow_some(link, &mut cursor, batch_bytes, is_wanted, keep)?;
+            reader.set_skimming(skims);
+            let followed = reader.follow_some(link, &mut cursor, batch_bytes, is_wanted, keep);
+            reader.set_skimming(false);
+            let followed = followed?;
             if verifies && matches!(followed, Followed::Sets { more: false, .. }) {
                 reader.verify_step(link, &mut cursor)?;
             }
@@ -263,7 +268,14 @@ impl Backup {
                 self.move_to(cursor);
                 fresh.more = more;
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                // A read that skims might miss the same damage.
+                self.polling.stop_skimming();
+                return Err(error);
+            }
+        }
+        if fresh.more {
+            self.polling.stop_skimming();
         }
         Ok(())
     }
@@ -283,8 +295,12 @@ impl Backup {
     /// Inserts a new snapshot among the sets in order of sequence, followed by the updates after
     /// it.
     fn add_snapshot(&mut self, fresh: &mut Fresh) -> Result<()> {
-        let head = self.connection.with(|reader, link| reader.head(link))?;
-        let newest = head.newest_snapshot().map_or((0, 0), |seal| seal.order());
+        // The walk has just read the seals, to decide that the journal ends.
+        let newest = self
+            .connection
+            .reader()
+            .and_then(Reader::newest_order)
+            .unwrap_or_default();
         if newest <= self.snapshot_seen {
             return Ok(());
         }

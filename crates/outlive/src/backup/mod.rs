@@ -307,6 +307,9 @@ impl Backup {
     /// # Errors
     /// [`Error::Unreachable`].
     pub fn max_snapshot(&mut self) -> Result<u64> {
+        if let Some(reader) = self.connection.reader().filter(|_| self.is_caught_up()) {
+            return Ok(reader.geometry().max_snapshot);
+        }
         self.connection
             .with(|reader, _| Ok(reader.geometry().max_snapshot))
     }

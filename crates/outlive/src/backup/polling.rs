@@ -1,10 +1,12 @@
 //! How a backup polls for heartbeats and sets. An idle region costs it one round trip a poll, in
-//! which it compares a few [signs](Reader::signs) with those of its last read.
+//! which it compares a few [signs](Reader::signs) with those of its last read. A poll that finds
+//! sets [skims](Reader::set_skimming) the head.
 
 use std::time::{Duration, Instant};
 
 use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, HEARTBEAT, WORD_OFFSET};
 use outlive_layout::reader::{Scope, Sign};
+use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::{Cursor, FloorRecord, Reader};
 
 use super::connection::failed;
@@ -16,9 +18,12 @@ use crate::{Error, Result};
 
 /// Longest pause of an idle standby. Its orders, and the first set after a lull, wait so long.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// How often an idle backup reads the region's whole head and a piece of the journal, about 28 kB,
+/// How often a backup reads the region's whole head and a piece of the journal, about 28 kB,
 /// for damage that its signs do not show. A takeover reads both itself.
 const WHOLE_READ_EVERY: Duration = Duration::from_secs(10);
+/// So much of the journal may collect between two polls. A takeover fetches it in the round trip
+/// that it makes anyway.
+const TRICKLE_BYTES: usize = 8 << 10;
 
 /// What a backup's last polls have found.
 #[derive(Default)]
@@ -31,6 +36,10 @@ pub(super) struct Polling {
     was_empty: bool,
     /// The look with which [`Backup::await_poll`] has ended found the signs unchanged.
     has_compared: bool,
+    /// When the last read began that did not skim.
+    whole_read: Option<Instant>,
+    /// When the caller got sets, unless it has paused since.
+    delivered: Option<Instant>,
     pause: Duration,
 }
 
@@ -40,12 +49,45 @@ impl Polling {
         (self.caught_up, self.has_compared) = (None, false);
     }
 
-    fn end_read(&mut self, fresh: &Fresh, events: u64) {
+    /// Whether the read that begins now may skim.
+    pub(super) fn may_skim(&mut self) -> bool {
+        let may_skim = self.whole_read.is_some_and(|at| at.elapsed() < WHOLE_READ_EVERY);
+        if !may_skim {
+            self.whole_read = Some(Instant::now());
+        }
+        may_skim
+    }
+
+    /// Makes the next read a whole one.
+    pub(super) fn stop_skimming(&mut self) {
+        self.whole_read = None;
+    }
+
+    /// If the region has only one copy, the standby's state is the only other one. It then stays
+    /// close behind even a trickle of sets.
+    fn end_read(&mut self, fresh: &Fresh, events: u64, copies: u32) {
         self.caught_up = (!fresh.more).then(Instant::now);
         (self.events, self.was_empty) = (events, fresh.sets.is_empty());
-        if !self.was_empty {
+        self.delivered = self.caught_up.filter(|_| !self.was_empty);
+        let bytes: usize = fresh
+            .sets
+            .iter()
+            .map(|set| SET_HEADER_BYTES + set.bytes.len())
+            .sum();
+        if !self.was_empty && (copies < 2 || fresh.more || bytes > TRICKLE_BYTES) {
             self.pause = Duration::ZERO;
         }
+    }
+
+    /// Sets that take long to apply must not collect, because they would delay a takeover.
+    fn next_pause(&mut self, shortest: Duration, now: Instant) -> Duration {
+        let was_slow = self.delivered.take().is_some_and(|at| now - at > shortest);
+        self.pause = if was_slow {
+            shortest
+        } else {
+            next_pause(self.pause, shortest)
+        };
+        self.pause
     }
 }
 
@@ -53,20 +95,28 @@ impl Backup {
     /// Paces a standby's loop: waits like [`await_failure`](Self::await_failure), until the next
     /// poll is due or the manager reports a change. Ask [`needs_read`](Self::needs_read) then.
     ///
-    /// The pause is `shortest` while sets arrive, and doubles up to 100 ms while there are none.
-    /// The heartbeat is then read only once a pause, which does not delay a suspicion.
+    /// It waits for [`next_pause`](Self::next_pause). The heartbeat is read only once in a long
+    /// pause, which does not delay a suspicion.
     ///
     /// # Errors
     /// As for [`await_failure`](Self::await_failure).
     pub fn await_poll(&mut self, shortest: Duration) -> Result<Option<Suspicion>> {
-        let position = self.connection.reader().zip(self.cursor.as_ref());
-        let pause =
-            match position.is_some_and(|(reader, cursor)| verifies(reader, cursor, self.options.follow)) {
-                true => shortest,
-                false => next_pause(self.polling.pause, shortest),
-            };
-        (self.polling.pause, self.liveness.rest) = (pause, pause.min(LONGEST_PAUSE));
+        let pause = self.next_pause(shortest);
+        self.liveness.rest = pause.min(LONGEST_PAUSE);
         self.watch_primary(pause.min(self.liveness.next_look()).max(shortest), true)
+    }
+
+    /// How long a standby should wait before its next read. Call it once for each wait, after the
+    /// sets of the last read are applied.
+    ///
+    /// The pause doubles from `shortest` up to 100 ms, and new sets reset it. In a mirrored region
+    /// they do so only if they exceed 8 KiB, or took longer than `shortest` to apply.
+    pub fn next_pause(&mut self, shortest: Duration) -> Duration {
+        let position = self.connection.reader().zip(self.cursor.as_ref());
+        if position.is_some_and(|(reader, cursor)| verifies(reader, cursor, self.options.follow)) {
+            self.polling.pause = Duration::ZERO;
+        }
+        self.polling.next_pause(shortest, Instant::now())
     }
 
     /// Whether to call [`read_new`](Self::read_new). It says so immediately for an update, and
@@ -113,7 +163,7 @@ impl Backup {
         let events = self.watch.events();
         self.polling.begin_read();
         read(self, fresh)?;
-        self.polling.end_read(fresh, events);
+        self.polling.end_read(fresh, events, self.connection.copies());
         Ok(())
     }
 
@@ -184,7 +234,7 @@ impl Backup {
     }
 
     /// Whether only changed signs could be a reason to read.
-    fn is_caught_up(&self) -> bool {
+    pub(super) fn is_caught_up(&self) -> bool {
         let is_recent = |at: Instant| at.elapsed() < WHOLE_READ_EVERY;
         self.ready.is_empty()
             && self.polling.caught_up.is_some_and(is_recent)
@@ -276,16 +326,40 @@ mod tests {
     }
 
     #[test]
-    fn the_first_set_restores_the_shortest_pause() {
+    fn mirrored_sets_collect_only_while_they_are_few_and_quick_to_apply() {
+        let shortest = Duration::from_millis(5);
+        let pause_after = |sets, applied_in| {
+            let mut polling = Polling {
+                pause: LONGEST_PAUSE,
+                ..Polling::default()
+            };
+            let sets = vec![crate::backup::following::clear_mark(1, 1); sets];
+            polling.end_read(
+                &Fresh {
+                    sets,
+                    ..Fresh::default()
+                },
+                0,
+                2,
+            );
+            polling.next_pause(shortest, polling.delivered.unwrap() + applied_in)
+        };
+        assert_eq!(pause_after(10, shortest / 2), LONGEST_PAUSE);
+        assert_eq!(pause_after(10, shortest * 2), shortest);
+        assert_eq!(pause_after(100, shortest / 2), shortest);
+    }
+
+    #[test]
+    fn the_first_set_of_a_single_copy_restores_the_shortest_pause() {
         let mut polling = Polling {
             pause: LONGEST_PAUSE,
             ..Polling::default()
         };
         let mut fresh = Fresh::default();
-        polling.end_read(&fresh, 0);
+        polling.end_read(&fresh, 0, 1);
         assert_eq!(polling.pause, LONGEST_PAUSE);
         fresh.sets.push(crate::backup::following::clear_mark(1, 1));
-        polling.end_read(&fresh, 0);
+        polling.end_read(&fresh, 0, 1);
         assert_eq!(polling.pause, Duration::ZERO);
     }
 }

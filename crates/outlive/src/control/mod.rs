@@ -36,7 +36,7 @@ use outlive_proto::v1::pairs_client::PairsClient;
 use outlive_proto::v1::site_backup_client::SiteBackupClient;
 use outlive_proto::v1::takeovers_client::TakeoversClient;
 use outlive_proto::v1::units_client::UnitsClient;
-use outlive_proto::v1::{Successor, WatchRegionRequest};
+use outlive_proto::v1::{DescribeRegionRequest, Region, Successor, WatchRegionRequest};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -188,6 +188,24 @@ impl Control {
             self.transport.change_certificate();
         }
         answer
+    }
+
+    /// Begins one attempt to describe a region. The channel closes if that fails.
+    pub(crate) fn begin_describe(&self, region: &str) -> mpsc::Receiver<Region> {
+        let (answer, answered) = mpsc::sync_channel(1);
+        let mut client = self.client.clone();
+        let request = DescribeRegionRequest {
+            name: region.to_owned(),
+            ..DescribeRegionRequest::default()
+        };
+        self.handle().spawn(async move {
+            if let Ok(Ok(region)) =
+                tokio::time::timeout(ATTEMPT_TIMEOUT, client.describe_region(request)).await
+            {
+                drop(answer.send(region.into_inner()));
+            }
+        });
+        answered
     }
 
     /// Follows a region's events. With a `successor`, also requests standby tickets for a takeover.

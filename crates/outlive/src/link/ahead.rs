@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::{Completion, Endpoint, FabricError, Outcome, RemoteKey};
 use outlive_layout::checksum::Checksum;
+use outlive_layout::geometry::{BLOCK_BYTES, SEALS_OFFSET};
 use outlive_layout::{Batch, Cursor, Reader};
 
 /// Offset and length of some bytes.
@@ -16,9 +17,9 @@ pub(super) type Range = (u64, u32);
 /// What a reader reads first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FirstReads {
-    reads: Vec<Range>,
+    pub(crate) reads: Vec<Range>,
     /// A range that may hold only zeroes.
-    blank: Option<Range>,
+    pub(crate) blank: Option<Range>,
 }
 
 /// The bytes that were read.
@@ -42,6 +43,12 @@ impl FirstReads {
             reads: reads.into_iter().filter_map(range).collect(),
             blank: range(blank),
         }
+    }
+
+    /// The head of a region with so many slots.
+    pub(crate) fn head(slots: u32) -> Self {
+        let len = u32::try_from(SEALS_OFFSET + u64::from(slots) * BLOCK_BYTES);
+        Self::of(len.into_iter().map(|len| (0, len)).collect())
     }
 
     pub(super) fn of(reads: Vec<Range>) -> Self {
@@ -94,6 +101,22 @@ impl FirstReads {
 }
 
 impl ReadAhead {
+    /// Adds the answers to `asked`, which has its blank range directly behind its last read.
+    /// `None` stands for a refusal.
+    pub(crate) fn extend(&mut self, asked: &FirstReads, mut answers: Vec<Option<Outcome>>) {
+        if let ([.., Some(Outcome::Read(bytes)), Some(Outcome::Checksum(sum))], Some((_, len))) =
+            (&mut answers[..], asked.blank)
+            && *sum == Checksum::of_zeroes(len.into()).value()
+        {
+            bytes.resize(bytes.len() + len as usize, 0);
+        }
+        for ((offset, _), answer) in asked.reads.iter().zip(answers) {
+            if let Some(Outcome::Read(bytes)) = answer {
+                self.pieces.push((*offset, bytes));
+            }
+        }
+    }
+
     /// `None` unless both reads were made.
     pub(super) fn into_batch(self) -> Option<Batch> {
         let [(_, first), (_, second)] = self.pieces.try_into().ok()?;
@@ -125,8 +148,11 @@ impl ReadAhead {
         found.is_some()
     }
 
-    /// Whether the range holds only zeroes, if that was asked.
+    /// Whether the range holds only zeroes, if that is known.
     pub(crate) fn is_blank(&self, offset: u64, len: u64) -> Option<bool> {
+        if let Some(bytes) = self.bytes(offset, usize::try_from(len).ok()?) {
+            return Some(bytes.iter().all(|byte| *byte == 0));
+        }
         let (range, is_blank) = self.blank?;
         (u64::from(range.1) == len && range.0 == offset).then_some(is_blank)
     }

@@ -12,7 +12,7 @@ use outlive_layout::{Batch, Source};
 use super::{CHUNKS_IN_FLIGHT, FirstReads, Link, LinkError, broken};
 
 /// A shorter range is read, and not summed by the unit: both take one round trip.
-const LEAST_SUMMED_BYTES: u64 = 128 << 10;
+pub(super) const LEAST_SUMMED_BYTES: u64 = 128 << 10;
 /// Reads of at least this size have a thread for their checksum. It processes one part while the
 /// next one arrives.
 const LARGE_READ_BYTES: usize = 2 * PART_BYTES;
@@ -61,7 +61,11 @@ impl Source for Link {
         into: &mut [u8],
         checksum: &mut Checksum,
     ) -> Result<(), LinkError> {
-        if self.patches.touch(offset, into.len() as u64) {
+        let prefetched = self
+            .ahead
+            .as_ref()
+            .and_then(|ahead| ahead.bytes(offset, into.len()));
+        if prefetched.is_some() || self.patches.touch(offset, into.len() as u64) {
             return self.read_at(offset, into).map(|()| checksum.update(into));
         }
         if into.len() >= PART_BYTES {
@@ -162,6 +166,21 @@ impl Source for Link {
         }
         let read = FirstReads::new(reads, blank).fetch(&mut *self.endpoint, self.data.key)?;
         Ok(read.and_then(|read| read.into_batch()))
+    }
+
+    fn read_each(&mut self, ranges: &[(u64, usize)], into: &mut [u8]) -> Result<bool, LinkError> {
+        if self.ahead.is_some() || !self.patches.is_empty() {
+            return Ok(false);
+        }
+        let short = |&(offset, len): &(u64, usize)| (offset, u32::try_from(len).expect("a small range"));
+        let reads = FirstReads::of(ranges.iter().map(short).collect());
+        let read = reads
+            .fetch(&mut *self.endpoint, self.data.key)?
+            .unwrap_or_default();
+        Ok(ranges.iter().all(|&(offset, len)| {
+            let from = usize::try_from(offset).expect("an index of the buffer");
+            read.read(offset, &mut into[from..][..len])
+        }))
     }
 
     fn is_unreadable(error: &LinkError) -> bool {

@@ -5,13 +5,16 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use outlive_fabric::Outcome;
+use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::survey::Patches;
+use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS};
 use outlive_layout::{RegionId, ResumePoint, SetHeader, UnitId};
 use outlive_proto::v1::{CheckOutcome, CopyCheck};
 
 use super::inspection::Trigger;
-use crate::link::ReadAhead;
+use crate::link::{FirstReads, ReadAhead};
 use crate::locks::lock;
 
 /// See the module. Shared by the endpoint, the primary, and the thread that reports to the manager.
@@ -33,17 +36,38 @@ struct State {
     /// Outcomes that were not reported to the manager yet, at most one for each unit.
     outcomes: Vec<CopyCheck>,
     /// For each other mirror in sync, what a new owner has read there when it connected.
-    peers: Vec<Option<Box<ReadAhead>>>,
+    peers: Vec<(UnitId, Box<ReadAhead>)>,
+    /// The head that all mirrors in sync had then, unless a survey may have repaired one since.
+    common_head: Option<Vec<u8>>,
+    prefetch: Option<(Prefetch, Sender<Answers>)>,
     /// The mirrors without which a new owner has begun to read.
     missing: Vec<UnitId>,
     /// One of them is being connected for a survey.
     is_dialling: bool,
 }
 
+/// What a new owner reads in one round trip, from its source and from the other mirrors in sync.
+pub(crate) struct Prefetch {
+    pub(crate) source: FirstReads,
+    pub(crate) peers: FirstReads,
+}
+
+/// One mirror's answers to it. `None` stands for a refusal.
+type Answers = Vec<Option<Outcome>>;
+
 /// A survey that has not begun.
 pub(super) struct SurveyRequest {
     pub(super) trigger: Trigger,
     pub(super) reply: Option<Sender<Patches>>,
+}
+
+/// The parts of a head that mirrors have in common. The rest of the first block is a member's own.
+fn mirrored(head: &[u8]) -> [&[u8]; 2] {
+    let index = |offset| usize::try_from(offset).expect("within the head");
+    [
+        &head[..index(VIEW_OFFSETS[0]) + VIEW_BYTES],
+        &head[index(BLOCK_BYTES)..],
+    ]
 }
 
 impl Checks {
@@ -69,18 +93,61 @@ impl Checks {
         lock(&self.state).is_dialling = true;
     }
 
-    pub(super) fn add_peer(&self, ahead: Option<Box<ReadAhead>>) {
-        lock(&self.state).peers.push(ahead);
+    pub(super) fn add_peer(&self, unit: UnitId, ahead: Option<Box<ReadAhead>>) {
+        lock(&self.state).peers.push((unit, ahead.unwrap_or_default()));
+    }
+
+    /// Has the endpoint's next wait make these reads. The channel gets the source's answers.
+    pub(crate) fn ask_for_prefetch(&self, prefetch: Prefetch) -> Receiver<Answers> {
+        let (reply, replied) = channel();
+        lock(&self.state).prefetch = Some((prefetch, reply));
+        replied
+    }
+
+    pub(super) fn take_prefetch(&self) -> Option<(Prefetch, Sender<Answers>)> {
+        lock(&self.state).prefetch.take()
+    }
+
+    pub(super) fn extend_peer(&self, unit: UnitId, asked: &FirstReads, answers: Answers) {
+        if let Some((_, ahead)) = lock(&self.state).peers.iter_mut().find(|peer| peer.0 == unit) {
+            ahead.extend(asked, answers);
+        }
+    }
+
+    /// Notes and returns whether there are other mirrors in sync, and all have the source's `head`.
+    pub(crate) fn compare_heads(&self, head: &[u8]) -> bool {
+        let mut state = lock(&self.state);
+        let mut heads = state.peers.iter().map(|(_, ahead)| ahead.bytes(0, head.len()));
+        let is_common =
+            heads.len() > 0 && heads.all(|its| its.is_some_and(|its| mirrored(its) == mirrored(head)));
+        state.common_head = is_common.then(|| head.to_vec());
+        is_common
+    }
+
+    pub(crate) fn has_common_head(&self) -> bool {
+        lock(&self.state).common_head.is_some()
+    }
+
+    pub(super) fn take_common_head(&self) -> Option<Vec<u8>> {
+        lock(&self.state).common_head.take()
+    }
+
+    /// Whether a set's header at this offset was read from each of the other mirrors in sync.
+    pub(crate) fn has_headers_of_peers(&self, offset: u64) -> bool {
+        let state = lock(&self.state);
+        state
+            .peers
+            .iter()
+            .all(|(_, ahead)| ahead.bytes(offset, SET_HEADER_BYTES).is_some())
     }
 
     /// Whether another mirror in sync may have a set where a new owner has found the journal's end.
     /// A takeover usually knows that without another round trip. Only the first call can say yes.
     pub(crate) fn peer_may_go_on(&self, region: RegionId, end: &ResumePoint) -> bool {
         let offset = end.geometry.journal_offset(end.head);
-        take(&mut lock(&self.state).peers).into_iter().any(|ahead| {
+        take(&mut lock(&self.state).peers).into_iter().any(|(_, ahead)| {
             let mut header = [0; SET_HEADER_BYTES];
-            !ahead.is_some_and(|ahead| ahead.read(offset, &mut header))
-                || SetHeader::decode_at(region, end.head, &header).is_ok()
+            !ahead.read(offset, &mut header) || SetHeader::decode_at(region, end.head, &header).is_ok()
         })
     }
 
@@ -138,6 +205,7 @@ impl Checks {
     pub(super) fn begin(&self) -> Option<SurveyRequest> {
         let mut state = lock(&self.state);
         self.is_requested.store(false, Ordering::Relaxed);
+        state.common_head = None;
         state.is_verifying = state
             .request
             .as_ref()

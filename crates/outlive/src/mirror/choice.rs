@@ -38,7 +38,11 @@ pub(crate) fn connect(
     let (followed, existing) = detached
         .map(|detached| (detached.followed, detached.links.members))
         .unzip();
-    let first_reads = first_reads.unwrap_or_default();
+    let reads_heads = first_reads.is_none() && opened.members.iter().all(|member| member.writable);
+    let first_reads = match &opened.region {
+        Some(region) if reads_heads => FirstReads::head(region.slots),
+        _ => first_reads.unwrap_or_default(),
+    };
     let mut dialling = Dialling::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
     dialling.collect(|found| choose(found, followed).is_ok());
     if let Ok(choice) = choose(&dialling.found, followed) {
@@ -47,7 +51,12 @@ pub(crate) fn connect(
         dialling.await_members(|unit| !choice.is_certain || owns && is_named(&choice.view, unit));
     }
     let choice = compare_and_choose(&mut dialling.found, followed).map_err(|why| dialling.failure(&why))?;
-    dialling.grant(opened, choice)
+    let mut granted = dialling.grant(opened, choice)?;
+    if reads_heads {
+        // An owner that only reconnects must not read from it later.
+        granted.link.first_head = granted.link.ahead.take();
+    }
+    Ok(granted)
 }
 
 /// As [`connect`], for a reader that has to begin again (R7), or whose mirror is silent: chooses

@@ -15,6 +15,7 @@ mod hearing;
 mod logging;
 mod loss;
 mod polling;
+mod prefetching;
 mod repairing;
 mod resyncing;
 mod views;
@@ -203,7 +204,7 @@ impl Mirrors {
         };
         for mut arrival in arrivals {
             if start.peers.iter().any(|(peer, _)| *peer == arrival.unit) {
-                mirrors.status.checks.add_peer(arrival.ahead.take());
+                mirrors.status.checks.add_peer(arrival.unit, arrival.ahead.take());
             }
             mirrors.connect(arrival);
         }
@@ -505,6 +506,9 @@ impl Endpoint for Mirrors {
     }
 
     fn wait(&mut self, completions: &mut Vec<Completion>, timeout: Duration) -> Result<usize, FabricError> {
+        if !self.owns {
+            self.prefetch()?;
+        }
         let begun = Instant::now();
         let mut count = self.poll(completions)?;
         if count == 0

@@ -32,6 +32,7 @@ mod timeouts;
 mod view_check;
 
 pub(crate) use checks::Checks;
+pub(crate) use checks::Prefetch;
 pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
 pub(crate) use copies::{Copies, may_be_damage, read_around_damage};
 pub(crate) use in_flight::{InFlight, Sets as CheckedSets};

@@ -250,6 +250,11 @@ impl MirrorStatus {
         true
     }
 
+    /// Whether every member is in sync.
+    pub(crate) fn is_whole(&self) -> bool {
+        are_whole(&self.members())
+    }
+
     /// Whether the manager would stay wrong about a member if the owner left now: it does not know
     /// that one lacks something, or that one has caught up or was repaired. It changes the members
     /// only after a report, so even the shortest owner makes one.

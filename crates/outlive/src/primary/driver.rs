@@ -134,6 +134,25 @@ pub(super) fn report_now(shared: &PrimaryShared) {
     }
 }
 
+/// Sends what is posted, and meanwhile makes the report that [`stop`] would otherwise wait for.
+pub(super) fn report_while_closing(shared: &PrimaryShared) {
+    let mut engine = shared.lock();
+    if let Some(mirrors) = mirrors(&engine).filter(|it| it.is_whole() && it.owes_report()) {
+        engine.turn();
+        drop(engine);
+        let (session, name) = (&shared.session, &shared.name);
+        // The close meets the same error.
+        drop(mirror::report_to_manager(
+            session,
+            name,
+            shared.id,
+            shared.generation,
+            &mirrors,
+            true,
+        ));
+    }
+}
+
 /// Ends the thread, then gives up ownership within `timeout`.
 pub(super) fn stop(shared: &PrimaryShared, driver: Option<JoinHandle<()>>, timeout: Duration) -> Result<()> {
     shared.closing.store(true, Ordering::Release);

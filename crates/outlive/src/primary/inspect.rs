@@ -86,6 +86,9 @@ pub(super) fn read(
         }),
     };
     let mut read = recover(link);
+    if let Ok(recovery) = &read {
+        link.read_ends_of_peers(&recovery.point);
+    }
     // A set that only another mirror has intact may be followed by damage.
     for _ in 0..SURVEYS {
         let Some(trigger) = trigger(link, &read).filter(|_| !bugs::is_made("reader-stays-on-damage")) else {

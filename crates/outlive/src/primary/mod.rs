@@ -444,7 +444,9 @@ impl Primary {
         self.shared.lock().phase = Phase::Draining;
         self.await_turn(|engine| !engine.is_busy())?;
         self.shared.lock().beat_durably();
-        self.confirm()?.wait()?;
+        let confirm = self.confirm()?;
+        driver::report_while_closing(&self.shared);
+        confirm.wait()?;
         match driver::stop(&self.shared, self.driver.take(), self.shared.retry_for) {
             // Everything is committed. A backup has only been faster than the manager's answer.
             Err(Error::Fenced { .. }) => {}

@@ -117,7 +117,7 @@ impl Primary {
 
     /// Recovers a region that was just granted. If the connection is lost meanwhile, begins again
     /// in the next generation: this one may have written already.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         session: &Session,
         name: &str,
         options: &OpenOptions,
@@ -129,6 +129,7 @@ impl Primary {
         loop {
             let (id, generation) = (link.data.region, link.data.generation);
             let mirrors = link.mirrors.clone();
+            link.read_for_open();
             let error = match recover(session, link, options, Known::only(brought)) {
                 Ok((owned, recovered)) => return start(session, owned, &recovered, options),
                 Err(error) => error,
@@ -245,8 +246,12 @@ pub(crate) fn recover(
     link.footprint().note_journal_end(recovery.point.head);
     // Report the new owner only when a loss of power cannot undo it. Otherwise another owner could
     // get the same generation.
-    link.own(level, unit_persists)
-        .map_err(|error| link.error(error))?;
+    if link.has_identical_heads() && is_at_rest(&recovery) {
+        link.own_with_first_write(level);
+    } else {
+        link.own(level, unit_persists)
+            .map_err(|error| link.error(error))?;
+    }
     persist_and_repair(&mut link, &recovery, level).map_err(|error| link.error(error))?;
     let persisted = began.elapsed();
     let generation = link.data.generation;
@@ -294,6 +299,17 @@ pub(crate) fn recover(
         first,
     };
     Ok((owned, recovered))
+}
+
+/// Whether the last owner had committed all that was found, and nothing needs a repair. Each mirror
+/// of its view then has all sets before the takeover set. So that set is an ordinary write in
+/// flight (R9), even if a power cut keeps it and takes the new view.
+fn is_at_rest(recovery: &Recovery) -> bool {
+    let point = &recovery.point;
+    point.floor.max(point.recorded_snapshot) >= point.last_sequence
+        && !point.has_unrecorded_snapshot()
+        && recovery.repairs.is_empty()
+        && !recovery.findings.iter().any(Finding::is_corruption)
 }
 
 /// Whether a recovery has left out a later snapshot than `seen`. From a cursor it reads only the

@@ -23,6 +23,7 @@ use counts::QUANTITIES;
 /// `Most` is for numbers that vary:
 /// - The system decides how it splits bytes, and how much of what is sent together arrives
 ///   together.
+/// - Every 10 s, a backup reads the whole head in one request instead of its records in five.
 /// - Tasks make a few allocations when they start.
 /// - A flush is delayed for a moment to cover more commits. On a busy machine some commits miss it.
 ///   Without this delay, most runs would need half as many flushes again.
@@ -34,9 +35,9 @@ const BUDGETS: &[(&str, [Budget; QUANTITIES.len()])] = &[
     ("1,000 placed commits together",    [Most(8),  Is(176_128),    Most(12), Most(64),       Is(0),          Is(0),  Is(0)]),
     ("a placed snapshot",                [Most(10), Is(1_048_976),  Most(16), Is(200),        Is(0),          Is(0),  Is(5)]),
     ("a restore",                        [Most(12), Is(128),        Most(6),  Is(1_073_216),  Is(0),          Is(0),  Most(18)]),
-    ("a backup reads a new set",         [Most(8),  Is(96),         Is(6),    Is(45_104),     Is(0),          Is(0),  Is(6)]),
+    ("a backup reads a new set",         [Most(8),  Most(192),      Is(4),    Is(1_120),      Is(0),          Is(0),  Most(24)]),
     ("a backup looks for a new set",     [Is(2),    Is(32),         Is(2),    Is(128),        Is(0),          Is(0),  Is(0)]),
-    ("a backup reads 1,000 sets",        [Most(20), Is(160),        Most(14), Is(261_072),    Is(0),          Is(0),  Is(4)]),
+    ("a backup reads 1,000 sets",        [Most(20), Most(320),      Most(14), Is(220_560),    Is(0),          Is(0),  Most(20)]),
     ("a persistent commit",              [Is(2),    Is(240),        Is(5),    Is(32),         Is(176),        Is(1),  Is(0)]),
     ("100 persistent commits together",  [Is(2),    Is(17_664),     Is(5),    Is(32),         Is(17_600),     Is(1),  Is(0)]),
     ("8 tasks, 10 persistent commits each", [Most(22), Most(14_816), Most(55), Most(352),     Is(14_080),     Most(11), Most(1)]),

@@ -29,6 +29,10 @@ const LONGEST_NAP: Duration = Duration::from_micros(300);
 /// Shortest sleep. A transfer is carried out in pieces, and a poll after each piece would take most
 /// of a run's time.
 const SHORTEST_NAP: Duration = Duration::from_micros(15);
+/// The headers of an operation and of its answer.
+const OPERATION_BYTES: u64 = 32 + 16;
+/// The headers of IP, TCP and TLS in each direction, and a bare acknowledgement.
+const ROUND_TRIP_BYTES: u64 = 2 * (52 + 22) + 52;
 
 pub(super) struct Watched {
     networks: Arc<Networks>,
@@ -181,6 +185,16 @@ const _: () = {
 
 impl Interpose<SimEndpoint> for Watched {
     fn post(&mut self, inner: &mut SimEndpoint, post: Post<'_>) -> Result<OpId, FabricError> {
+        if self.own.is_none() {
+            let packets = if inner.outstanding() == 0 {
+                ROUND_TRIP_BYTES
+            } else {
+                0
+            };
+            let read = if let Post::Read(_, _, len) = post { len } else { 0 };
+            let bytes = packets + OPERATION_BYTES + u64::from(read);
+            self.networks.reader_bytes.fetch_add(bytes, Ordering::SeqCst);
+        }
         let op = machine::uninterrupted(|| post.on(inner))?;
         match post {
             Post::Write(key, offset, parts) => {

@@ -46,6 +46,7 @@ mod bugs;
 mod changes;
 mod client;
 mod copies;
+mod costs;
 mod delays;
 mod drills;
 mod election;
@@ -79,6 +80,7 @@ use std::time::Duration;
 
 pub use actor::Actor;
 pub use changes::{CopyChanges, PowerCut};
+pub use costs::{Costs, Workload};
 pub use drills::{Drill, Drills};
 pub use hosts::{AfterRot, HostFault, HostPlan, Hosts, Victim};
 pub use joins::{JoinPlan, Joins};

@@ -48,6 +48,9 @@ pub(super) struct Networks {
     /// Views that were written with a single mirror in sync.
     pub(super) views_of_one: AtomicU64,
     pub(super) ticket_delays: TicketDelays,
+    /// What the connections of readers would have transferred over TLS, with all headers.
+    pub(super) reader_bytes: AtomicU64,
+    latency: Option<Duration>,
     state: Mutex<State>,
 }
 
@@ -66,16 +69,35 @@ struct State {
 impl Networks {
     /// `piece_bytes` is how much of an operation is carried out in one step.
     pub(super) fn new(seed: u64, units: u8, piece_bytes: u64, judge: Arc<Judge>) -> Arc<Self> {
-        Self::with(seed, units, piece_bytes, judge, false)
+        Self::with(seed, units, piece_bytes, judge, false, None)
     }
 
     /// The networks between hosts; see [`has_hosts`](Self::has_hosts).
     pub(super) fn of_hosts(seed: u64, hosts: u8, judge: Arc<Judge>) -> Arc<Self> {
-        Self::with(seed, hosts, HOSTS_PIECE_BYTES, judge, true)
+        Self::with(seed, hosts, HOSTS_PIECE_BYTES, judge, true, None)
     }
 
-    fn with(seed: u64, units: u8, piece_bytes: u64, judge: Arc<Judge>, has_hosts: bool) -> Arc<Self> {
-        let options = SimOptions {
+    /// The same, where every message travels for exactly this time.
+    pub(super) fn of_zones(seed: u64, hosts: u8, latency: Duration) -> Arc<Self> {
+        Self::with(
+            seed,
+            hosts,
+            HOSTS_PIECE_BYTES,
+            Arc::default(),
+            true,
+            Some(latency),
+        )
+    }
+
+    fn with(
+        seed: u64,
+        units: u8,
+        piece_bytes: u64,
+        judge: Arc<Judge>,
+        has_hosts: bool,
+        latency: Option<Duration>,
+    ) -> Arc<Self> {
+        let mut options = SimOptions {
             seed,
             latency: Duration::from_micros(5)..=Duration::from_micros(60),
             stray: Some(Stray {
@@ -87,7 +109,12 @@ impl Networks {
             op_timeout: OP_TIMEOUT,
             ..SimOptions::default()
         };
+        if let Some(latency) = latency {
+            (options.latency, options.stray) = (latency..=latency, None);
+        }
         Arc::new(Self {
+            latency,
+            reader_bytes: AtomicU64::new(0),
             network: Network::following(options, machine::now),
             judge,
             units,
@@ -366,7 +393,7 @@ impl Networks {
             let listener = state.listeners.get(&to).cloned();
             let listener = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
             let is_manager = from == to || matches!((from, to), (Actor::ManagerOn(_), Actor::ManagerOn(_)));
-            let (near, far) = pipe(if is_manager { MANAGER } else { ADMINISTRATOR });
+            let (near, far) = pipe(if is_manager { MANAGER } else { ADMINISTRATOR }, self.latency);
             state.pipes.push((from, to, near.pipe()));
             drop(state);
             listener

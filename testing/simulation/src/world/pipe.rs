@@ -35,6 +35,7 @@ struct State {
     /// The bytes in transit from each side.
     sent: [Way; 2],
     broken: bool,
+    latency: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -45,10 +46,14 @@ struct Way {
     reader: Option<Waker>,
 }
 
-/// Creates a connection. Returns the caller's side and the server's side.
-pub(super) fn pipe(caller: &'static str) -> (PipeEnd, PipeEnd) {
+/// Creates a connection. Returns the caller's side and the server's side. Without a fixed
+/// `latency`, each message has a random one.
+pub(super) fn pipe(caller: &'static str, latency: Option<Duration>) -> (PipeEnd, PipeEnd) {
     let pipe = Pipe {
-        state: Arc::default(),
+        state: Arc::new(Mutex::new(State {
+            latency,
+            ..State::default()
+        })),
     };
     let end = |side| PipeEnd {
         pipe: pipe.clone(),
@@ -162,8 +167,8 @@ impl AsyncRead for PipeEnd {
 impl AsyncWrite for PipeEnd {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let reader = machine::uninterrupted(|| {
-            let due = machine::now() + travel();
             let mut state = self.pipe.state();
+            let due = machine::now() + state.latency.unwrap_or_else(travel);
             if state.broken {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }

@@ -49,7 +49,8 @@ impl Mirrors {
         pieces.extend(known.unsure_pieces(most));
         let head = Operation::Read(0, short(&(0..known.geometry.head_len())));
         let sum = |piece: &Range<u64>| Operation::Checksum(piece.start, short(piece));
-        let questions: Vec<_> = [head].into_iter().chain(pieces.iter().map(sum)).collect();
+        let head = (!self.recall_heads()).then_some(head);
+        let questions: Vec<_> = head.into_iter().chain(pieces.iter().map(sum)).collect();
         for questions in questions.chunks(PIECES) {
             if !self.peers.is_empty() {
                 self.ask(self.peer_indices().with(self.lead), questions)?;
@@ -169,7 +170,7 @@ impl Mirrors {
 
     /// Posts operations to these members, and waits until their answers are in
     /// [`Member::answers`](super::Member). Gives up a peer that is silent, or far too slow.
-    fn ask(&mut self, asked: Members, operations: &[Operation<'_>]) -> Result<(), FabricError> {
+    pub(super) fn ask(&mut self, asked: Members, operations: &[Operation<'_>]) -> Result<(), FabricError> {
         if asked.is_empty() {
             return Ok(());
         }

@@ -34,7 +34,10 @@ pub(in crate::world) struct Site {
 impl Site {
     /// Starts the units and the managers.
     pub(in crate::world) fn start(seed: u64, plan: &HostPlan) -> Self {
-        let networks = Networks::of_hosts(seed, UNITS, Arc::new(Judge::default()));
+        Self::start_on(Networks::of_hosts(seed, UNITS, Arc::new(Judge::default())), plan)
+    }
+
+    pub(in crate::world) fn start_on(networks: Arc<Networks>, plan: &HostPlan) -> Self {
         let breaker = Arc::new(Breaker::default());
         let unit = |host| {
             UnitHost::new(
