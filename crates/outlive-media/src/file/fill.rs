@@ -35,6 +35,9 @@ const BYTES_PER_FLUSH: u64 = 8 << 20;
 /// get most of the device's bandwidth. It continues to pause while clients write at least
 /// [`BYTES_PER_FLUSH`] bytes per pause.
 const PAUSES: u32 = 2;
+/// The least such pause if clients have written an eighth of that since the last one began. A cloud
+/// disk allows bursts, so there a short flush does not show that the disk has time to spare.
+const SHARED_PAUSE: Duration = Duration::from_millis(500);
 /// Pause while a client is changing bytes.
 const TURN_PAUSE: Duration = Duration::from_micros(200);
 /// Most ranges in the queue. Further ones are not filled, which only makes their first writes
@@ -63,6 +66,8 @@ struct Shared {
     turn: RwLock<()>,
     /// Bytes that clients have changed since the medium was opened.
     changed: AtomicU64,
+    /// The same when the last pause began.
+    changed_at_pause: AtomicU64,
     queue: Mutex<Queue>,
     closing: Condvar,
 }
@@ -80,6 +85,7 @@ impl Filler {
         let shared = Shared {
             turn: RwLock::new(()),
             changed: AtomicU64::new(0),
+            changed_at_pause: AtomicU64::new(0),
             queue: Mutex::default(),
             closing: Condvar::new(),
         };
@@ -159,7 +165,15 @@ impl Shared {
     /// Leaves the device to clients for `time`, and for longer while they write much. Returns
     /// whether the medium is being closed.
     fn give_way(&self, time: Duration) -> bool {
-        self.give_way_with(|| self.pause(time))
+        self.give_way_with(|| self.pause(time.max(self.least_pause())))
+    }
+
+    fn least_pause(&self) -> Duration {
+        let changed = self.changed.load(Ordering::Relaxed);
+        match changed - self.changed_at_pause.swap(changed, Ordering::Relaxed) >= BYTES_PER_FLUSH / 8 {
+            true => SHARED_PAUSE,
+            false => Duration::ZERO,
+        }
     }
 
     fn give_way_with(&self, mut pause: impl FnMut() -> bool) -> bool {
@@ -347,6 +361,16 @@ mod tests {
         });
         assert!(!is_closing && writes.next().is_none());
         assert!(filler.shared.give_way_with(|| true), "it ends with the medium");
+    }
+
+    #[test]
+    fn a_pause_is_long_enough_to_notice_a_heavy_writer_on_a_slow_disk() {
+        let filler = Filler::new();
+        let pauses = [4096, 1 << 20, 4096].map(|bytes| {
+            drop(filler.changing(bytes));
+            filler.shared.least_pause()
+        });
+        assert_eq!(pauses, [Duration::ZERO, SHARED_PAUSE, Duration::ZERO]);
     }
 
     #[test]
