@@ -135,9 +135,9 @@ impl Server<'_> {
         if len <= PART_BYTES as u64 {
             return Ok(Ok(()));
         }
-        // If the end overflows, the highest address is probed, where no memory can be.
-        let last = offset.saturating_add(len - 1);
-        let probed = self.memory.read(key, last, &mut [0]);
+        // The probe has no bytes: on a cold disk, they would break the kernel's reading ahead. If
+        // the end overflows, the highest address is probed, where no memory can be.
+        let probed = self.memory.read(key, offset.saturating_add(len), &mut []);
         Ok(probed.map_err(|refusal| of_whole(refusal, offset, len)))
     }
 }
