@@ -11,7 +11,8 @@ use crate::{Ranges, RegionId};
 
 const MAGIC: [u8; 8] = *b"OutlvGAP";
 const VERSION: u16 = 1;
-/// Offset in the region's data: in the sector after the first view, which each member has to itself.
+/// Offset in the region's data: in the sector after the first view, which each member has to
+/// itself.
 pub const GAPS_OFFSET: u64 = VIEW_OFFSETS[0] + 512;
 /// The room for the record.
 pub const GAPS_BYTES: u64 = CONTROL_OFFSETS[1] - GAPS_OFFSET;

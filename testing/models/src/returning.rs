@@ -1,8 +1,8 @@
 //! A mirror returns, and gets only what it lacks. What may an owner take it to have (rule R14)?
 //!
 //! The owner relies on the mirror's own floor record, except for the sets in its gap record. The
-//! mirror meets broken connections, power cuts, a return to an earlier state of its host, and owners
-//! of a release that knows no gap record.
+//! mirror meets broken connections, power cuts, a return to an earlier state of its host, and
+//! owners of a release that knows no gap record.
 //!
 //! Simplified: a write arrives at once, or not at all. A seal is trusted as a floor record is, and
 //! [`resyncing`](crate::resyncing) has the copying of a piece.

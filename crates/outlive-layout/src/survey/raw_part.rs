@@ -25,9 +25,9 @@ impl RawFormat {
         }
     }
 
-    /// Declares that the chunks are all that a snapshot needs of the raw part. A mirror that returns
-    /// then gets only the chunks that it lacks. Otherwise the whole raw part is compared if the
-    /// mirror has missed a save.
+    /// Declares that the chunks are all that a snapshot needs of the raw part. A mirror that
+    /// returns then gets only the chunks that it lacks. Otherwise the whole raw part is compared if
+    /// the mirror has missed a save.
     #[must_use]
     pub const fn complete(self) -> Self {
         Self {

@@ -107,8 +107,8 @@ fn mirrored_bytes(session: &Session) -> Result<Vec<u8>, Error> {
 }
 
 /// The same with zeroes outside the head, the sealed snapshots, and the sets that lead from the
-/// journal's beginning or from a snapshot to the newest snapshot and beyond. A resync leaves the rest
-/// as it is, and nothing reads it.
+/// journal's beginning or from a snapshot to the newest snapshot and beyond. A resync leaves the
+/// rest as it is, and nothing reads it.
 fn in_use(region: RegionId, bytes: &[u8]) -> Vec<u8> {
     let Some(ControlBlock { geometry, .. }) = ControlBlock::decode(region, bytes.len() as u64, bytes) else {
         return bytes.to_vec();

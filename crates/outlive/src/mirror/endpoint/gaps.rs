@@ -50,9 +50,9 @@ impl Mirrors {
         }
         self.attempt(index, |connection| connection.post_view(number, view));
         if leaves {
-            // A unit places writes while an earlier flush is pending, but not before it has answered
-            // a read. Later floor records name commits that have not waited for this mirror, and a
-            // power cut must not leave one of those under the earlier view.
+            // A unit places writes while an earlier flush is pending, but not before it has
+            // answered a read. Later floor records name commits that have not waited for this
+            // mirror, and a power cut must not leave one of those under the earlier view.
             let barrier = Operation::Read(VIEW_OFFSETS[0], 1);
             self.attempt(index, |connection| {
                 connection.post(Sent::Probe(connection.probed), barrier)

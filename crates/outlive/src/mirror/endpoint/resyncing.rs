@@ -6,6 +6,7 @@ use std::ops::Range;
 use outlive_fabric::{Endpoint, Outcome, Refusal};
 use outlive_layout::Ranges;
 use outlive_layout::bugs::is_made;
+use outlive_proto::events;
 
 use super::super::connection::{Connection, ForResync, Operation, Sent};
 use super::super::in_band::{Job, Wanted};
@@ -277,7 +278,7 @@ impl Mirrors {
             || !self.late().without(gone).is_empty();
         self.status.set(settled, is_busy, change, || {
             if (1..self.status.least_copies()).contains(&settled) && self.resync.is_none() {
-                tracing::warn!(region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");
+                tracing::warn!(target: events::TARGET, region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");
             }
             self.status.set_in_sync(self.incarnations_of(in_sync.without(self.late())));
             let member = |index: usize| {

@@ -22,8 +22,8 @@ const SHARED_BYTES: u64 = 3 * PIECE_BYTES;
 const MAX_WINDOW_BYTES: u64 = 8 << 20;
 /// A shorter piece counts as this long, which bounds the number of operations.
 const LEAST_WEIGHT: u64 = 64 << 10;
-/// After so many pieces in a row have differed, only one in so many is compared before it is copied.
-/// Reading a blank disk would take as long as writing it.
+/// After so many pieces in a row have differed, only one in so many is compared before it is
+/// copied. Reading a blank disk would take as long as writing it.
 const COMPARE_EVERY: u64 = 32;
 /// The progress is recorded on the target after this many bytes.
 const RECORD_EVERY_BYTES: u64 = 4 << 20;
@@ -120,7 +120,8 @@ pub(in crate::mirror) enum Step {
 }
 
 impl Copying {
-    /// With what the owner has `written` during the planning, and operations of at most `most` bytes.
+    /// With what the owner has `written` during the planning, and operations of at most `most`
+    /// bytes.
     pub(in crate::mirror) fn new(mut plan: Plan, written: Ranges, most: u32) -> Self {
         plan.parts.extend(written.iter().map(Part::plain));
         plan.parts.retain(|part| !part.range.is_empty());
@@ -286,8 +287,8 @@ impl Copying {
         }
     }
 
-    /// The target has answered with the checksum of the next piece that was written. Returns whether
-    /// it has kept the piece.
+    /// The target has answered with the checksum of the next piece that was written. Returns
+    /// whether it has kept the piece.
     pub(in crate::mirror) fn checked(&mut self, sum: u32, load: Load) -> bool {
         let Some((range, _)) = self.copied.pop_front_if(|(_, written)| *written == sum) else {
             return false;

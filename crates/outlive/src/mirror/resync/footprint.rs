@@ -54,7 +54,10 @@ impl Footprint {
 
     /// The head now refers to those bytes, or never will.
     pub(crate) fn forget_unsealed(&self) {
-        *lock(&self.unsealed) = Unsealed::default();
+        let mut unsealed = lock(&self.unsealed);
+        // This keeps the memory for the next save.
+        unsealed.ranges.remove(0..u64::MAX);
+        unsealed.journal_start = None;
     }
 
     /// `None` for an owner that has not read the region.
