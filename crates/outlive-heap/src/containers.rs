@@ -63,11 +63,14 @@ impl Recogniser {
                 previous if previous == here => Some("list"),
                 parent => (parent == here - WORD_BYTES).then_some("map or set"),
             },
-            [table, count, first, _, load_factor, slot, ..]
+            [table, count, first, node, load_factor, slot, ..]
                 if count < ADDRESS_END && self.is_outside(first) =>
             {
                 let kind = if slot.wrapping_sub(table) < count * WORD_BYTES {
-                    Some("deque")
+                    // A freed table is so small that it can look used. A freed node is not.
+                    let node_end = load_factor;
+                    (self.may_be_block(node) && self.is_block(node, node_end.wrapping_sub(node)))
+                        .then_some("deque")
                 } else {
                     (load_factor & 0xffff_ffff == 1_f32.to_bits() as usize).then_some("unordered map or set")
                 };
