@@ -7,7 +7,7 @@ use outlive_proto::v1::{AccessRight, CreateRegionRequest, ErrorCode, RegionKind,
 use serde_json::{Value, json};
 use tokio_stream::StreamExt;
 
-use crate::support::site::{A, B, C};
+use crate::support::site::{A, B, C, Site as AnySite};
 use crate::support::{Calls, create, raw, typed};
 
 #[path = "several_units/mod.rs"]
@@ -16,14 +16,14 @@ mod several_units;
 
 const ETCD: bool = true;
 
-type Site = crate::support::site::Site<ETCD>;
+type Site = AnySite<ETCD>;
 
 /// `None` where there is no etcd.
 async fn site() -> Option<Site> {
     Some(Site::new().await).filter(|site| site.etcd.is_some())
 }
 
-fn etcd(site: &Site) -> etcdrs::Client {
+fn etcd<const E: bool>(site: &AnySite<E>) -> etcdrs::Client {
     etcdrs::Client::new(&site.etcd.as_ref().unwrap().endpoints()[0]).unwrap()
 }
 
@@ -32,7 +32,7 @@ fn key(name: &str) -> String {
 }
 
 /// All keys but the seat.
-async fn stored(site: &Site) -> BTreeMap<String, Value> {
+async fn stored<const E: bool>(site: &AnySite<E>) -> BTreeMap<String, Value> {
     let prefix = key("");
     let listed = etcd(site).list_prefix(&prefix).await.unwrap();
     let entry = |record: etcdrs::Record| {
@@ -48,13 +48,17 @@ async fn stored(site: &Site) -> BTreeMap<String, Value> {
     records.into_iter().filter(|(key, _)| key != "manager").collect()
 }
 
-async fn await_stored(site: &Site, what: &str, holds: impl Fn(&BTreeMap<String, Value>) -> bool) {
+async fn await_stored<const E: bool>(
+    site: &AnySite<E>,
+    what: &str,
+    holds: impl Fn(&BTreeMap<String, Value>) -> bool,
+) {
     site.until(what, async || holds(&stored(site).await)).await;
 }
 
-async fn await_listed(site: &Site) {
+pub(crate) async fn await_listed<const E: bool>(site: &AnySite<E>, last: usize) {
     let lists_all =
-        |stored: &BTreeMap<String, Value>| stored.get("listed").is_some_and(|it| it[2].is_string());
+        |stored: &BTreeMap<String, Value>| stored.get("listed").is_some_and(|it| it[last].is_string());
     await_stored(site, "all units are listed", lists_all).await;
 }
 
@@ -101,7 +105,7 @@ async fn etcd_has_units_identities_names_places_and_rights() {
 async fn a_manager_knows_the_names_on_a_unit_that_it_has_never_reached() {
     let Some(mut site) = site().await else { return };
     create(&site.client, raw("on-a", &["alice"], &[])).await.unwrap();
-    await_listed(&site).await;
+    await_listed(&site, C).await;
     site.close(A).await;
     site.restart_manager(B).await;
     site.attached().await;
@@ -198,7 +202,7 @@ async fn an_etcd_that_has_lost_everything_is_filled_from_the_units() {
     site.client.revoke("mallory").await.unwrap();
     site.create("r").await.unwrap();
     site.client.create("raw", RegionKind::Raw, 4096).await.unwrap();
-    await_listed(&site).await;
+    await_listed(&site, C).await;
     let before = stored(&site).await;
     for restarts in [false, true] {
         if restarts {

@@ -15,7 +15,7 @@ async fn create_single(site: &Site, name: &str) -> usize {
 }
 
 /// Waits until each of these units has a complete list. Returns false where etcd lists the names.
-async fn await_complete(site: &Site, places: &[usize]) -> bool {
+pub(super) async fn await_complete(site: &Site, places: &[usize]) -> bool {
     if site.etcd.is_some() {
         return false;
     }

@@ -89,6 +89,9 @@ async fn each_member_gets_its_own_zone_also_if_another_unit_is_nearer_or_the_reg
 async fn a_new_manager_knows_the_zone_of_an_unreachable_unit_and_keeps_a_vote_for_it() {
     let mut site = Site::with(5, |_| {}).await;
     site.set_zones("xxyyz").await;
+    if !names::await_complete(&site, &[A, B, C, D]).await {
+        crate::with_etcd::await_listed(&site, E).await;
+    }
     site.close(E).await;
     site.restart_manager(A).await;
     site.attached().await;
