@@ -155,6 +155,8 @@ impl FileMedia {
     }
 
     fn of(file: File, path: &Path, len: u64) -> Self {
+        // This hint doubles how far the kernel reads ahead, which limits long reads of cloud disks.
+        let _ = fadvise(&file, 0, None, Advice::Sequential);
         // If the file system is unknown, assume that it has no pitfalls.
         let (kind, traps) = file_system(path)
             .map(|found| (found.kind, found.traps))
