@@ -68,6 +68,7 @@ pub(crate) struct Core {
     pub(crate) standbys: Standbys,
     /// The hosts of the site, which managers pass on through the units.
     pub(crate) hosts: OnceLock<KnownHosts>,
+    pub(crate) zone: OnceLock<String>,
     /// The manager's last answer to [`Event::Leaving`].
     pub(crate) advice: watch::Sender<Advice>,
     registry: Mutex<Registry>,
@@ -100,6 +101,7 @@ impl Core {
             presence: Arc::new(ManagerPresence::new(volume.manager_generation())),
             standbys: Standbys::default(),
             hosts: OnceLock::new(),
+            zone: OnceLock::new(),
             advice: watch::Sender::default(),
             volume,
             options,

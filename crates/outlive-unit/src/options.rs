@@ -13,8 +13,6 @@ pub struct UnitOptions {
     pub secret: AttachSecret,
     /// The address that clients connect to; `None`: the address of the data listener.
     pub advertise: Option<String>,
-    /// The zone that it states to its manager. Empty for none.
-    pub zone: String,
     /// Whether data connections are encrypted. `None`: all are, unless both the listener and the
     /// advertised address are loopback addresses.
     pub data_tls: Option<TlsPolicy>,
@@ -52,7 +50,6 @@ impl UnitOptions {
         Self {
             secret,
             advertise: None,
-            zone: String::new(),
             data_tls: None,
             rdma: Rdma::Auto,
             stop_timeout: Self::STOP_TIMEOUT,

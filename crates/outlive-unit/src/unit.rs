@@ -64,6 +64,11 @@ impl Unit {
         self.core.hosts.get_or_init(|| known);
     }
 
+    /// States this zone to the managers that attach from now on. Only the first call counts.
+    pub fn state_zone(&self, zone: &str) {
+        self.core.zone.get_or_init(|| zone.to_owned());
+    }
+
     /// Starts the tcp data listener, and returns the address it is bound to. Call this once, before
     /// a manager attaches.
     ///

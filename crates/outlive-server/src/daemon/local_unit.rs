@@ -108,11 +108,12 @@ impl UnitConfig {
     /// The unit on `volume`. `options` say which managers it accepts.
     pub(super) fn unit(&self, volume: Volume, mut options: UnitOptions, audit: &Audit) -> Unit {
         options.advertise.clone_from(&self.advertise_data);
-        options.zone.clone_from(&self.zone);
         options.data_tls = self.data_tls;
         options.rdma = self.rdma;
         options.audit = audit.clone();
-        Unit::on(volume, options)
+        let unit = Unit::on(volume, options);
+        unit.state_zone(&self.zone);
+        unit
     }
 
     pub(super) fn start_scrub(&self, unit: &Unit) -> Result<Option<ScrubThread>, ServerError> {

@@ -566,7 +566,7 @@ impl Core {
             data_certificate,
             strongest: convert::level(self.volume.medium().persistence()).into(),
             connections: self.live(None),
-            zone: self.options.zone.clone(),
+            zone: self.zone.get().cloned().unwrap_or_default(),
             ticket_holders,
             build: Some(Build::current()),
             format_level: self.volume.format_level(),
