@@ -104,7 +104,9 @@ fn defines(source: &str, name: &str) -> bool {
 /// The name of the function that begins in the first column of `line`.
 fn declared(line: &str) -> Option<&str> {
     let (before, after) = line.split_once("fn ")?;
-    let is_qualifier = |word: &str| word.starts_with("pub") || ["const", "async", "unsafe"].contains(&word);
+    let is_qualifier = |word: &str| {
+        word.starts_with("pub") || word.ends_with(')') || ["const", "async", "unsafe"].contains(&word)
+    };
     let is_declaration = before.split_terminator(' ').all(is_qualifier);
     after.split(['(', '<']).next().filter(|_| is_declaration)
 }
