@@ -173,7 +173,11 @@ fn medium_missing(path: &str, served: &str, until_unix_ms: u64, records: &[PathB
     };
     let records: Vec<String> = records.iter().map(|file| file.display().to_string()).collect();
     let records = records.join(" and ");
-    let message = format!("{problem}; to begin with an empty medium, add --new-medium or remove {records}");
+    let message = format!(
+        "{problem}; to begin with an empty medium, add --new-medium or remove {records}. \
+         If the trust folder is lost too and the site has other hosts, also add --join with a token from one of them, \
+         or `serve` founds a second site"
+    );
     Failure::new(Exit::MediaFailed, message)
 }
 
