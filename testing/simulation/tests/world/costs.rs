@@ -19,7 +19,8 @@ fn report_of(workload: &str) -> String {
 fn opening_committing_and_closing_take_few_round_trips() {
     let report = report_of("appends");
     let limits = [
-        ("in a new region", 14),
+        // The manager must first program the region on its units.
+        ("in a new region", 15),
         ("after an update", 13),
         ("after a snapshot", 13),
         ("after a long journal", 16),
