@@ -34,6 +34,7 @@ pub const CONTROL_RESERVE_BYTES: (u64, u64) = (1024, 64 * 1024);
 pub const MAX_REGION_BYTES: u64 = 1 << 56;
 
 /// The layout of one checkpoint region. All offsets count from the start of the region's data.
+/// Those behind the head are addresses, which its [`ExtentMap`](crate::ExtentMap) translates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Geometry {
     /// Raised at each resize. The valid control block copy with the highest sequence wins.

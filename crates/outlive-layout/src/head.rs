@@ -1,13 +1,13 @@
 //! A region's head: control block, heartbeat and seals, fetched in one read.
 
 use crate::annex::{ANNEX_OFFSET, Annex};
-use crate::control::{CONTROL_BYTES, ControlBlock};
+use crate::control::{CONTROL_BYTES, ControlBlock, MAPPED_BYTES};
 use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, HEARTBEAT_OFFSET, MAX_SLOTS, MIN_SLOTS, SEALS_OFFSET};
 use crate::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
 use crate::pin::{self, PIN_BYTES, PIN_OFFSET};
 use crate::seal::{SEAL_BYTES, Seal, SealState};
 use crate::source::is_unreadable;
-use crate::{FloorRecord, ReadError, RegionId, Source};
+use crate::{ExtentMap, FloorRecord, ReadError, RegionId, Source};
 
 /// Length of the heartbeat word.
 const WORD_BYTES: u64 = 8;
@@ -42,6 +42,19 @@ impl Head {
         data_len: u64,
     ) -> Result<Self, ReadError<S::Error>> {
         Self::with_bytes(source, region, data_len).map(|(head, _)| head)
+    }
+
+    /// Like [`read`](Self::read), and also returns the map for the geometry's addresses.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn with_map<S: Source>(
+        source: &mut S,
+        region: RegionId,
+        data_len: u64,
+    ) -> Result<(Self, ExtentMap), ReadError<S::Error>> {
+        let (head, bytes) = Self::with_bytes(source, region, data_len)?;
+        Ok((head, ExtentMap::decode(region, data_len, &bytes)))
     }
 
     /// Reads the valid seals with their annexes, newest first, and the pinned sequences.
@@ -245,10 +258,19 @@ impl<E: std::error::Error + 'static> RawHead<E> {
                 outcome => outcome?,
             }
         }
-        // An unreadable pin is no reason to rewrite its block, which may have a valid seal.
-        for block in (SEALS_OFFSET.max(from as u64)..len).step_by(index(BLOCK_BYTES)) {
-            let into = &mut self.bytes[index(block + PIN_OFFSET)..][..PIN_BYTES];
-            match read(source, block + PIN_OFFSET, into) {
+        // An unreadable pin is no reason to rewrite its block, which may have a valid seal. An
+        // unreadable extent map counts as a damaged one.
+        let blocks = (SEALS_OFFSET.max(from as u64)..len).step_by(index(BLOCK_BYTES));
+        let pins = blocks.map(|block| (block + PIN_OFFSET, PIN_BYTES));
+        let has_map =
+            |copy: &u64| from == 0 && ControlBlock::stored_len(at(&self.bytes, *copy)) == MAPPED_BYTES;
+        let maps = CONTROL_OFFSETS.into_iter().filter(has_map);
+        let maps: Vec<_> = maps
+            .map(|copy| (copy + CONTROL_BYTES as u64, MAPPED_BYTES - CONTROL_BYTES))
+            .collect();
+        for (offset, len) in pins.chain(maps) {
+            let into = &mut self.bytes[index(offset)..][..len];
+            match read(source, offset, into) {
                 Err(error) if is_unreadable::<S>(&error) => into.fill(0),
                 outcome => outcome?,
             }

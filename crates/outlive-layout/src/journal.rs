@@ -8,7 +8,7 @@ use crate::checksum::Seeds;
 use crate::set::{SET_ALIGN, SET_HEADER_BYTES, SET_MAGIC};
 use crate::source::{is_unreadable, zeroed};
 use crate::unread::{GIVE_UP_BLOCKS, LINE_BYTES};
-use crate::{Finding, Geometry, HeaderFault, ReadError, RegionId, SetHeader, SetKind, Source};
+use crate::{ExtentMap, Finding, Geometry, HeaderFault, ReadError, RegionId, SetHeader, SetKind, Source};
 
 const HEADER: u64 = SET_HEADER_BYTES as u64;
 const _: () = assert!(SET_MAGIC.len() as u64 == SET_ALIGN);
@@ -79,6 +79,7 @@ impl JournalPosition {
 pub(crate) struct Journal {
     seeds: Seeds,
     geometry: Geometry,
+    map: ExtentMap,
     /// Size of the next read in bytes, unless a set needs more.
     chunk: u64,
     /// Number of reads before `chunk` grows.
@@ -113,10 +114,11 @@ pub(crate) struct Beyond {
 }
 
 impl Journal {
-    pub(crate) fn new(region: RegionId, geometry: Geometry, chunk: u64) -> Self {
+    pub(crate) fn new(region: RegionId, geometry: Geometry, map: ExtentMap, chunk: u64) -> Self {
         Self {
             seeds: Seeds::new(region),
             geometry,
+            map,
             chunk,
             steady: 0,
             logical: 0,
@@ -129,6 +131,23 @@ impl Journal {
 
     pub(crate) fn geometry(&self) -> &Geometry {
         &self.geometry
+    }
+
+    pub(crate) fn map(&self) -> &ExtentMap {
+        &self.map
+    }
+
+    /// Where a logical offset lies in the region's data.
+    pub(crate) fn offset(&self, logical: u64) -> u64 {
+        self.locate(logical).0
+    }
+
+    /// The same, and how many bytes of the ring are adjacent there.
+    pub(crate) fn locate(&self, logical: u64) -> (u64, u64) {
+        self.map.locate(
+            self.geometry.journal_offset(logical),
+            self.geometry.ring_room(logical),
+        )
     }
 
     /// Sets the size of the next read. Later reads grow up to [`READ_CHUNK_BYTES`].
@@ -174,8 +193,8 @@ impl Journal {
         self.fresh = Some(FOLLOW_CHUNK_BYTES);
     }
 
-    pub(crate) fn remap(&mut self, geometry: Geometry) {
-        self.geometry = geometry;
+    pub(crate) fn remap(&mut self, geometry: Geometry, map: ExtentMap) {
+        (self.geometry, self.map) = (geometry, map);
         self.forget();
     }
 
@@ -248,7 +267,7 @@ impl Journal {
     ) -> Result<Option<[u8; SET_HEADER_BYTES]>, ReadError<S::Error>> {
         let offset = self.geometry.journal_offset(logical);
         let mut header = [0; SET_HEADER_BYTES];
-        match source.read_at(offset, &mut header) {
+        match self.map.over(source).read_at(offset, &mut header) {
             Ok(()) => Ok(Some(header)),
             Err(error) if S::is_unreadable(&error) => Ok(None),
             Err(source) => Err(ReadError::Source {
@@ -359,7 +378,7 @@ impl Journal {
                         return Ok(beyond);
                     }
                     // Continue at the next line. The steps grow while reads keep failing.
-                    let line = LINE_BYTES - self.geometry.journal_offset(logical) % LINE_BYTES;
+                    let line = LINE_BYTES - self.offset(logical) % LINE_BYTES;
                     logical = logical.saturating_add(line + skipped);
                     skipped = (skipped * 2 + LINE_BYTES).min(MAX_SKIP_BYTES);
                 }
@@ -430,7 +449,7 @@ impl Journal {
         beyond.sets += 1;
         if beyond.named.len() < MAX_NAMED_VOID {
             beyond.named.push(Finding::Void {
-                offset: self.geometry.journal_offset(at),
+                offset: self.offset(at),
                 generation: header.generation,
                 sequence: header.sequence,
             });
@@ -503,7 +522,11 @@ impl Journal {
             };
             self.make_room(end)?;
             let held = self.held as u64;
-            match source.read_at(offset + held, &mut self.buffer[index(held)..index(end)]) {
+            match self
+                .map
+                .over(source)
+                .read_at(offset + held, &mut self.buffer[index(held)..index(end)])
+            {
                 Ok(()) => self.held = index(end),
                 Err(error) if !S::is_unreadable(&error) || end == len => {
                     self.chunk = len;
@@ -523,7 +546,9 @@ impl Journal {
                 }
             }
             let (behind, left) = (offset + end, piece - end);
-            if left == 0 || self.ends_blank() && source.is_blank(behind, left).map_err(failed)? {
+            if left == 0
+                || self.ends_blank() && self.map.over(source).is_blank(behind, left).map_err(failed)?
+            {
                 self.blank = left;
                 return Ok(());
             }

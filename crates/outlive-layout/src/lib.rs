@@ -26,6 +26,8 @@ mod check;
 pub mod checksum;
 pub mod codec;
 pub mod control;
+mod expansion;
+mod extent_map;
 pub mod finding;
 pub mod gaps;
 pub mod geometry;
@@ -59,6 +61,7 @@ pub mod writer;
 
 pub use annex::Annex;
 pub use check::SnapshotCheck;
+pub use extent_map::{ExtentMap, Mapped};
 pub use finding::{Finding, HeaderFault, PayloadFault};
 pub use geometry::{Geometry, GeometryError};
 pub use heartbeat::FloorRecord;

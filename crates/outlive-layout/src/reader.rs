@@ -33,7 +33,7 @@ use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::journal::{Journal, JournalPosition};
 use crate::set::SetKind;
-use crate::{Geometry, ReadError, RegionId, Seal, Set, SetHeader, SnapshotCheck, Source};
+use crate::{ExtentMap, Geometry, ReadError, RegionId, Seal, Set, SetHeader, SnapshotCheck, Source};
 
 /// One call of [`Reader::follow`] returns after about this many bytes, so that a backup that is far
 /// behind can apply and free them before it reads on.
@@ -170,7 +170,8 @@ impl Reader {
         let pinned = head.pinned(region, &head_bytes);
         let newest = start_of(head.newest_snapshot());
         let newest_seal = head.newest_snapshot().cloned();
-        let journal = Journal::new(region, head.control.geometry, NEAR_SCAN_BYTES);
+        let map = ExtentMap::decode(region, data_len, &head_bytes);
+        let journal = Journal::new(region, head.control.geometry, map, NEAR_SCAN_BYTES);
         Ok(Self {
             region,
             data_len,
@@ -209,6 +210,12 @@ impl Reader {
         self.journal.geometry()
     }
 
+    /// The map for that geometry's addresses. The next writer must [know](crate::Writer::note_map)
+    /// it.
+    pub fn map(&self) -> &ExtentMap {
+        self.journal.map()
+    }
+
     /// The region.
     pub fn region(&self) -> RegionId {
         self.region
@@ -226,8 +233,9 @@ impl Reader {
     pub fn head<S: Source>(&mut self, source: &mut S) -> Result<Head, ReadError<S::Error>> {
         let (head, bytes) = Head::with_bytes(source, self.region, self.data_len)?;
         (self.pinned, self.head_bytes) = (head.pinned(self.region, &bytes), bytes);
-        if head.control.geometry != *self.journal.geometry() {
-            self.journal.remap(head.control.geometry.clone());
+        let map = ExtentMap::decode(self.region, self.data_len, &self.head_bytes);
+        if head.control.geometry != *self.geometry() || map != *self.map() {
+            self.journal.remap(head.control.geometry.clone(), map);
         }
         self.newest = start_of(head.newest_snapshot());
         self.newest_seal = head.newest_snapshot().cloned();
@@ -535,13 +543,13 @@ pub(crate) fn start_of(seal: Option<&Seal>) -> JournalPosition {
 }
 
 pub(crate) fn corrupt_finding(
-    geometry: &Geometry,
+    journal: &Journal,
     place: &JournalPosition,
     floor: u64,
     fault: HeaderFault,
 ) -> Finding {
     Finding::Corrupt {
-        offset: geometry.journal_offset(place.logical),
+        offset: journal.offset(place.logical),
         logical: place.logical,
         after: place.sequence,
         floor,

@@ -36,6 +36,7 @@ pub fn region<S: Source>(
     let head = reader.head(source)?;
     let geometry = &head.control.geometry;
     let newest = reader.snapshots(source)?.into_iter().next();
+    let source = &mut reader.map().over(source);
     if let Some((seal, annex)) = newest.as_ref().filter(|(seal, _)| seal.length > 0) {
         let most = if annex.label().starts_with(STEP_LABEL) {
             STEP_HEAD_BYTES

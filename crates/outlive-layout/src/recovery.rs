@@ -226,13 +226,16 @@ impl Reader {
     pub fn first_reads(&self, cursor: &Cursor) -> ([(u64, u64); 2], (u64, u64)) {
         let geometry = self.geometry();
         let JournalPosition { logical, begin, .. } = cursor.place;
-        let room = geometry.ring_room(logical);
+        let locate = |logical| {
+            self.map()
+                .locate(geometry.journal_offset(logical), geometry.ring_room(logical))
+        };
+        let (from, room) = locate(logical);
         let piece = RECOVERY_PIECE_BYTES.min(room);
         let first = TAKEOVER_READ_BYTES.min(piece);
-        let from = geometry.journal_offset(logical);
         // With the last set, for `has_reached`, if that one is small and not at the ring's end.
         let last = logical - begin;
-        let last = if last <= FOLLOW_CHUNK_BYTES && geometry.journal_offset(begin) + last == from {
+        let last = if last <= FOLLOW_CHUNK_BYTES && locate(begin).0 + last == from {
             last
         } else {
             0
@@ -310,7 +313,7 @@ impl Reader {
         }
         self.judge_end(source, &place, fault, &mut salvage)?;
         if unreadable {
-            salvage.renewals = renewals(source, self.geometry(), &place, tail)?;
+            salvage.renewals = renewals(source, self.journal(), &place, tail)?;
         }
         Ok(salvage.finish(self, &place, tail))
     }
@@ -403,12 +406,11 @@ impl Reader {
         let window = if whole { u64::MAX } else { NEAR_SCAN_BYTES };
         let beyond = self.journal().scan(source, place, window)?;
         salvage.floor = salvage.floor.max(beyond.floor);
-        let geometry = self.geometry().clone();
-        let offset = geometry.journal_offset(place.logical);
+        let offset = self.journal().offset(place.logical);
         let untold = (blind || beyond.given_up) && (begun || beyond.sets > 0);
         if salvage.floor > place.sequence || unusable || untold {
             refuse_newer(&fault)?;
-            let finding = corrupt_finding(&geometry, place, salvage.floor, fault);
+            let finding = corrupt_finding(self.journal(), place, salvage.floor, fault);
             if !salvage.options.accept_loss {
                 return Err(ReadError::Corrupt { finding });
             }

@@ -9,10 +9,11 @@
 
 use thiserror::Error;
 
-use crate::control::ControlBlock;
+use crate::control::encode_copy;
 use crate::geometry::{CONTROL_OFFSETS, MAX_REGION_BYTES};
+use crate::moving::Step;
 use crate::set::SET_HEADER_BYTES;
-use crate::{Geometry, GeometryError, RegionId, RegionWrite, Seal};
+use crate::{ExtentMap, Geometry, GeometryError, RegionId, RegionWrite, Seal};
 
 /// A resize in three phases: [`copies`](Self::copies), [`first_control`](Self::first_control),
 /// [`second_control`](Self::second_control). The driver awaits the commit of each phase, at the
@@ -20,6 +21,7 @@ use crate::{Geometry, GeometryError, RegionId, RegionWrite, Seal};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResizePlan {
     geometry: Geometry,
+    map: ExtentMap,
     copies: Vec<CopyRange>,
     copied: Vec<Copied>,
     controls: [RegionWrite; 2],
@@ -76,6 +78,17 @@ pub enum ResizeError {
         /// Requested size of a slot.
         max_snapshot: u64,
     },
+    /// The new space does not suffice for the larger slots and ring.
+    #[error("{size} bytes are too few for snapshots of {max_snapshot} bytes beside the rest of the region")]
+    NoRoomToExpand {
+        /// The region's size.
+        size: u64,
+        /// Requested size of a slot.
+        max_snapshot: u64,
+    },
+    /// The control block has no room for a longer extent map.
+    #[error("the region has too many extents for another expansion: grow it by moving its contents")]
+    TooManyExtents,
     /// Larger than the largest region.
     #[error("a region of {size} bytes is beyond the limit of {MAX_REGION_BYTES}")]
     TooLarge {
@@ -116,16 +129,14 @@ impl ResizePlan {
     pub fn geometry(&self) -> &Geometry {
         &self.geometry
     }
+
+    /// The map for its addresses, and for those of the copies.
+    pub fn map(&self) -> &ExtentMap {
+        &self.map
+    }
 }
 
-pub(crate) fn plan(
-    region: RegionId,
-    old: &Geometry,
-    size: u64,
-    tail: u64,
-    head: u64,
-    older_copy: usize,
-) -> Result<ResizePlan, ResizeError> {
+pub(crate) fn plan(old: &Geometry, size: u64, tail: u64, head: u64) -> Result<Step, ResizeError> {
     if size < old.size {
         return Err(ResizeError::Shrink {
             size: old.size,
@@ -137,7 +148,7 @@ pub(crate) fn plan(
     }
     if old.has_raw_part {
         // The sets stay where they are. Sealing the geometry again changes nothing else.
-        return Ok(sealed(region, old.clone(), Vec::new(), older_copy));
+        return Ok((old.clone(), Vec::new()));
     }
     let growth = (size - old.ring_start) / 8 * 8 - old.ring_len;
     // The lap in which the live part begins stays in place. The wrapped part goes behind it.
@@ -173,29 +184,25 @@ pub(crate) fn plan(
         len: wrapped,
     };
     let copies = (wrapped > 0).then_some((copy, Copied::Sets(head - wrapped)));
-    Ok(sealed(region, geometry, copies.into_iter().collect(), older_copy))
+    Ok((geometry, copies.into_iter().collect()))
 }
 
 /// Completes the plan that seals this changed geometry.
 pub(crate) fn sealed(
     region: RegionId,
-    mut geometry: Geometry,
-    copies: Vec<(CopyRange, Copied)>,
+    (mut geometry, copies): Step,
+    map: ExtentMap,
     older_copy: usize,
 ) -> ResizePlan {
     let (copies, copied) = copies.into_iter().unzip();
     geometry.sequence += 1;
-    let control = |copy: usize| {
-        (
-            CONTROL_OFFSETS[copy],
-            ControlBlock::encode(region, &geometry).to_vec(),
-        )
-    };
+    let control = |copy: usize| (CONTROL_OFFSETS[copy], encode_copy(region, &geometry, &map));
     ResizePlan {
         controls: [control(older_copy), control(1 - older_copy)],
         copies,
         copied,
         geometry,
+        map,
     }
 }
 
@@ -205,19 +212,12 @@ mod tests {
 
     const RING_LEN: u64 = 16 << 10;
 
-    fn grown(ring_base: u64, tail: u64, live: u64) -> (Geometry, Result<ResizePlan, ResizeError>) {
+    fn grown(ring_base: u64, tail: u64, live: u64) -> (Geometry, Result<Step, ResizeError>) {
         let mut old = Geometry::new(64 << 10, 2, 8 << 10).expect("a geometry");
         old.ring_len = RING_LEN;
         old.size = old.ring_start + old.ring_len;
         old.ring_base = ring_base;
-        let planned = plan(
-            RegionId([7; 16]),
-            &old,
-            old.size + (12 << 10),
-            tail,
-            tail + live,
-            0,
-        );
+        let planned = plan(&old, old.size + (12 << 10), tail, tail + live);
         (old, planned)
     }
 
@@ -230,7 +230,7 @@ mod tests {
         {
             for live in [0, 8, 4096, RING_LEN - 4096] {
                 let (old, planned) = grown(ring_base, tail, live);
-                let new = planned.expect("there is room").geometry;
+                let new = planned.expect("there is room").0;
                 assert_eq!(
                     new.check(new.size),
                     Ok(()),

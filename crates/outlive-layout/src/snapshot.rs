@@ -68,6 +68,11 @@ impl SnapshotPlan {
         self.seal.length = length;
     }
 
+    /// Continues under the geometry of an expansion, in which the slot has other addresses.
+    pub fn follow(&mut self, geometry: &Geometry) {
+        self.geometry = geometry.clone();
+    }
+
     /// Step 1: the write that invalidates the slot's old seal.
     pub fn invalidate(&self) -> (u64, [u8; SEAL_BYTES]) {
         (self.geometry.seal_offset(self.seal.slot), [0; SEAL_BYTES])

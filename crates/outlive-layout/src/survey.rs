@@ -26,7 +26,7 @@ use crate::checksum::Checksum;
 use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, SEALS_OFFSET};
 use crate::reader::MAX_ATTEMPTS;
 use crate::unread::LINE_BYTES;
-use crate::{Cursor, ReadError, RegionId, Source};
+use crate::{Cursor, ExtentMap, Geometry, ReadError, RegionId, Source};
 
 /// Snapshots and the raw part are compared in stripes of this size. An owner's commits wait only
 /// briefly behind one, and a patch for a flipped bit is no larger.
@@ -118,6 +118,7 @@ impl Survey {
         let mut surveyor = Surveyor {
             region,
             data_len,
+            map: ExtentMap::default(),
             found: Self {
                 mirrors: vec![Surveyed::default(); mirrors.len()],
                 ..Self::default()
@@ -129,7 +130,12 @@ impl Survey {
             Scope::Behind(_) => surveyor.cover(scope),
             _ => surveyor.cover_in_one_geometry(scope),
         }
-        surveyor.found
+        let Surveyor { mut found, map, .. } = surveyor;
+        let damaged = found.mirrors.iter_mut().flat_map(|mirror| &mut mirror.damaged);
+        for piece in damaged.chain(&mut found.lost) {
+            piece.offset = map.offset(piece.offset);
+        }
+        found
     }
 }
 
@@ -148,10 +154,15 @@ impl fmt::Display for Piece {
     }
 }
 
-/// A survey that is under way. Mirrors are identified by their index in the list.
+/// What a control block holds.
+type Layout = (Geometry, ExtentMap);
+
+/// A survey that is under way. Mirrors are identified by their index in the list. Pieces have
+/// addresses until its end, and patches have offsets.
 struct Surveyor<'a, S> {
     region: RegionId,
     data_len: u64,
+    map: ExtentMap,
     mirrors: &'a mut [Mirror<S>],
     found: Survey,
 }
@@ -163,10 +174,9 @@ impl<S: Source> Surveyor<'_, S> {
         let mut before = self.sealed_geometries();
         for _ in 0..MAX_ATTEMPTS {
             // Such a control block is intact. No older one may replace it, as a stale mirror has.
-            if before
-                .iter()
-                .any(|(_, sealed)| sealed.check(self.data_len).is_err())
-            {
+            if before.iter().any(|(_, (geometry, map))| {
+                geometry.check(self.data_len).is_err() || map.end() > self.data_len
+            }) {
                 return self.lose(head::control_piece(CONTROL_OFFSETS[0]));
             }
             self.cover(scope);
@@ -192,9 +202,10 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     fn cover(&mut self, scope: Scope<'_>) {
-        let Some(geometry) = self.control_blocks() else {
+        let Some((geometry, map)) = self.control_blocks() else {
             return;
         };
+        self.map = map;
         let formats = match scope {
             Scope::Behind(cursor) => return self.journal_behind(&geometry, cursor),
             Scope::RawPart(formats) => return self.raw_part(&geometry, formats, false),
@@ -256,14 +267,21 @@ impl<S: Source> Surveyor<'_, S> {
         None
     }
 
-    /// The bytes that a mirror holds.
-    fn read(&mut self, place: usize, offset: u64, len: u64) -> Option<Vec<u8>> {
+    /// The bytes that a mirror holds at an address.
+    fn read(&mut self, place: usize, address: u64, len: u64) -> Option<Vec<u8>> {
+        let map = self.map.clone();
+        self.ask(place, |source, _| read(&mut map.over(source), address, len))
+    }
+
+    fn read_at_offset(&mut self, place: usize, offset: u64, len: u64) -> Option<Vec<u8>> {
         self.ask(place, |source, _| read(source, offset, len))
     }
 
     /// The unseeded checksum of the bytes that a mirror holds.
     fn sum(&mut self, place: usize, offset: u64, len: u64) -> Option<u32> {
+        let map = self.map.clone();
         self.ask(place, |source, _| {
+            let source = &mut map.over(source);
             let mut sum = Checksum::unseeded();
             let summed = source.sum(offset, len, &mut sum);
             if !summed.map_err(|source| ReadError::Source { offset, len, source })? {
@@ -276,9 +294,14 @@ impl<S: Source> Surveyor<'_, S> {
     /// Records that a piece is damaged on one mirror, and the right bytes.
     fn patch(&mut self, place: usize, piece: Piece, bytes: &[u8]) {
         if !self.has_failed(place) {
-            let found = &mut self.found.mirrors[place];
-            found.patches.insert(piece.offset, bytes);
-            found.damaged.push(piece);
+            self.add_patch(place, piece.offset, bytes);
+            self.found.mirrors[place].damaged.push(piece);
+        }
+    }
+
+    fn add_patch(&mut self, place: usize, address: u64, bytes: &[u8]) {
+        for (offset, part) in self.map.split(address, bytes.len()) {
+            self.found.mirrors[place].patches.insert(offset, &bytes[part]);
         }
     }
 
@@ -297,13 +320,16 @@ impl<S: Source> Surveyor<'_, S> {
         let blocks: BTreeSet<u64> = edges.map(|edge| edge - edge % BLOCK_BYTES).collect();
         for start in blocks {
             let end = self.data_len.min(start + BLOCK_BYTES);
-            if self.read(place, start, end - start).is_some() {
+            if self.read_at_offset(place, start, end - start).is_some() {
                 continue;
             }
             let mut block = Vec::new();
             for line in (start..end).step_by(index(LINE_BYTES)) {
                 let len = LINE_BYTES.min(end - line);
-                block.extend(self.read(place, line, len).unwrap_or_else(|| vec![0; index(len)]));
+                block.extend(
+                    self.read_at_offset(place, line, len)
+                        .unwrap_or_else(|| vec![0; index(len)]),
+                );
             }
             if !self.has_failed(place) {
                 let patches = &mut self.found.mirrors[place].patches;

@@ -5,7 +5,10 @@
 //! Planning a set advances the head, so every plan must be posted, in order. After a lost
 //! connection there are two ways to continue: post the same plans again (the same bytes at the same
 //! offsets), or recover the region and resume a new writer.
+//!
+//! The offsets in a plan are addresses, which the caller translates with [`Writer::map`].
 
+mod resizing;
 mod snapshots;
 
 use crate::checksum::Origin;
@@ -14,7 +17,7 @@ use crate::room::{Room, SetPlace, Stretch};
 use crate::set::{SET_ALIGN, SET_HEADER_BYTES, SetHeader, SetKind};
 use crate::slots::{SlotState, newest_kept};
 pub use crate::write_error::WriteError;
-use crate::{FloorRecord, Geometry, RegionId, ResizeError, ResizePlan, bugs, resize};
+use crate::{ExtentMap, FloorRecord, Geometry, RegionId, bugs};
 
 /// The writer of one region in one generation.
 #[derive(Clone, Debug)]
@@ -23,6 +26,7 @@ pub struct Writer {
     generation: u64,
     origin: Origin,
     geometry: Geometry,
+    map: ExtentMap,
     older_control_copy: usize,
     room: Room,
     next_sequence: u64,
@@ -152,6 +156,7 @@ impl Writer {
             generation,
             origin: Origin::new(region, generation),
             geometry: point.geometry.clone(),
+            map: ExtentMap::default(),
             older_control_copy: 1 - point.newest_control_copy.min(1),
             room: Room::new(&point.geometry, point.tail, point.head),
             next_sequence: point.next_sequence,
@@ -282,6 +287,16 @@ impl Writer {
         &self.geometry
     }
 
+    /// The map for the geometry's addresses.
+    pub fn map(&self) -> &ExtentMap {
+        &self.map
+    }
+
+    /// Tells a writer that has just resumed the [map](crate::Reader::map) that recovery has found.
+    pub fn note_map(&mut self, map: ExtentMap) {
+        self.map = map;
+    }
+
     /// The region.
     pub fn region(&self) -> RegionId {
         self.region
@@ -310,70 +325,6 @@ impl Writer {
     /// State of the slots.
     pub fn slots(&self) -> &[SlotState] {
         &self.slots
-    }
-
-    /// Plans the growth of the region to `size` bytes. Requires that no set is in flight and no
-    /// snapshot is under way. Plan nothing else until [`resized`](Self::resized).
-    ///
-    /// # Errors
-    /// [`ResizeError`]; nothing changed.
-    pub fn plan_resize(&self, size: u64) -> Result<ResizePlan, ResizeError> {
-        if self.snapshot_under_way.is_some() {
-            return Err(ResizeError::SnapshotUnderWay);
-        }
-        resize::plan(
-            self.region,
-            &self.geometry,
-            size,
-            self.room.tail,
-            self.room.head,
-            self.older_control_copy,
-        )
-    }
-
-    /// Plans the next step towards larger slots, or a larger ring beside a raw part. `None` if
-    /// nothing has to move any more. Has the same requirements as
-    /// [`plan_resize`](Self::plan_resize).
-    ///
-    /// # Errors
-    /// [`ResizeError`]; nothing changed.
-    pub fn plan_move(&self, wanted: &crate::Wanted) -> Result<Option<ResizePlan>, ResizeError> {
-        if self.snapshot_under_way.is_some() {
-            return Err(ResizeError::SnapshotUnderWay);
-        }
-        let step = crate::moving::next(
-            &self.geometry,
-            &self.slots,
-            self.room.tail..self.room.head,
-            wanted,
-        )?;
-        Ok(step
-            .map(|(geometry, copies)| resize::sealed(self.region, geometry, copies, self.older_control_copy)))
-    }
-
-    /// Plans a change of retention: snapshots are spread over `keep_for_s` seconds, or with 0 the
-    /// newest are kept. Has the same requirements as [`plan_resize`](Self::plan_resize).
-    ///
-    /// # Errors
-    /// [`ResizeError`]; nothing changed.
-    pub fn plan_retention(&self, keep_for_s: u32) -> Result<ResizePlan, ResizeError> {
-        if self.snapshot_under_way.is_some() {
-            return Err(ResizeError::SnapshotUnderWay);
-        }
-        let geometry = self.geometry.clone().keeping_for(keep_for_s)?;
-        Ok(resize::sealed(
-            self.region,
-            geometry,
-            Vec::new(),
-            self.older_control_copy,
-        ))
-    }
-
-    /// Reports that every phase of the plan is committed. The writer uses the new geometry from now
-    /// on.
-    pub fn resized(&mut self, plan: &ResizePlan) {
-        self.geometry = plan.geometry().clone();
-        self.room = Room::new(&self.geometry, self.room.tail, self.room.head);
     }
 
     fn plan_pending_takeover(&mut self) -> Result<Option<SetPlan>, WriteError> {

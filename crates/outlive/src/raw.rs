@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use outlive_layout::head::Head;
+use outlive_layout::{ExtentMap, Geometry, Source as _};
+
 use crate::control::Backoff;
 use crate::link::{Granted, Link, LinkError};
 use crate::mirror::{Copies, ViewCheck};
@@ -49,8 +52,9 @@ pub struct RawRegion {
     name: String,
     id: RegionId,
     link: Option<Link>,
-    /// Where it begins in the region's data.
+    /// The address at which a raw part begins, and the map for it. A whole region begins at 0.
     start: u64,
+    map: ExtentMap,
     size: u64,
     generation: u64,
     /// The label of that generation's owner.
@@ -87,20 +91,20 @@ pub(crate) fn open_reader(session: &Session, name: &str) -> Result<RawRegion> {
     Ok(RawRegion::over(session, name, granted, false, retry_for))
 }
 
-/// A reader of the plain memory behind a checkpoint region's sets, which begins at `start`.
+/// A reader of the plain memory behind a checkpoint region's sets.
 pub(crate) fn open_part(
     session: &Session,
     (name, id): (&str, RegionId),
-    start: Option<u64>,
+    (geometry, map): (&Geometry, ExtentMap),
     retry_for: Duration,
 ) -> Result<RawRegion> {
-    let start = start.ok_or_else(|| Error::Range {
+    let start = geometry.raw_part().ok_or_else(|| Error::Range {
         region: name.to_owned(),
         reason: "it was created without a raw part".to_owned(),
     })?;
     let granted = session.reconnect_reader(name, id, retry_for)?;
     let mut part = RawRegion::over(session, name, granted, false, retry_for);
-    part.start = start;
+    (part.start, part.map) = (start, map);
     part.size = part.size.saturating_sub(start);
     Ok(part)
 }
@@ -140,8 +144,8 @@ impl RawRegion {
     /// [`Error::Range`].
     pub fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<()> {
         self.check(offset, into.len() as u64)?;
-        let at = self.start + offset;
-        self.with_link(|link| link.read(at, into))
+        let (at, map) = (self.start + offset, self.map.clone());
+        self.with_link(|link| map.over(link).read_at(at, into))
     }
 
     /// Like [`read`](Self::read), for bytes whose checksum the caller knows. If `verifies` refuses
@@ -160,6 +164,9 @@ impl RawRegion {
         let is_damaged = matches!(read, Ok(false) | Err(Error::Unreadable { .. }));
         if !is_damaged || outlive_layout::bugs::is_made("reader-stays-on-damage") {
             return read;
+        }
+        if self.follow_expansion()? {
+            return self.read_verified(offset, into, verifies);
         }
         // Connections that are kept from an earlier read may be lost by now.
         let attempts = 1 + usize::from(self.copies.is_some());
@@ -233,6 +240,7 @@ impl RawRegion {
             name: name.to_owned(),
             id: link.data.region,
             start: 0,
+            map: ExtentMap::default(),
             size: link.len(),
             generation: link.data.generation,
             owner: link.region.owner.clone(),
@@ -246,6 +254,24 @@ impl RawRegion {
         }
     }
 
+    /// Returns whether the raw part has other addresses now. Space that was unused when it was
+    /// opened may have gone to the slots and the journal since.
+    fn follow_expansion(&mut self) -> Result<bool> {
+        if self.start == 0 {
+            return Ok(false);
+        }
+        let (head, len) = self.with_link(|link| {
+            let (id, len) = (link.layout_id(), link.len());
+            Ok((Head::with_map(link, id, len).ok(), len))
+        })?;
+        let found = head.and_then(|(head, map)| Some((head.control.geometry.raw_part()?, map)));
+        let Some((start, map)) = found.filter(|(start, _)| *start > self.start) else {
+            return Ok(false);
+        };
+        (self.start, self.map, self.size) = (start, map, len.saturating_sub(start));
+        Ok(true)
+    }
+
     /// Reads from the first other mirror on which the bytes verify. Returns whether there is one.
     fn read_elsewhere(&mut self, at: u64, into: &mut [u8], verifies: impl Fn(&[u8]) -> bool) -> Result<bool> {
         let Some(link) = &self.link else { return Ok(false) };
@@ -257,8 +283,10 @@ impl RawRegion {
             none => none.insert(Copies::beside(&self.session, link)?),
         };
         let mut others = copies.mirrors.iter_mut().filter(|copy| copy.unit != own);
-        let whole = others
-            .find_map(|copy| (copy.link.read(at, into).is_ok() && verifies(into)).then_some(copy.in_sync));
+        let whole = others.find_map(|copy| {
+            (self.map.over(&mut copy.link).read_at(at, into).is_ok() && verifies(into))
+                .then_some(copy.in_sync)
+        });
         // Only a stale mirror keeps what the owner has overwritten since.
         let is_damage =
             whole == Some(true) && copies.mirrors.iter().any(|copy| copy.unit == own && copy.in_sync);
@@ -270,7 +298,7 @@ impl RawRegion {
             copies.report_damage(
                 &self.session,
                 own,
-                &format!("a chunk at offset {at} does not verify"),
+                &format!("a chunk at offset {} does not verify", self.map.offset(at)),
             );
             self.reported = Some(Instant::now());
         }

@@ -40,8 +40,8 @@ impl Reader {
         source: &'a mut S,
     ) -> Result<Batched<'a, S>, ReadError<S::Error>> {
         let (geometry, logical) = (self.geometry(), self.newest.logical);
-        let offset = geometry.journal_offset(logical);
-        let piece = NEAR_SCAN_BYTES.min(geometry.ring_room(logical));
+        let (offset, room) = self.journal.locate(logical);
+        let piece = NEAR_SCAN_BYTES.min(room);
         // In the ring's first lap, zeroes follow the sets.
         let len = match logical < geometry.ring_len {
             true => FOLLOW_CHUNK_BYTES.min(piece),

@@ -67,7 +67,7 @@ impl Reader {
 
     /// The signs at `place`, where a walk has ended, if any new set there must change its header.
     /// `None` for a valid header whose payload is still in flight: that header stays the same when
-    /// the set becomes complete.
+    /// the set becomes complete. Also `None` for a header in two extents.
     pub(super) fn quiet_at<S: Source>(
         &mut self,
         source: &mut S,
@@ -81,7 +81,7 @@ impl Reader {
             Ok(_) | Err(HeaderFault::Payload { .. }) => true,
             Err(_) => false,
         };
-        if may_get_whole {
+        if may_get_whole || self.journal.locate(place.logical).1 < header.len() as u64 {
             return Ok(None);
         }
         self.note_signs(place, &header);
@@ -93,7 +93,7 @@ impl Reader {
         let (geometry, head) = (self.journal.geometry(), &self.head_bytes);
         let in_head = |offset, len: usize| (offset, &at(head, offset)[..len]);
         let commits = [
-            (geometry.journal_offset(place.logical), header),
+            (self.journal.offset(place.logical), header),
             in_head(FLOOR_OFFSET, COMMITS_BYTES),
         ];
         let controls = CONTROL_OFFSETS.map(|offset| in_head(offset, CONTROL_BYTES));

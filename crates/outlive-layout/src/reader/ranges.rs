@@ -31,8 +31,10 @@ impl Reader {
         mut ranges: &mut [(u64, &mut [u8])],
     ) -> Result<(), ReadError<S::Error>> {
         while let Some((count, sections)) = first_run(annex, ranges) {
-            let payload = self.geometry().slot_offset(seal.slot);
-            let fault = match Pass::over(source, payload, &sections).fill(&mut ranges[..count]) {
+            let (payload, geometry) = (self.geometry().slot_offset(seal.slot), self.geometry().sequence);
+            let summed =
+                Pass::over(&mut self.map().over(source), payload, &sections).fill(&mut ranges[..count]);
+            let fault = match summed {
                 Ok(sum) if sum == annex.sum(sections.clone()) => {
                     ranges = &mut ranges[count..];
                     continue;
@@ -46,7 +48,7 @@ impl Reader {
             };
             // A writer invalidates the seal before it overwrites the payload.
             let is_kept = self.head(source)?.snapshots().contains(&seal);
-            if is_kept && self.geometry().slot_offset(seal.slot) != payload {
+            if is_kept && self.geometry().sequence != geometry {
                 // The region has grown.
                 continue;
             }

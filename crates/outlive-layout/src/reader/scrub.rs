@@ -116,7 +116,7 @@ impl Reader {
             Err(_) => NEAR_SCAN_BYTES,
         };
         let beyond = self.journal().scan(source, end, window)?;
-        Ok((beyond.sets > 0).then(|| self.geometry().journal_offset(end.logical)))
+        Ok((beyond.sets > 0).then(|| self.journal.offset(end.logical)))
     }
 
     /// Reads the head, and returns the faults that appeared in every read of it.
@@ -178,7 +178,7 @@ impl Reader {
         while done < seal.length {
             let len = (seal.length - done).min(SCRUB_CHUNK_BYTES as u64);
             piece.resize(usize::try_from(len).expect("at most a chunk"), 0);
-            match source.read_at(start + done, &mut piece) {
+            match self.map().over(source).read_at(start + done, &mut piece) {
                 Ok(()) => sum.update(&piece),
                 Err(error) if S::is_unreadable(&error) => return Ok(Err(PayloadFault::Unreadable)),
                 Err(error) => {
@@ -270,7 +270,7 @@ impl Reader {
             };
             if !grown && self.is_damage(source, head, &place, end, &fault)? {
                 scrubbed.findings.push(Finding::Older {
-                    offset: self.geometry().journal_offset(place.logical),
+                    offset: self.journal.offset(place.logical),
                     logical: place.logical,
                     after: place.sequence,
                     fault,

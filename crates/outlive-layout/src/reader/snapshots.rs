@@ -115,6 +115,7 @@ impl Reader {
         source: &mut S,
         seal: &Seal,
     ) -> Result<Result<Vec<u8>, PayloadFault>, ReadError<S::Error>> {
+        let source = &mut self.map().over(source);
         let offset = self.geometry().slot_offset(seal.slot);
         let length = usize::try_from(seal.length).expect("a valid seal's length lies within its slot");
         let mut payload = Vec::new();
@@ -155,7 +156,7 @@ impl Reader {
     pub(super) fn snapshot_finding(&self, seal: &Seal, fault: PayloadFault) -> Finding {
         Finding::SnapshotCorrupt {
             slot: seal.slot,
-            offset: self.geometry().slot_offset(seal.slot),
+            offset: self.map().offset(self.geometry().slot_offset(seal.slot)),
             generation: seal.generation,
             sequence: seal.sequence,
             fault,

@@ -30,7 +30,7 @@ impl Reader {
         let mut check = begun.unwrap_or_else(|| SnapshotCheck::new(self.region, seal));
         let (offset, rest) = check.rest(self.geometry());
         let len = u32::try_from(rest).map_or(VERIFY_STEP_BYTES, |rest| rest.min(VERIFY_STEP_BYTES));
-        let verdict = match sum(source, offset, len) {
+        let verdict = match sum(&mut self.map().over(source), offset, len) {
             Ok(piece) => {
                 check.add(&piece, len);
                 check.verifies()

@@ -136,7 +136,7 @@ impl Reader {
         }
         if bugs::is_made("no-second-look") && floor > place.sequence {
             refuse_newer(&fault)?;
-            let finding = corrupt_finding(self.geometry(), place, floor, fault);
+            let finding = corrupt_finding(&self.journal, place, floor, fault);
             return Err(ReadError::Corrupt { finding });
         }
         // A committed set should be here, or the place was overwritten. The buffer may be older
@@ -164,7 +164,7 @@ impl Reader {
         }
         if floor > place.sequence || is_no_end(&fault) {
             refuse_newer(&fault)?;
-            let finding = corrupt_finding(self.geometry(), place, floor, fault);
+            let finding = corrupt_finding(&self.journal, place, floor, fault);
             return Err(ReadError::Corrupt { finding });
         }
         Ok(Verdict::Stop(Stop::End))

@@ -1,7 +1,7 @@
 //! What a recovery has found so far, and the result and the repairs that follow from it.
 
 use super::{Recovery, RecoveryOptions, ResumePoint};
-use crate::control::ControlBlock;
+use crate::control::encode_copy;
 use crate::finding::Finding;
 use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, HEARTBEAT_OFFSET};
 use crate::head::Head;
@@ -153,7 +153,7 @@ impl Salvage {
         let mut repairs = Vec::new();
         if control.damaged_copy.is_some() || control.outdated_copy {
             let offset = CONTROL_OFFSETS[1 - control.newest_copy];
-            let mut bytes = ControlBlock::encode(reader.region(), &control.geometry).to_vec();
+            let mut bytes = encode_copy(reader.region(), &control.geometry, reader.map());
             if self.head.is_unreadable(offset) {
                 bytes.resize(BLOCK, 0);
             }

@@ -96,7 +96,14 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     fn begin_walk<'a>(&self, geometry: &'a Geometry) -> Walk<'a> {
-        let journal = |_| Journal::new(self.region, geometry.clone(), FOLLOW_CHUNK_BYTES);
+        let journal = |_| {
+            Journal::new(
+                self.region,
+                geometry.clone(),
+                self.map.clone(),
+                FOLLOW_CHUNK_BYTES,
+            )
+        };
         Walk {
             geometry,
             journals: self.mirrors.iter().map(journal).collect(),
@@ -216,7 +223,7 @@ impl<S: Source> Surveyor<'_, S> {
                 if header.sequence <= walk.floor {
                     self.patch(*mirror, piece, bytes);
                 } else {
-                    self.found.mirrors[*mirror].patches.insert(piece.offset, bytes);
+                    self.add_patch(*mirror, piece.offset, bytes);
                 }
             }
         }

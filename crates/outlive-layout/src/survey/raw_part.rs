@@ -169,11 +169,12 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     fn newest_payload(&mut self, geometry: &Geometry) -> Option<(u64, Vec<u8>)> {
+        let map = self.map.clone();
         self.heads().into_iter().find_map(|(place, head)| {
             let seal = head.newest_snapshot()?;
             let offset = geometry.slot_offset(seal.slot);
             let payload = self.ask(place, |source, patches| {
-                read(&mut patches.over(source), offset, seal.length)
+                read(&mut map.over(&mut patches.over(source)), offset, seal.length)
             })?;
             let sum = Seal::payload_checksum(self.region, seal.generation, seal.sequence).with(&payload);
             (sum.value() == seal.payload_crc).then_some((seal.sequence, payload))

@@ -187,9 +187,7 @@ impl<S: Source> Surveyor<'_, S> {
         for (((at, len), source), (_, right)) in stripes.filter(|(_, (sum, right))| sum != right) {
             let bytes = self.read(*source, piece.offset + at, len);
             match bytes.filter(|bytes| Some(Checksum::unseeded().with(bytes).value()) == *right) {
-                Some(bytes) => self.found.mirrors[place]
-                    .patches
-                    .insert(piece.offset + at, &bytes),
+                Some(bytes) => self.add_patch(place, piece.offset + at, &bytes),
                 // The other mirror has failed or changed since it was verified.
                 None => return self.lose(piece),
             }

@@ -3,8 +3,8 @@
 use outlive_layout::heartbeat::FLOOR_OFFSET;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::{
-    Geometry, Reader, Reading, Recovery, RecoveryOptions, Set, SetKind, SetPlan, Settling, Start, WriteError,
-    Writer,
+    Geometry, Reader, Reading, Recovery, RecoveryOptions, Set, SetKind, SetPlan, Settling, Start, Wanted,
+    WriteError, Writer,
 };
 
 use super::{REGION, Region};
@@ -113,8 +113,12 @@ impl Primary {
         self.land_all();
         between(self);
         for (index, piece) in payload.chunks(1000).enumerate() {
-            self.region
-                .post(plan.payload_offset() + 1000 * index as u64, &[piece]);
+            post_at(
+                &mut self.region,
+                &self.writer,
+                plan.payload_offset() + 1000 * index as u64,
+                piece,
+            );
         }
         if phases == 1 {
             return;
@@ -139,18 +143,45 @@ impl Primary {
             return;
         }
         let (from, length) = sealed.payload();
-        let read = |from: u64, length: usize| {
-            let from = usize::try_from(from).expect("small");
-            &self.region.placed[from..from + length]
+        let read = |from: u64, length: u64| {
+            let mut bytes = vec![0; usize::try_from(length).expect("small")];
+            for (at, part) in self.writer.map().split(from, bytes.len()) {
+                bytes[part.clone()].copy_from_slice(
+                    &self.region.placed[usize::try_from(at).expect("small")..][..part.len()],
+                );
+            }
+            bytes
         };
-        let back = sealed
-            .checksum()
-            .with(read(from, usize::try_from(length).expect("small")));
-        assert!(sealed.verify(read(offset, 4096), &back));
+        let back = sealed.checksum().with(&read(from, length));
+        assert!(sealed.verify(&read(offset, 4096), &back));
         if phases == 5 {
             return;
         }
         self.writer.snapshot_verified(&sealed);
+    }
+
+    /// Adds a block to each slot and so many bytes to the ring. With `stops_at`, it ends while that
+    /// copy of the control block is in flight.
+    pub(crate) fn expand(&mut self, ring_bytes: u64, stops_at: Option<usize>) {
+        self.commit();
+        let now = self.writer.geometry();
+        let size = self.region.placed.len() as u64 + u64::from(now.slots) * 4096 + ring_bytes;
+        let plan = self
+            .writer
+            .plan_expansion(&Wanted::new(size, now.max_snapshot + 4096))
+            .expect("room");
+        self.region.grow(size);
+        for (copy, (offset, bytes)) in [plan.first_control(), plan.second_control()]
+            .into_iter()
+            .enumerate()
+        {
+            self.region.post(*offset, &[bytes]);
+            if stops_at == Some(copy) {
+                return;
+            }
+            self.region.commit();
+        }
+        self.writer.resized(&plan);
     }
 
     /// A successor takes over from the placed bytes. Checks the recovered state and continues from
@@ -211,12 +242,23 @@ impl Primary {
 
     fn post(&mut self, plan: &SetPlan, payload: &[u8]) {
         if let Some(wrap) = &plan.wrap {
-            self.region.post(wrap.offset, &[&wrap.header]);
+            post_at(&mut self.region, &self.writer, wrap.offset, &wrap.header);
         }
         assert_eq!(plan.length, payload.len() as u64);
         let end = plan.offset + (SET_HEADER_BYTES + payload.len()) as u64;
         assert!(end <= self.writer.geometry().ring_start + self.writer.geometry().ring_len);
-        self.region.post(plan.offset, &[&plan.header, payload]);
+        post_at(
+            &mut self.region,
+            &self.writer,
+            plan.offset,
+            &[&plan.header, payload].concat(),
+        );
+    }
+}
+
+fn post_at(region: &mut Region, writer: &Writer, address: u64, bytes: &[u8]) {
+    for (offset, part) in writer.map().split(address, bytes.len()) {
+        region.post(offset, &[&bytes[part]]);
     }
 }
 
@@ -235,16 +277,18 @@ fn take_over(region: &mut Region, generation: u64, start: Start<'_>) -> (Writer,
         "{:?}",
         recovery.findings
     );
-    let (writer, plan) = Writer::resume(REGION, &recovery.point, generation, 7).expect("room in the reserve");
+    let (mut writer, plan) =
+        Writer::resume(REGION, &recovery.point, generation, 7).expect("room in the reserve");
+    writer.note_map(reader.map().clone());
     region.post(FLOOR_OFFSET, &[&writer.floor_record(7).encode(REGION)]);
     recovery.settling().for_each(|step| match step {
         Settling::Persist => region.commit(),
         Settling::Write(offset, bytes) => region.post(offset, &[bytes]),
     });
     if let Some(wrap) = &plan.wrap {
-        region.post(wrap.offset, &[&wrap.header]);
+        post_at(region, &writer, wrap.offset, &wrap.header);
     }
-    region.post(plan.offset, &[&plan.header]);
+    post_at(region, &writer, plan.offset, &plan.header);
     (writer, recovery)
 }
 

@@ -29,6 +29,11 @@ enum Step {
     KillTwice {
         seed: u64,
     },
+    /// The region is expanded. The power may fail at one of its two control blocks.
+    Expand {
+        ring_words: u64,
+        cut: Option<(usize, u64)>,
+    },
     /// The follower takes over at its cursor.
     FollowerTakesOver {
         stands_by: bool,
@@ -41,6 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
         12 => (0usize..3000).prop_map(Step::Append),
         4 => (0usize..40).prop_map(Step::Append),
         1 => Just(Step::Clear),
+        1 => (0..100_u64, prop::option::of((0..2_usize, any::<u64>()))).prop_map(|(ring_words, cut)| Step::Expand { ring_words, cut }),
         2 => Just(Step::Save),
         2 => Just(Step::Beat),
         3 => any::<u64>().prop_map(Step::Land),
@@ -140,6 +146,15 @@ fn run(geometry: &Geometry, steps: &[Step]) {
                 primary.region.land_some(*seed);
                 primary.region.lose_power(seed.rotate_left(7));
                 primary.taken_over(Start::Everything);
+            }
+            Step::Expand { ring_words, cut } => {
+                primary.expand(8 * ring_words, cut.map(|(copy, _)| copy));
+                follower.reader.grown(primary.region.placed.len() as u64);
+                if let Some((_, seed)) = cut {
+                    primary.region.land_some(*seed);
+                    primary.region.lose_power(seed.rotate_left(7));
+                    primary.taken_over(Start::Everything);
+                }
             }
             Step::KillTwice { seed } => {
                 primary.taken_over(Start::Everything);

@@ -357,3 +357,40 @@ fn a_move_at_any_moment_of_a_survey_is_not_damage() {
         }
     }
 }
+
+#[test]
+fn an_expanded_region_is_repaired_on_both_sides_of_each_border_between_extents() {
+    let mut primary = Primary::create(&Geometry::new(64 * 1024, 2, 4096).unwrap());
+    primary.expand(800, None);
+    primary.continue_from((0..1500).collect());
+    primary.save(SAVE_PHASES, &mut |_| {});
+    let across = primary.append(1000).unwrap().offset;
+    primary.expand(40, None);
+    let with_split_header = primary.append(10).unwrap().offset;
+    primary.commit();
+    primary.beat();
+    primary.commit();
+    let (slot, across) = (primary.writer.geometry().slot_offset(0), across + 2 * 4096);
+    for address in [
+        100,
+        slot + 4095,
+        slot + 4096,
+        across + 799,
+        across + 800,
+        with_split_header + 40,
+    ] {
+        let whole = Copy::of(&primary);
+        let mut copies = [whole.clone().flipped(primary.writer.map().offset(address)), whole];
+        let survey = repair(&mut copies, 2, Scope::Everything(&[]));
+        assert_eq!(
+            (survey.mirrors[0].damaged.len(), survey.lost.len()),
+            (1, 0),
+            "{address}"
+        );
+        assert!(
+            copies[0].bytes == copies[1].bytes && copies[0].is_clean(),
+            "{address}"
+        );
+        assert_eq!(copies[0].state().as_ref(), Some(&primary.items));
+    }
+}

@@ -125,6 +125,25 @@ fn a_region_survives_a_cut_at_every_event_of_its_life() {
 }
 
 #[test]
+fn a_region_survives_a_cut_at_every_event_of_its_expansions_and_a_bug_in_them_is_caught() {
+    use Step::{Append, Beat, Commit, Expand, Grow, Reopen, Save};
+    let sets = [Append; 12];
+    let parts: [&[Step]; 8] = [
+        &sets,
+        &[Save],
+        &sets,
+        &[Expand { ring: 1, slot: 1 }, Append, Beat, Reopen],
+        &sets,
+        &[Expand { ring: 1, slot: 0 }, Append, Save],
+        &sets,
+        &[Grow(1), Append, Commit],
+    ];
+    let explore = |bug| checkpoints(&mut Campaign::default(), QUICK, WHOLE_SEED, &parts.concat(), bug);
+    explore(None).unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(explore(Some(Bug::BothControlBlocks)).is_err());
+}
+
+#[test]
 fn a_region_on_a_medium_with_a_redo_log_survives_a_cut_at_every_event() {
     let mut campaign = Campaign::default();
     let effort = Effort {

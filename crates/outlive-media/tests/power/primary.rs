@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use outlive_layout::heartbeat::FLOOR_OFFSET;
 use outlive_layout::{
-    FloorRecord, Geometry, ResizeError, SealedSnapshot, SetPlan, Settling, SnapshotPlan, WriteError, Writer,
+    FloorRecord, Geometry, Reader, ResizeError, ResizePlan, SealedSnapshot, SetPlan, Settling, SnapshotPlan,
+    Wanted, WriteError, Writer,
 };
 use outlive_media::simulated::{Image, Random, SimulatedMedia};
 use outlive_media::{Medium, Stored, redo};
@@ -28,6 +29,11 @@ pub(crate) enum Step {
     Beat,
     /// Grows the region by this many blocks.
     Grow(u64),
+    /// Gives the ring and each slot one more extent, of so many blocks.
+    Expand {
+        ring: u64,
+        slot: u64,
+    },
     /// Opens the region in the next generation, without a crash.
     Reopen,
 }
@@ -130,7 +136,9 @@ impl<C: Content> Primary<C> {
         } = found;
         let generation = recovery.point.generation + 1;
         let resumed = Writer::resume(region.id, &recovery.point, generation, TIME_NS);
-        let (writer, plan) = resumed.map_err(|error| format!("it cannot go on: {error}"))?;
+        let (mut writer, plan) = resumed.map_err(|error| format!("it cannot go on: {error}"))?;
+        let reader = Reader::open(source, region.id, region.len).expect("it was recovered");
+        writer.note_map(reader.map().clone());
         let mut primary = Self {
             setting,
             media,
@@ -195,6 +203,7 @@ impl<C: Content> Primary<C> {
                 Step::Clear => self.clear(),
                 Step::Beat => self.beat(),
                 Step::Grow(blocks) => self.grow(*blocks),
+                Step::Expand { ring, slot } => self.expand(*ring, *slot),
                 Step::Reopen => self = self.reopen()?,
             }
         }
@@ -326,7 +335,21 @@ impl<C: Content> Primary<C> {
             }
             planned => planned,
         };
-        let plan = plan.expect("it grows");
+        self.carry_out(&plan.expect("it grows"));
+    }
+
+    fn expand(&mut self, ring: u64, slot: u64) {
+        self.commit();
+        let now = self.writer.geometry();
+        let size = now.size + (ring + u64::from(now.slots) * slot) * 4096;
+        assert!(size <= self.setting.region.len);
+        let plan = self
+            .writer
+            .plan_expansion(&Wanted::new(size, now.max_snapshot + slot * 4096));
+        self.carry_out(&plan.expect("it grows"));
+    }
+
+    fn carry_out(&mut self, plan: &ResizePlan) {
         for copy in plan.copies() {
             let mut bytes = vec![0; usize::try_from(copy.len).expect("small")];
             self.load(copy.from, &mut bytes);
@@ -343,7 +366,7 @@ impl<C: Content> Primary<C> {
         let (offset, bytes) = plan.second_control();
         self.post(*offset, bytes);
         self.persist();
-        self.writer.resized(&plan);
+        self.writer.resized(plan);
     }
 
     /// Continues the same trace, so that every event of it is cut.
@@ -401,14 +424,22 @@ impl<C: Content> Primary<C> {
         self.post(FLOOR_OFFSET, &record.encode(self.setting.region.id));
     }
 
-    fn post(&mut self, offset: u64, bytes: &[u8]) {
-        let stored = self.medium.store(self.setting.region.start + offset, bytes);
-        stored.expect("the medium works");
+    fn post(&mut self, address: u64, bytes: &[u8]) {
+        for (offset, part) in self.writer.map().split(address, bytes.len()) {
+            let stored = self
+                .medium
+                .store(self.setting.region.start + offset, &bytes[part]);
+            stored.expect("the medium works");
+        }
     }
 
-    fn load(&self, offset: u64, into: &mut [u8]) {
-        let loaded = self.medium.load(self.setting.region.start + offset, into);
-        loaded.expect("the medium works");
+    fn load(&self, address: u64, into: &mut [u8]) {
+        for (offset, part) in self.writer.map().split(address, into.len()) {
+            let loaded = self
+                .medium
+                .load(self.setting.region.start + offset, &mut into[part]);
+            loaded.expect("the medium works");
+        }
     }
 
     fn persist(&mut self) {

@@ -333,11 +333,12 @@ impl Backup {
     /// # Errors
     /// [`Error::Range`] if the region was created without one; [`Error::Unreachable`].
     pub fn raw_part(&mut self) -> Result<RawRegion> {
-        let head = self.connection.with(|reader, link| reader.head(link))?;
+        let (head, map) = self
+            .connection
+            .with(|reader, link| Ok((reader.head(link)?, reader.map().clone())))?;
         let retry_for = self.options.retry_for.unwrap_or(self.session.options().retry_for);
         let region = (&*self.name, self.connection.region().id);
-        let start = head.control.geometry.raw_part();
-        raw::open_part(&self.session, region, start, retry_for)
+        raw::open_part(&self.session, region, (&head.control.geometry, map), retry_for)
     }
 
     /// Reads the region's metadata page one-sidedly from the unit's memory.

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use outlive_layout::ResumePoint;
 use outlive_layout::head::Head;
 use outlive_layout::recognise::SNAPSHOT_HEAD_BYTES;
 use outlive_layout::recovery::NEAR_SCAN_BYTES;
 use outlive_layout::set::SET_HEADER_BYTES;
+use outlive_layout::{ExtentMap, ResumePoint};
 
 use super::source::LEAST_SUMMED_BYTES;
 use super::{FirstReads, Link};
@@ -28,20 +28,20 @@ impl Link {
         };
         self.ahead = Some(first_head);
         let (id, len) = (self.layout_id(), self.len());
-        let Ok(head) = Head::read(self, id, len) else {
+        let Ok((head, map)) = Head::with_map(self, id, len) else {
             return;
         };
         let head_len = short(head.control.geometry.head_len()) as usize;
         let bytes = self.ahead.as_ref().and_then(|ahead| ahead.bytes(0, head_len));
         if bytes.is_some_and(|bytes| mirrors.checks.compare_heads(bytes)) {
-            self.prefetch(first_reads(&head));
+            self.prefetch(first_reads(&head, &map));
         }
     }
 
     /// Fetches what the other mirrors have at the end of a long journal. Otherwise only a survey
     /// could show that none of them has a further set.
-    pub(crate) fn read_ends_of_peers(&mut self, end: &ResumePoint) {
-        let offset = end.geometry.journal_offset(end.head);
+    pub(crate) fn read_ends_of_peers(&mut self, end: &ResumePoint, map: &ExtentMap) {
+        let (offset, len) = map.locate(end.geometry.journal_offset(end.head), SET_HEADER_BYTES as u64);
         let lacks_it = self
             .mirrors
             .as_ref()
@@ -49,7 +49,7 @@ impl Link {
         if lacks_it && self.has_identical_heads() {
             self.prefetch(Prefetch {
                 source: FirstReads::default(),
-                peers: FirstReads::of(vec![(offset, short(SET_HEADER_BYTES as u64))]),
+                peers: FirstReads::of(vec![(offset, short(len))]),
             });
         }
     }
@@ -73,7 +73,7 @@ impl Link {
     }
 }
 
-fn first_reads(head: &Head) -> Prefetch {
+fn first_reads(head: &Head, map: &ExtentMap) -> Prefetch {
     let (geometry, newest) = (&head.control.geometry, head.newest_snapshot());
     let snapshot = newest.filter(|seal| seal.length > 0).map(|seal| {
         let is_summed = seal.length >= LEAST_SUMMED_BYTES;
@@ -82,10 +82,11 @@ fn first_reads(head: &Head) -> Prefetch {
         } else {
             seal.length
         };
-        (geometry.slot_offset(seal.slot), short(len))
+        let (offset, len) = map.locate(geometry.slot_offset(seal.slot), len);
+        (offset, short(len))
     });
     let start = newest.map_or(0, |seal| seal.journal_start);
-    let (offset, room) = (geometry.journal_offset(start), geometry.ring_room(start));
+    let (offset, room) = map.locate(geometry.journal_offset(start), geometry.ring_room(start));
     let (sets, scanned) = (
         JOURNAL_BYTES.min(room),
         (JOURNAL_BYTES + NEAR_SCAN_BYTES).min(room),

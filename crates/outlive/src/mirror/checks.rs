@@ -10,7 +10,7 @@ use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::survey::Patches;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS};
-use outlive_layout::{RegionId, ResumePoint, SetHeader, UnitId};
+use outlive_layout::{ExtentMap, RegionId, ResumePoint, SetHeader, UnitId};
 use outlive_proto::v1::{CheckOutcome, CopyCheck};
 
 use super::inspection::Trigger;
@@ -143,11 +143,14 @@ impl Checks {
 
     /// Whether another mirror in sync may have a set where a new owner has found the journal's end.
     /// A takeover usually knows that without another round trip. Only the first call can say yes.
-    pub(crate) fn peer_may_go_on(&self, region: RegionId, end: &ResumePoint) -> bool {
-        let offset = end.geometry.journal_offset(end.head);
+    pub(crate) fn peer_may_go_on(&self, region: RegionId, end: &ResumePoint, map: &ExtentMap) -> bool {
+        let address = end.geometry.journal_offset(end.head);
         take(&mut lock(&self.state).peers).into_iter().any(|(_, ahead)| {
             let mut header = [0; SET_HEADER_BYTES];
-            !ahead.read(offset, &mut header) || SetHeader::decode_at(region, end.head, &header).is_ok()
+            let is_read = map
+                .split(address, SET_HEADER_BYTES)
+                .all(|(offset, part)| ahead.read(offset, &mut header[part]));
+            !is_read || SetHeader::decode_at(region, end.head, &header).is_ok()
         })
     }
 

@@ -7,18 +7,19 @@
 use std::ops::Range;
 
 use outlive_layout::checksum::Checksum;
-use outlive_layout::control::{CONTROL_BYTES, ControlBlock};
+use outlive_layout::control::ControlBlock;
 use outlive_layout::geometry::{BLOCK_BYTES, CONTROL_OFFSETS};
 use outlive_layout::heartbeat::WORD_OFFSET;
 use outlive_layout::pin::{PIN_BYTES, PIN_OFFSET};
 use outlive_layout::seal::{SEAL_BYTES, SealState};
 use outlive_layout::set::SET_HEADER_BYTES;
-use outlive_layout::{Geometry, RegionId, Seal, SetHeader, SetKind};
+use outlive_layout::{ExtentMap, Geometry, RegionId, Seal, SetHeader, SetKind};
 
 /// What a new owner knows of the region as its source has it. Offsets are logical ones.
 #[derive(Clone, Debug)]
 pub(crate) struct InFlight {
     pub(crate) geometry: Geometry,
+    pub(crate) map: ExtentMap,
     /// The journal that is in use.
     pub(crate) journal: Range<u64>,
     /// Every set before this offset was committed.
@@ -104,16 +105,14 @@ impl InFlight {
         self.committed.min(self.journal.end).max(self.journal.start)
     }
 
-    fn pieces(&self, mut logical: Range<u64>, most: u32) -> Vec<Range<u64>> {
-        let mut pieces = Vec::new();
-        while !logical.is_empty() {
-            let room = self.geometry.ring_room(logical.start).min(most.into());
-            let len = room.min(logical.end - logical.start);
-            let offset = self.geometry.journal_offset(logical.start);
-            pieces.push(offset..offset + len);
-            logical.start += len;
-        }
-        pieces
+    fn pieces(&self, logical: Range<u64>, most: u32) -> Vec<Range<u64>> {
+        let ranges = in_ring(&self.geometry, logical).flat_map(|(_, addresses)| self.map.ranges(addresses));
+        let cut = |Range { start, end }: Range<u64>| {
+            (start..end)
+                .step_by(most as usize)
+                .map(move |at| at..end.min(at + u64::from(most)))
+        };
+        ranges.flat_map(cut).collect()
     }
 
     /// What to copy from the source's head to that of another mirror. `None` if that would not make
@@ -134,7 +133,8 @@ impl InFlight {
         let differs = |offset, len| at(offset, len).map(|(source, other)| source != other);
         let mut differences = Vec::new();
         for (copy, offset) in CONTROL_OFFSETS.into_iter().enumerate() {
-            if differs(offset, CONTROL_BYTES)? {
+            let stored_len = ControlBlock::stored_len(source.get(usize::try_from(offset).ok()?..)?);
+            if differs(offset, stored_len)? {
                 let block = ControlBlock::decode(region, len, source)
                     .filter(|block| block.damaged_copy != Some(copy))?;
                 // An older medium may lack what a resize has moved.
@@ -143,7 +143,7 @@ impl InFlight {
                 {
                     return None;
                 }
-                differences.push(offset..offset + CONTROL_BYTES as u64);
+                differences.push(offset..offset + stored_len as u64);
             }
         }
         for slot in 0..self.geometry.slots {
@@ -166,6 +166,22 @@ impl InFlight {
     }
 }
 
+/// The addresses of these logical offsets, each range with its first logical offset.
+pub(super) fn in_ring(
+    geometry: &Geometry,
+    mut logical: Range<u64>,
+) -> impl Iterator<Item = (u64, Range<u64>)> {
+    std::iter::from_fn(move || {
+        let start = Some(logical.start).filter(|start| *start < logical.end)?;
+        let (offset, len) = (
+            geometry.journal_offset(start),
+            geometry.ring_room(start).min(logical.end - start),
+        );
+        logical.start += len;
+        Some((start, offset..offset + len))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,6 +191,7 @@ mod tests {
 
     fn in_flight(journal: Range<u64>, committed: u64) -> InFlight {
         InFlight {
+            map: ExtentMap::default(),
             geometry: Geometry::new(LEN, 2, 8192).unwrap(),
             verified: journal.start,
             journal,

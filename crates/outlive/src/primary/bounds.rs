@@ -35,6 +35,8 @@ pub(crate) const APPENDS_GO_ON: Duration = Duration::from_millis(100);
 pub(crate) const FLUSH_ALONE: Duration = Duration::from_millis(100);
 /// The same while sets are appended, because those wait for the flush.
 pub(crate) const FLUSH_SHARED: Duration = Duration::from_millis(4);
+/// The same while those sets are running out of room, so that the save must be fast, too.
+pub(crate) const FLUSH_CROWDED: Duration = Duration::from_millis(30);
 /// Chunks of the first piece. A device with 1 MB/s can write them before the connection counts as
 /// lost.
 pub(crate) const PIECE_CHUNKS_FIRST: usize = 2;

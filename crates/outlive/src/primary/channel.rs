@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use outlive_fabric::verbs::Buffer;
 use outlive_fabric::{FabricError, OpId};
+use outlive_layout::ExtentMap;
 
 use super::resend_buffer::SetWrite;
 use crate::link::{Link, LinkError};
@@ -53,9 +54,11 @@ pub(super) enum SnapshotStep {
         /// Chunks that are persistent with it.
         through: usize,
     },
-    /// Asks the unit for the checksum of what it holds of this chunk.
+    /// Asks the unit for the checksum of what it holds of this chunk, in one extent.
     Checksum {
         chunk: usize,
+        len: u32,
+        is_last: bool,
     },
     ReadSeal,
 }
@@ -96,18 +99,19 @@ impl Channel {
         }
     }
 
-    /// Writes sets, in as many operations as the unit's longest one requires.
-    pub(super) fn write_sets(&mut self, write: &SetWrite<'_>) -> Posted {
+    /// Writes sets, in as many operations as the unit's longest one and the extents require.
+    pub(super) fn write_sets(&mut self, write: &SetWrite<'_>, map: &ExtentMap) -> Posted {
         let most = self.link.as_ref().map_or(1, |link| link.endpoint.max_op_bytes()) as usize;
         let mut at = 0;
         while at < write.len() {
-            let end = (at + most).min(write.len());
+            let (offset, len) = map.locate(write.offset + at as u64, most.min(write.len() - at) as u64);
+            let end = at + usize::try_from(len).expect("an operation");
             let op = match end == write.len() {
                 true => Op::Sets(write.through),
                 false => Op::SetPart,
             };
             let parts = write.part(at..end).map(IoSlice::new);
-            self.write_from(write.offset + at as u64, &parts, write.buffers, op)?;
+            self.write_from(offset, &parts, write.buffers, op)?;
             at = end;
         }
         Ok(())

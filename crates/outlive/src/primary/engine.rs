@@ -15,7 +15,7 @@ use std::time::Instant;
 use outlive_fabric::{Completion, Contact, Outcome, PersistMethod, Refusal};
 use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::heartbeat::{FLOOR_OFFSET, LOSSY_BIT, WORD_OFFSET};
-use outlive_layout::{RegionWrite, SetPlan, Writer, bugs};
+use outlive_layout::{RegionWrite, ResizePlan, SetPlan, Writer, bugs};
 use outlive_proto::events;
 
 pub(super) use snapshot::{Ending, Saves, SnapshotRun};
@@ -187,7 +187,7 @@ impl Engine {
             self.attempt(|engine| {
                 let (wrap, set) = SetWrite::of(index, plan, payload);
                 for write in wrap.iter().chain([&set]) {
-                    engine.channel.write_sets(write)?;
+                    engine.channel.write_sets(write, engine.writer.map())?;
                     engine.window.note_posted(write.through);
                 }
                 Ok(())
@@ -396,6 +396,15 @@ impl Engine {
         self.record_epoch();
     }
 
+    /// Goes on with a geometry that was just sealed, in a region of `data_len` bytes.
+    pub(super) fn resized(&mut self, plan: &ResizePlan, data_len: u64) {
+        self.writer.resized(plan);
+        self.data_len = data_len;
+        if let Some(run) = &mut self.saves.run {
+            run.follow(plan.geometry());
+        }
+    }
+
     /// Has a new connection track its contact with the units, if that was asked for.
     pub(super) fn track_contact(&self, link: &mut Link) {
         if let Some(contact) = &self.contact {
@@ -455,7 +464,7 @@ impl Engine {
         }
         let mut posted = self.window.posted();
         for write in self.window.resend().writes_since(posted + 1, WRITE_BYTES) {
-            self.channel.write_sets(&write)?;
+            self.channel.write_sets(&write, self.writer.map())?;
             posted = write.through;
         }
         self.window.note_posted(posted);

@@ -22,7 +22,7 @@ const BRIEFLY: Duration = Duration::from_millis(500);
 pub struct Growth {
     /// The region's size.
     pub size: u64,
-    /// Largest snapshot: as it is, or at least twice that.
+    /// Largest snapshot. For [`Primary::grow`] it stays as it is, or at least doubles.
     pub max_snapshot: u64,
     /// Bytes of the journal of a region with a [raw part](crate::RegionSpec::raw_part). In other
     /// regions the journal gets what the snapshots leave.
@@ -65,6 +65,12 @@ impl Growth {
     pub fn size_beside_raw_part(self, max_snapshot: u64, journal: u64) -> u64 {
         let [slot, journal] = [max_snapshot, journal].map(|bytes| bytes.next_multiple_of(BLOCK_BYTES));
         self.size + 2 * slot + journal + BLOCK_BYTES
+    }
+
+    pub(super) fn wanted(self) -> Wanted {
+        let mut wanted = Wanted::new(self.size.next_multiple_of(BLOCK_BYTES), self.max_snapshot);
+        wanted.ring_len = self.journal;
+        wanted
     }
 }
 
@@ -118,8 +124,8 @@ impl Session {
     }
 }
 
-/// Asks the manager for more space; see [`Primary::extender`].
-pub struct Extender(Arc<PrimaryShared>);
+/// Gives a region more space from any thread; see [`Primary::extender`].
+pub struct Extender(pub(super) Arc<PrimaryShared>);
 
 impl Extender {
     /// Returns when the region has this size. The units zero the space first, which takes time.
@@ -130,6 +136,23 @@ impl Extender {
     pub fn extend(&self, size: u64) -> Result<()> {
         // Not for as long as the primary would: it can go on without the space.
         self.extend_within(size, self.0.session.options().retry_for)
+    }
+
+    /// See [`Primary::slots`].
+    pub fn slots(&self) -> u32 {
+        self.0.lock().writer.geometry().slots
+    }
+
+    /// See [`Primary::room`].
+    pub fn room(&self) -> Growth {
+        let engine = self.0.lock();
+        let geometry = engine.writer.geometry();
+        let size = if geometry.has_raw_part {
+            engine.data_len
+        } else {
+            geometry.size
+        };
+        Growth::new(size, geometry.max_snapshot, geometry.ring_len)
     }
 
     fn extend_within(&self, size: u64, retry_for: Duration) -> Result<()> {
@@ -151,7 +174,8 @@ impl Primary {
     ///
     /// Appends go on while the space is prepared. They wait while the journal and the stored
     /// snapshots are copied to their new places. A region with more than two snapshots may have no
-    /// such places: use [`reshape`](Self::reshape) then.
+    /// such places: use [`reshape`](Self::reshape) then. [`Extender::expand`] copies nothing, but
+    /// releases before 0.3.0 cannot read its result.
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -185,33 +209,25 @@ impl Primary {
 
     fn grow_within(&self, growth: &Growth, retry_for: Duration) -> Result<()> {
         let unused_from = self.shared.lock().data_len;
-        let size = growth.size.next_multiple_of(BLOCK_BYTES);
-        let mut wanted = Wanted::new(size, growth.max_snapshot);
-        wanted.ring_len = growth.journal;
+        let mut wanted = growth.wanted();
         wanted.unused_from = unused_from;
         self.extender().extend_within(wanted.size, retry_for)?;
         resize::rearrange(&self.shared, &wanted)
     }
 
-    /// Lets another thread do the slow part of [`grow`](Self::grow) ahead of time.
+    /// Lets another thread [expand](Extender::expand) the region, or do the slow part of
+    /// [`grow`](Self::grow) ahead of time.
     pub fn extender(&self) -> Extender {
         Extender(Arc::clone(&self.shared))
     }
 
     /// The number of snapshots that the region keeps.
     pub fn slots(&self) -> u32 {
-        self.shared.lock().writer.geometry().slots
+        self.extender().slots()
     }
 
     /// The room that the region has now.
     pub fn room(&self) -> Growth {
-        let engine = self.shared.lock();
-        let geometry = engine.writer.geometry();
-        let size = if geometry.has_raw_part {
-            engine.data_len
-        } else {
-            geometry.size
-        };
-        Growth::new(size, geometry.max_snapshot, geometry.ring_len)
+        self.extender().room()
     }
 }

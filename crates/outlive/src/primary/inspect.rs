@@ -1,6 +1,8 @@
 //! What a region holds, as its owner reads it.
 
-use outlive_layout::{Finding, ReadError, Reader, Recovery, RecoveryOptions, SlotCheck, Start, bugs};
+use outlive_layout::{
+    ExtentMap, Finding, ReadError, Reader, Recovery, RecoveryOptions, SlotCheck, Start, bugs,
+};
 
 use crate::link::{Link, LinkError};
 use crate::mirror::{Trigger, may_be_damage, seek_mirrors};
@@ -8,6 +10,9 @@ use crate::{RegionId, Result, Session};
 
 /// Most surveys of the mirrors in one recovery: of the journal's end, and then of everything.
 const SURVEYS: usize = 2;
+
+/// A recovery, the sequences of the pinned snapshots, and the extent map.
+type Found = (Recovery, Vec<u64>, ExtentMap);
 
 /// The end of a region's journal, and its newest intact snapshot.
 pub(super) struct LastSet {
@@ -26,7 +31,7 @@ pub(super) struct LastSet {
 pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Result<LastSet> {
     // Accept damage, so that it does not hide how far the journal reaches. The caller judges what
     // is missing.
-    let (recovery, pinned) = read(link, None, None, Start::Everything, false, true)?;
+    let (recovery, pinned, _) = read(link, None, None, Start::Everything, false, true)?;
     tracing::debug!(region = name, %id, sequence = recovery.last_sequence, "read the region again");
     let whole = recovery
         .point
@@ -54,7 +59,7 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
 /// not need the state gets neither a snapshot's payload nor updates, which are only verified.
 /// What is damaged is read from another mirror, and repaired before the owner's first write. Damage
 /// of all mirrors is an error unless `accept_loss` is set. With a `session`, the manager is asked
-/// for mirrors that are not connected. Also returns the sequences of the pinned snapshots.
+/// for mirrors that are not connected.
 pub(super) fn read(
     link: &mut Link,
     session: Option<&Session>,
@@ -62,17 +67,15 @@ pub(super) fn read(
     start: Start<'_>,
     needs_state: bool,
     accept_loss: bool,
-) -> Result<(Recovery, Vec<u64>)> {
+) -> Result<Found> {
     let (id, len) = (link.layout_id(), link.len());
     let options = RecoveryOptions {
         accept_loss,
         ..RecoveryOptions::default()
     };
-    let mut pinned = Vec::new();
-    let mut recover_with = |reader: &mut Reader, link: &mut Link| {
-        let recovery = reader.recover(link, start, &options);
-        pinned = reader.pinned().to_vec();
-        recovery
+    let recover_with = |reader: &mut Reader, link: &mut Link| {
+        let recovery = reader.recover(link, start, &options)?;
+        Ok((recovery, reader.pinned().to_vec(), reader.map().clone()))
     };
     let mut recover = |link: &mut Link| match &mut reader {
         Some(reader) => recover_with(reader, link),
@@ -86,8 +89,8 @@ pub(super) fn read(
         }),
     };
     let mut read = recover(link);
-    if let Ok(recovery) = &read {
-        link.read_ends_of_peers(&recovery.point);
+    if let Ok((recovery, _, map)) = &read {
+        link.read_ends_of_peers(&recovery.point, map);
     }
     // A set that only another mirror has intact may be followed by damage.
     for _ in 0..SURVEYS {
@@ -97,7 +100,8 @@ pub(super) fn read(
         let is_last = trigger == Trigger::Damage;
         // Clients wait for a takeover, and a primary that dies with a mirror often leaves a torn
         // set.
-        let is_worth_waiting = is_last || !needs_state && read.as_ref().is_ok_and(|read| read.torn_sets > 0);
+        let is_worth_waiting =
+            is_last || !needs_state && read.as_ref().is_ok_and(|(read, ..)| read.torn_sets > 0);
         if let Some(session) = session.filter(|_| is_worth_waiting) {
             seek_mirrors(session, link);
         }
@@ -112,24 +116,23 @@ pub(super) fn read(
         }
     }
     link.patches = Default::default();
-    let recovery = read.map_err(|error| link.read_error(error))?;
-    Ok((recovery, pinned))
+    read.map_err(|error| link.read_error(error))
 }
 
 /// Why the other mirrors must be surveyed before a recovery counts.
-fn trigger(link: &Link, read: &std::result::Result<Recovery, ReadError<LinkError>>) -> Option<Trigger> {
+fn trigger(link: &Link, read: &std::result::Result<Found, ReadError<LinkError>>) -> Option<Trigger> {
     let is_damage =
         |finding: &Finding| finding.is_corruption() || matches!(finding, Finding::SealBroken { .. });
     match read {
-        Ok(recovery) if recovery.findings.iter().any(is_damage) => Some(Trigger::Damage),
+        Ok((recovery, ..)) if recovery.findings.iter().any(is_damage) => Some(Trigger::Damage),
         // The last set may have been acknowledged, although no floor says so yet. Damaged, it
         // looks torn, or like no set at all.
-        Ok(recovery) => {
-            let goes_on = link
-                .mirrors
-                .as_ref()?
-                .checks
-                .peer_may_go_on(link.layout_id(), &recovery.point);
+        Ok((recovery, _, map)) => {
+            let goes_on =
+                link.mirrors
+                    .as_ref()?
+                    .checks
+                    .peer_may_go_on(link.layout_id(), &recovery.point, map);
             (goes_on || recovery.torn_sets > 0).then(|| Trigger::End(recovery.cursor.clone()))
         }
         Err(error) => may_be_damage(error).then_some(Trigger::Damage),

@@ -8,6 +8,7 @@ mod commit_delay;
 mod contact;
 mod driver;
 mod engine;
+mod expansion;
 mod flush_policy;
 mod future_leader;
 mod growth;
@@ -16,6 +17,7 @@ mod inspect;
 mod lineage;
 mod open;
 mod options;
+mod pace;
 mod patience;
 mod pause;
 mod payload;
@@ -58,7 +60,6 @@ use outlive_layout::{SetPlan, WriteError, Writer};
 
 use self::commit::Pending;
 use self::engine::Engine;
-use self::pause::Phase;
 use self::shared::PrimaryShared;
 use self::target::Target;
 use crate::{Error, Result, Sets};
@@ -441,7 +442,7 @@ impl Primary {
     /// # Errors
     /// As there.
     pub fn release(&mut self) -> Result<()> {
-        self.shared.lock().phase = Phase::Draining;
+        pause::drain(&self.shared)?;
         self.await_turn(|engine| !engine.is_busy())?;
         self.shared.lock().beat_durably();
         let confirm = self.confirm()?;

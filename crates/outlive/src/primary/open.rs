@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::Unpersisted;
 use outlive_layout::heartbeat::FLOOR_OFFSET;
-use outlive_layout::{Finding, Reader, Recovery, RegionWrite, SetPlan, Settling, Start, Writer, bugs};
+use outlive_layout::{
+    ExtentMap, Finding, Reader, Recovery, RegionWrite, SetPlan, Settling, Start, Writer, bugs,
+};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::engine::Engine;
@@ -208,7 +210,7 @@ pub(crate) fn recover(
     let level = level_of(&link, options.level)?;
     let name = link.region.name.clone();
     let began = Instant::now();
-    let (mut recovery, pinned) = read(
+    let (mut recovery, pinned, map) = read(
         &mut link,
         Some(session),
         reader,
@@ -222,7 +224,7 @@ pub(crate) fn recover(
         && snapshot_seen.is_some_and(|seen| skips_snapshot(&recovery, seen))
     {
         let again = Start::Again(cursor);
-        (recovery, _) = read(
+        (recovery, ..) = read(
             &mut link,
             Some(session),
             None,
@@ -241,7 +243,7 @@ pub(crate) fn recover(
     // What is given up as lost was committed, so the other mirrors differ in more than was in
     // flight.
     if !recovery.findings.iter().any(Finding::is_corruption) {
-        link.keep_mirrors(|| in_flight(&recovery, start, marks));
+        link.keep_mirrors(|| in_flight(&recovery, &map, start, marks));
     }
     link.footprint().note_journal_end(recovery.point.head);
     // Report the new owner only when a loss of power cannot undo it. Otherwise another owner could
@@ -257,6 +259,7 @@ pub(crate) fn recover(
     let generation = link.data.generation;
     let (mut writer, plan) = Writer::resume_owing(link.layout_id(), &recovery.point, generation, now_ns())
         .map_err(|error| Error::from_write(error, &name))?;
+    writer.note_map(map);
     for sequence in pinned {
         writer.note_pin(sequence, true);
     }
@@ -270,7 +273,8 @@ pub(crate) fn recover(
         }
         Some(plan) => {
             link.footprint().note_journal_end(writer.head());
-            commit(&mut link, &record, Some(&plan), level).map_err(|error| link.error(error))?;
+            commit(&mut link, &record, Some((&plan, writer.map())), level)
+                .map_err(|error| link.error(error))?;
             writer.journal_committed(plan.sequence);
         }
         // The journal has no room even for the takeover set. A save is still possible and makes
@@ -321,12 +325,13 @@ fn skips_snapshot(recovery: &Recovery, seen: (u64, u64)) -> bool {
 }
 
 /// Which of the recovered sets the former owner may have left on some mirrors only.
-fn in_flight(recovery: &Recovery, start: Start<'_>, marks: Option<&Marks>) -> InFlight {
+fn in_flight(recovery: &Recovery, map: &ExtentMap, start: Start<'_>, marks: Option<&Marks>) -> InFlight {
     let point = &recovery.point;
     let marks = marks.filter(|_| !recovery.again && recovery.overrun.is_none());
     let marked = marks.and_then(|marks| marks.committed(point.floor));
     InFlight {
         geometry: point.geometry.clone(),
+        map: map.clone(),
         journal: point.tail..point.head,
         committed: match point.floor >= point.last_sequence {
             true => point.head,
@@ -430,13 +435,18 @@ fn persist_and_repair(
 fn commit(
     link: &mut Link,
     record: &RegionWrite,
-    plan: Option<&SetPlan>,
+    plan: Option<(&SetPlan, &ExtentMap)>,
     level: Level,
 ) -> std::result::Result<(), LinkError> {
     let mut pieces = vec![(record.0, &record.1[..])];
-    if let Some(plan) = plan {
-        pieces.extend(plan.wrap.iter().map(|wrap| (wrap.offset, &wrap.header[..])));
-        pieces.push((plan.offset, &plan.header));
+    if let Some((plan, map)) = plan {
+        let wrap = plan.wrap.iter().map(|wrap| (wrap.offset, &wrap.header));
+        for (address, header) in wrap.chain([(plan.offset, &plan.header)]) {
+            pieces.extend(
+                map.split(address, header.len())
+                    .map(|(offset, part)| (offset, &header[part])),
+            );
+        }
     }
     link.commit(&pieces, persists(level))
 }

@@ -30,11 +30,22 @@ pub(super) struct Pause<'a> {
 impl<'a> Pause<'a> {
     /// Waits for the end of any other pause, and then for the outstanding sets.
     pub(super) fn begin(shared: &'a PrimaryShared) -> Result<Self> {
-        enter(shared, Phase::Draining, Engine::is_running)?;
+        drain(shared)?;
         let pause = Self { shared };
         // Wait for a connection, so that the driver is not about to make one.
         enter(shared, Phase::Paused, |engine| {
             !engine.is_busy() && engine.is_connected()
+        })?;
+        Ok(pause)
+    }
+
+    /// Like [`begin`](Self::begin), but a save in progress only rests, and continues afterwards.
+    pub(super) fn beside_save(shared: &'a PrimaryShared) -> Result<Self> {
+        drain(shared)?;
+        let pause = Self { shared };
+        shared.lock().saves.is_held = true;
+        enter(shared, Phase::Paused, |engine| {
+            engine.window.is_empty() && engine.saves.rests() && engine.is_connected()
         })?;
         Ok(pause)
     }
@@ -48,7 +59,12 @@ impl<'a> Pause<'a> {
         let shared = self.shared;
         // The old connection stays open until the new one replaces it. If it closed earlier, every
         // backup would conclude that this primary has died.
-        let replaced = shared.lock().part_link();
+        let mut engine = shared.lock();
+        let replaced = engine.part_link();
+        if let Some(run) = &mut engine.saves.run {
+            run.leave_link();
+        }
+        drop(engine);
         let mut began = Instant::now();
         loop {
             let left = shared.retry_left(&mut began);
@@ -77,9 +93,18 @@ impl<'a> Pause<'a> {
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        self.shared.lock().phase = Phase::Running;
+        let mut engine = self.shared.lock();
+        (engine.phase, engine.saves.is_held) = (Phase::Running, false);
+        // A save that has rested has nothing in flight whose completion would continue it.
+        engine.turn();
+        drop(engine);
         self.shared.announce();
     }
+}
+
+/// Waits for the end of any pause, and then lets no further append or save begin.
+pub(super) fn drain(shared: &PrimaryShared) -> Result<()> {
+    enter(shared, Phase::Draining, Engine::is_running)
 }
 
 /// Waits until the engine `is_ready`, and enters `phase` under the same lock.

@@ -7,8 +7,8 @@ use std::io::IoSlice;
 use std::ops::Range;
 
 use outlive_fabric::verbs::{Buffer, Lender};
-use outlive_layout::Annex;
 use outlive_layout::checksum::{Behind, Checksum};
+use outlive_layout::{Annex, ExtentMap};
 
 pub(super) use self::chunk::{Chunk, ChunkPool};
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
@@ -80,17 +80,27 @@ impl Payload {
         bytes as u64
     }
 
-    /// Where a chunk lies in the region's data, if the payload begins at `payload`.
-    pub(super) fn range(&self, index: usize, payload: u64) -> Range<u64> {
-        if let Self::Streamed(stream) = self {
-            let sent = &stream.sent[index];
-            let start = match sent.destination {
-                Destination::Payload => payload + sent.before as u64,
-                Destination::RawPart(offset) => offset,
-            };
-            return start..start + sent.len as u64;
-        }
-        payload + self.bytes_in(index)..payload + self.bytes_in(index + 1)
+    /// Where a chunk lies in the region's data, if the payload has the address `payload`.
+    pub(super) fn ranges<'a>(
+        &self,
+        index: usize,
+        payload: u64,
+        map: &'a ExtentMap,
+    ) -> impl Iterator<Item = Range<u64>> + use<'a> {
+        let in_raw_part = match self {
+            Self::Streamed(stream)
+                if let Sent {
+                    destination: Destination::RawPart(offset),
+                    len,
+                    ..
+                } = stream.sent[index] =>
+            {
+                Some(offset..offset + len as u64)
+            }
+            _ => None,
+        };
+        map.ranges(payload + self.bytes_in(index)..payload + self.bytes_in(index + 1))
+            .chain(in_raw_part)
     }
 
     /// Whether all chunks have arrived.
@@ -250,8 +260,13 @@ mod tests {
                 let room = &mut no_slices();
                 assert_eq!(*payload.chunk(count - 1, room)[0], bytes[begin..]);
                 let last = 100 + begin as u64..100 + length as u64;
-                assert_eq!(payload.range(count - 1, 100), last);
-                assert_eq!(payload.range(count - 2, 100).start, 7);
+                let ranges = |index| {
+                    payload
+                        .ranges(index, 100, &ExtentMap::default())
+                        .collect::<Vec<_>>()
+                };
+                assert_eq!(ranges(count - 1), [last]);
+                assert_eq!(ranges(count - 2)[0].start, 7);
                 assert_eq!(payload.bytes_in(count - 1), begin as u64);
             }
             assert_eq!(payload.bytes_in(count), length as u64);

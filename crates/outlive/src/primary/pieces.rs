@@ -6,7 +6,17 @@
 
 use std::time::Duration;
 
-use super::bounds::{FLUSH_ALONE, FLUSH_SHARED, PIECE_CHUNKS, PIECE_CHUNKS_FIRST};
+use super::bounds::{FLUSH_ALONE, FLUSH_CROWDED, FLUSH_SHARED, PIECE_CHUNKS, PIECE_CHUNKS_FIRST};
+
+/// What else a save's connection carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Company {
+    None,
+    /// Sets, which should wait little behind the save.
+    Appends,
+    /// Sets that are running out of room, which only the save's end makes.
+    CrowdedAppends,
+}
 
 /// The size of the next piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +46,13 @@ impl Pieces {
         }
     }
 
-    /// Adapts the size after a flush that took this long. `is_shared`: sets are appended over the
-    /// same connection.
-    pub(super) fn flushed(&mut self, took: Duration, is_shared: bool) {
-        let wanted = if is_shared { FLUSH_SHARED } else { FLUSH_ALONE };
+    /// Adapts the size after a flush that took this long.
+    pub(super) fn flushed(&mut self, took: Duration, company: Company) {
+        let wanted = match company {
+            Company::None => FLUSH_ALONE,
+            Company::Appends => FLUSH_SHARED,
+            Company::CrowdedAppends => FLUSH_CROWDED,
+        };
         self.chunks = if took > 2 * wanted {
             self.chunks / 2
         } else if took < wanted / 2 {
@@ -57,14 +70,14 @@ mod tests {
     use crate::primary::bounds::SNAPSHOT_CHUNK_BYTES;
 
     /// How long flushes take after the size has settled, on a device with this speed.
-    fn usual_flush(bytes_per_second: f64, is_shared: bool) -> Duration {
+    fn usual_flush(bytes_per_second: f64, company: Company) -> Duration {
         let mut pieces = Pieces::default();
         let mut took = Duration::ZERO;
         for _ in 0..100 {
             #[allow(clippy::cast_precision_loss, reason = "some megabytes")]
             let bytes = (pieces.chunks() * SNAPSHOT_CHUNK_BYTES) as f64;
             took = Duration::from_secs_f64(bytes / bytes_per_second);
-            pieces.flushed(took, is_shared);
+            pieces.flushed(took, company);
         }
         took
     }
@@ -72,19 +85,19 @@ mod tests {
     #[test]
     fn flushes_take_about_as_long_on_any_device() {
         for megabytes in [5.0, 20.0, 100.0, 250.0] {
-            let took = usual_flush(megabytes * 1e6, false);
+            let took = usual_flush(megabytes * 1e6, Company::None);
             assert!(took <= 2 * FLUSH_ALONE, "{megabytes} MB/s: {took:?}");
             assert!(took >= FLUSH_ALONE / 2, "{megabytes} MB/s: {took:?}");
         }
-        assert!(usual_flush(1e9, true) <= 2 * FLUSH_SHARED);
+        assert!(usual_flush(1e9, Company::Appends) <= 2 * FLUSH_SHARED);
     }
 
     #[test]
     fn a_piece_is_never_empty_and_never_much() {
         let mut pieces = Pieces::default();
-        (0..100).for_each(|_| pieces.flushed(Duration::from_secs(60), true));
+        (0..100).for_each(|_| pieces.flushed(Duration::from_secs(60), Company::Appends));
         assert_eq!((pieces.chunks(), pieces.for_next_save()), (1, Pieces::default()));
-        (0..100).for_each(|_| pieces.flushed(Duration::ZERO, false));
+        (0..100).for_each(|_| pieces.flushed(Duration::ZERO, Company::None));
         assert_eq!(pieces.chunks(), PIECE_CHUNKS);
         assert_eq!(pieces.for_next_save().chunks(), PIECE_CHUNKS / 2);
     }
@@ -93,7 +106,7 @@ mod tests {
     fn small_saves_that_are_fast_prove_nothing_about_a_large_piece() {
         let mut pieces = Pieces::default();
         for _ in 0..100 {
-            pieces.flushed(Duration::ZERO, false);
+            pieces.flushed(Duration::ZERO, Company::None);
             pieces = pieces.for_next_save();
         }
         assert_eq!(pieces, Pieces::default());

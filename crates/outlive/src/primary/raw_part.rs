@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outlive_layout::Reader;
+use outlive_layout::{ExtentMap, Reader};
 
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::payload::Destination;
@@ -69,11 +69,11 @@ impl OwnerReader {
     /// As there.
     pub fn raw_part(&self) -> Result<RawRegion> {
         let shared = &self.0;
-        let start = shared.lock().writer.geometry().raw_part();
+        let writer = shared.lock().writer.clone();
         raw::open_part(
             &shared.session,
             (&shared.name, shared.id),
-            start,
+            (writer.geometry(), writer.map().clone()),
             shared.retry_for,
         )
     }
@@ -132,19 +132,19 @@ impl Saving {
     /// # Errors
     /// [`Error::Range`] outside of the raw part; the error that ended the primary or the snapshot.
     pub fn write_raw(&mut self, offset: u64, bytes: impl Into<Bytes>) -> Result<()> {
-        let mut bytes: Bytes = bytes.into();
-        let mut at = self.place(offset, bytes.len() as u64)?;
-        while !bytes.is_empty() {
-            let chunk = bytes.split_to(bytes.len().min(SNAPSHOT_CHUNK_BYTES));
-            let length = chunk.len() as u64;
-            self.hand_over(chunk.into(), Destination::RawPart(at))?;
-            at += length;
+        let bytes: Bytes = bytes.into();
+        let (address, map) = self.place(offset, bytes.len() as u64)?;
+        for (mut at, part) in map.split(address, bytes.len()) {
+            for chunk in bytes[part].chunks(SNAPSHOT_CHUNK_BYTES) {
+                self.hand_over(bytes.slice_ref(chunk).into(), Destination::RawPart(at))?;
+                at += chunk.len() as u64;
+            }
         }
         Ok(())
     }
 
-    /// The offset in the region's data, if all bytes lie inside the raw part.
-    fn place(&self, offset: u64, length: u64) -> Result<u64> {
+    /// The address of these bytes and its map, if all of them lie inside the raw part.
+    fn place(&self, offset: u64, length: u64) -> Result<(u64, ExtentMap)> {
         let engine = self.shared.lock();
         let part = engine.writer.geometry().raw_part();
         let taken = engine.writer.geometry().taken_of_raw_part();
@@ -152,7 +152,9 @@ impl Saving {
             .checked_add(length)
             .filter(|end| *end <= taken.start || offset >= taken.end);
         match (part, end) {
-            (Some(start), Some(end)) if end <= engine.data_len.saturating_sub(start) => Ok(start + offset),
+            (Some(start), Some(end)) if end <= engine.data_len.saturating_sub(start) => {
+                Ok((start + offset, engine.writer.map().clone()))
+            }
             _ => Err(Error::Range {
                 region: self.shared.name.clone(),
                 reason: format!("{length} bytes at offset {offset} do not lie inside its raw part"),

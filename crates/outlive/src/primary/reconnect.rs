@@ -139,6 +139,7 @@ fn in_flight(shared: &PrimaryShared) -> InFlight {
     let engine = shared.lock();
     InFlight {
         geometry: engine.writer.geometry().clone(),
+        map: engine.writer.map().clone(),
         journal: engine.writer.tail()..engine.writer.head(),
         committed: engine.window.committed_head(),
         // What the lead holds of them was compared with what was sent.
@@ -214,10 +215,10 @@ fn first_missing(link: &mut Link, resend: &ResendBuffer, shared: &PrimaryShared)
     if bugs::is_made("reconnect-rewrites-nothing") {
         return Ok(behind_all);
     }
-    let mut found = Vec::new();
+    let (mut found, map) = (Vec::new(), shared.lock().writer.map().clone());
     for write in resend.writes_since(0, WRITE_BYTES) {
         found.resize(write.len(), 0);
-        let missing = match link.read(write.offset, &mut found) {
+        let missing = match map.over(link).read_at(write.offset, &mut found) {
             // Writing the sets again makes the range readable.
             Err(error) if Link::is_unreadable(&error) => true,
             read => {

@@ -26,7 +26,7 @@ pub(super) struct KeptWrite {
     pub(super) sequence: u64,
     /// The journal's head behind that set.
     pub(super) head: u64,
-    /// Offset in the region.
+    /// Its address, which the channel translates.
     offset: u64,
     bytes: usize,
     /// Its block, counted from the first one that was ever used, and its offset there.

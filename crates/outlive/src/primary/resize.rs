@@ -1,8 +1,10 @@
-//! Grows the region, or changes which snapshots it keeps, while nothing is in flight.
+//! Grows the region, or changes which snapshots it keeps, while no set is in flight.
 
 use std::time::Duration;
 
-use outlive_layout::{Copied, CopyRange, ResizeError, ResizePlan, Seal, Wanted, Writer};
+use outlive_layout::{
+    Copied, CopyRange, ExtentMap, ResizeError, ResizePlan, Seal, Source as _, Wanted, Writer,
+};
 
 use super::pause::Pause;
 use super::shared::PrimaryShared;
@@ -44,6 +46,17 @@ pub(super) fn rearrange(shared: &PrimaryShared, wanted: &Wanted) -> Result<()> {
     change(shared, &pause, wanted.size, |writer, len| writer.plan_resize(len))
 }
 
+/// Pauses appends and seals a geometry with further extents, in a region that the manager has
+/// grown.
+pub(super) fn expand(shared: &PrimaryShared, mut wanted: Wanted) -> Result<()> {
+    let pause = Pause::beside_save(shared)?;
+    wanted.unused_from = shared.lock().data_len;
+    // Also if the plan is refused: the new connection gives a raw part the new space.
+    change(shared, &pause, wanted.size, |writer, _| {
+        writer.plan_expansion(&wanted)
+    })
+}
+
 /// Pauses appends and seals a geometry that spreads the snapshots over `seconds`.
 pub(super) fn keep_for(shared: &PrimaryShared, seconds: u32) -> Result<()> {
     let pause = Pause::begin(shared)?;
@@ -78,14 +91,18 @@ fn change(
             }),
             Ok(plan) => match carry_out(link, &plan, &mut begun)? {
                 true => {
-                    shared.lock().writer.resized(&plan);
+                    shared.lock().resized(&plan, link.len());
                     Outcome::Sealed
                 }
                 false => Outcome::Damaged,
             },
         })
     });
-    shared.lock().footprint.forget_unsealed();
+    let engine = shared.lock();
+    if engine.saves.run.is_none() {
+        engine.footprint.forget_unsealed();
+    }
+    drop(engine);
     let error = match outcome {
         Ok(Outcome::Sealed) => return Ok(()),
         Ok(Outcome::Damaged) => report_damage(shared),
@@ -123,8 +140,10 @@ fn report_damage(shared: &PrimaryShared) -> Error {
 /// only at the old offset.
 fn carry_out(link: &mut Link, plan: &ResizePlan, begun: &mut bool) -> std::result::Result<bool, LinkError> {
     for (range, copied) in plan.copies().iter().zip(plan.copied()) {
-        link.footprint().note_unsealed(range.to..range.to + range.len);
-        if !copy_verified(link, range, copied)? {
+        for written in plan.map().ranges(range.to..range.to + range.len) {
+            link.footprint().note_unsealed(written);
+        }
+        if !copy_verified(link, plan.map(), range, copied)? {
             return Ok(false);
         }
     }
@@ -139,6 +158,7 @@ fn carry_out(link: &mut Link, plan: &ResizePlan, begun: &mut bool) -> std::resul
 
 fn copy_verified(
     link: &mut Link,
+    map: &ExtentMap,
     range: &CopyRange,
     copied: &Copied,
 ) -> std::result::Result<bool, LinkError> {
@@ -146,14 +166,14 @@ fn copy_verified(
     Ok(match copied {
         Copied::Snapshot(seal) => {
             let mut sum = Seal::payload_checksum(region, seal.generation, seal.sequence);
-            copy(link, range, |bytes| {
+            copy(link, map, range, |bytes| {
                 sum.update(bytes);
                 true
             })? && sum.value() == seal.payload_crc
         }
         Copied::Sets(logical) => {
             let mut sets = CheckedSets::from(region, *logical);
-            copy(link, range, |bytes| sets.add(bytes))? && sets.are_whole()
+            copy(link, map, range, |bytes| sets.add(bytes))? && sets.are_whole()
         }
         _ => false,
     })
@@ -162,6 +182,7 @@ fn copy_verified(
 /// Returns false as soon as `accepts` does.
 fn copy(
     link: &mut Link,
+    map: &ExtentMap,
     range: &CopyRange,
     mut accepts: impl FnMut(&[u8]) -> bool,
 ) -> std::result::Result<bool, LinkError> {
@@ -169,17 +190,19 @@ fn copy(
     let mut done = 0;
     while done < range.len {
         let now = usize::try_from(range.len - done).map_or(chunk.len(), |left| left.min(chunk.len()));
-        link.read(range.from + done, &mut chunk[..now])?;
+        map.over(link).read_at(range.from + done, &mut chunk[..now])?;
         if !accepts(&chunk[..now]) {
             return Ok(false);
         }
-        link.write(range.to + done, &chunk[..now])?;
+        for (offset, part) in map.split(range.to + done, now) {
+            link.write(offset, &chunk[part])?;
+        }
         done += now as u64;
     }
     Ok(true)
 }
 
-fn check(planned: &Planned) -> Result<()> {
+pub(super) fn check(planned: &Planned) -> Result<()> {
     planned.as_ref().map(drop).map_err(refused)
 }
 

@@ -98,6 +98,10 @@ impl Saving {
         let now = bytes.len().min(SNAPSHOT_CHUNK_BYTES - chunk.len());
         let total = self.bytes + now as u64;
         if total > self.limit {
+            // The region may have been expanded since the save began.
+            self.limit = self.shared.lock().writer.geometry().max_snapshot;
+        }
+        if total > self.limit {
             return Err(Error::TooLarge {
                 region: self.shared.name.clone(),
                 bytes: self.bytes + bytes.len() as u64,

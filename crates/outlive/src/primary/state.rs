@@ -1,5 +1,6 @@
 //! A state that is being saved, in chunks with a checksum each.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::io::IoSlice;
 use std::ops::Range;
@@ -20,6 +21,20 @@ pub(super) type Slices<'a> = [IoSlice<'a>; MOST_PARTS];
 
 pub(super) fn no_slices<'a>() -> Slices<'a> {
     [IoSlice::new(&[]); MOST_PARTS]
+}
+
+/// A range of the bytes of these slices.
+pub(super) fn part_of<'a>(slices: &'a [IoSlice<'a>], range: Range<usize>) -> Cow<'a, [IoSlice<'a>]> {
+    if range.len() == slices.iter().map(|slice| slice.len()).sum::<usize>() {
+        return Cow::Borrowed(slices);
+    }
+    let mut before = 0;
+    let cut = |slice: &'a IoSlice<'a>| {
+        let [start, end] = [range.start, range.end].map(|at| at.saturating_sub(before).min(slice.len()));
+        before += slice.len();
+        (start < end).then(|| IoSlice::new(&slice[start..end]))
+    };
+    slices.iter().filter_map(cut).collect()
 }
 
 /// The state that is being saved. A chunk's checksum is computed when it is first needed.

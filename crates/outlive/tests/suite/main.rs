@@ -41,6 +41,7 @@ mod raw_regions_are_plain_memory;
 mod readers_do_not_disturb;
 mod receipts_tell_the_truth;
 mod regions_are_managed;
+mod regions_expand;
 mod regions_grow;
 mod save_replaces_what_was_there;
 mod scrubbing_finds_damage;

@@ -83,7 +83,7 @@ impl Mirrors {
         }
         let differs_in_journal = |peer: &Peer| {
             let first = peer.differences.first();
-            first.is_some_and(|range| range.start >= known.geometry.ring_start)
+            first.is_some_and(|range| range.start >= known.geometry.head_len())
         };
         if self.peers.iter().any(differs_in_journal) && !self.lead_verifies(known, most)? {
             // They may hold an intact copy of what is damaged on the lead. A survey precedes their

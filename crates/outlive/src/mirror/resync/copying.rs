@@ -70,7 +70,9 @@ enum Flush {
 
 struct Piece {
     id: u64,
+    /// Its offsets in the region's data, and its place in its part.
     range: Range<u64>,
+    addresses: Range<u64>,
     stage: Stage,
     needs_bytes: bool,
     is_equal: bool,
@@ -126,7 +128,11 @@ impl Copying {
         plan.parts.extend(written.iter().map(Part::plain));
         plan.parts.retain(|part| !part.range.is_empty());
         Self {
-            gaps: plan.parts.iter().map(|part| part.range.clone()).collect(),
+            gaps: plan
+                .parts
+                .iter()
+                .flat_map(|part| part.map.ranges(part.range.clone()))
+                .collect(),
             bytes: Counts {
                 total: plan.bytes(),
                 ..Counts::default()
@@ -170,10 +176,10 @@ impl Copying {
                 Stage::Equal(sum) => Content::Sum(sum),
                 _ => Content::Bytes(&piece.bytes),
             };
-            let Some(end) = self.parts[0].verify(&piece.range, content, &self.overwritten) else {
+            let Some(end) = self.parts[0].verify(&piece.addresses, content, &self.overwritten) else {
                 return false;
             };
-            if piece.range.end == self.parts[0].range.end {
+            if piece.addresses.end == self.parts[0].range.end {
                 self.parts.pop_front();
                 self.next.0 -= 1;
             }
@@ -182,7 +188,7 @@ impl Copying {
                 false => self.held.push_back(piece),
             }
             let unverified = self.held.iter().skip(self.verified);
-            self.verified += unverified.take_while(|piece| piece.range.end <= end).count();
+            self.verified += unverified.take_while(|piece| piece.addresses.end <= end).count();
         }
         true
     }
@@ -232,12 +238,14 @@ impl Copying {
             return None;
         }
         let part = self.parts.get(self.next.0)?;
-        let start = part.range.start + self.next.1;
+        let address = part.range.start + self.next.1;
+        let (start, adjacent) = part.map.locate(address, part.range.end - address);
         // A device can rewrite an unreadable block only as a whole, so pieces end between blocks.
-        let range = start..part.range.end.min((start + 1).next_multiple_of(self.piece_bytes));
-        self.next = match range.end == part.range.end {
+        let range = start..(start + adjacent).min((start + 1).next_multiple_of(self.piece_bytes));
+        let addresses = address..address + (range.end - start);
+        self.next = match addresses.end == part.range.end {
             true => (self.next.0 + 1, 0),
-            false => (self.next.0, range.end - part.range.start),
+            false => (self.next.0, addresses.end - part.range.start),
         };
         self.pieces += 1;
         let id = self.pieces;
@@ -248,7 +256,8 @@ impl Copying {
         };
         self.asked.push_back(Piece {
             id,
-            needs_bytes: part.needs_bytes_of(&range),
+            needs_bytes: part.needs_bytes_of(&addresses),
+            addresses,
             range,
             stage,
             is_equal: false,

@@ -4,14 +4,16 @@ use std::ops::Range;
 
 use outlive_layout::checksum::{Behind, Checksum};
 use outlive_layout::survey::RawChunk;
-use outlive_layout::{Ranges, RegionId};
+use outlive_layout::{ExtentMap, Ranges, RegionId};
 
 use super::index;
 use crate::mirror::in_flight::Sets;
 
 /// Bytes that the target may lack.
 pub(in crate::mirror) struct Part {
+    /// Addresses, like all ranges of a part.
     pub(super) range: Range<u64>,
+    pub(super) map: ExtentMap,
     proof: Proof,
 }
 
@@ -35,27 +37,35 @@ pub(super) enum Content<'a> {
 impl Part {
     /// Bytes that were verified before, that the owner has just written, or that nothing reads.
     pub(super) fn plain(range: Range<u64>) -> Self {
-        let proof = Proof::None;
-        Self { range, proof }
+        Self::new(range, Proof::None)
     }
 
     /// A section of a snapshot, with its unseeded checksum.
     pub(super) fn section(range: Range<u64>, sum: u32) -> Self {
-        let proof = Proof::Section(sum, Checksum::unseeded());
-        Self { range, proof }
+        Self::new(range, Proof::Section(sum, Checksum::unseeded()))
     }
 
     /// Whole sets from this logical offset on. No snapshot's journal begins among them.
     pub(super) fn sets(range: Range<u64>, region: RegionId, logical: u64) -> Self {
-        let proof = Proof::Sets(Sets::from(region, logical));
-        Self { range, proof }
+        Self::new(range, Proof::Sets(Sets::from(region, logical)))
     }
 
-    /// One or more adjacent chunks, with offsets in the region's data.
+    /// One or more adjacent chunks.
     pub(super) fn chunks(chunks: &[RawChunk], sum: fn(&[u8]) -> u64) -> Self {
+        let range = chunks[0].offset..range_of(&chunks[chunks.len() - 1]).end;
+        Self::new(range, Proof::Chunks(chunks.to_vec(), sum, Vec::new()))
+    }
+
+    fn new(range: Range<u64>, proof: Proof) -> Self {
+        let map = ExtentMap::default();
+        Self { range, map, proof }
+    }
+
+    /// The same bytes, as [plain](Self::plain) ones.
+    pub(super) fn without_proof(self) -> Self {
         Self {
-            range: chunks[0].offset..range_of(&chunks[chunks.len() - 1]).end,
-            proof: Proof::Chunks(chunks.to_vec(), sum, Vec::new()),
+            proof: Proof::None,
+            ..self
         }
     }
 
@@ -74,10 +84,15 @@ impl Part {
         overwritten: &Ranges,
     ) -> Option<u64> {
         let Range { start, end } = self.range;
+        let is_overwritten = |addresses| {
+            self.map
+                .ranges(addresses)
+                .any(|range| overwritten.overlaps(range))
+        };
         let is_last = piece.end == end;
         match (&mut self.proof, content) {
             (Proof::None, _) | (Proof::Sets(_) | Proof::Chunks(..), Content::Sum(_)) => Some(piece.end),
-            (Proof::Section(..), _) if overwritten.overlaps(start..end) => Some(piece.end),
+            (Proof::Section(..), _) if is_overwritten(start..end) => Some(piece.end),
             (Proof::Section(expected, found), _) => {
                 match content {
                     Content::Bytes(bytes) => found.update(bytes),
@@ -92,7 +107,7 @@ impl Part {
                 }
             }
             // Without the first set, no reader finds the others.
-            (Proof::Sets(_), _) if overwritten.overlaps(start..start + 1) => Some(piece.end),
+            (Proof::Sets(_), _) if is_overwritten(start..start + 1) => Some(piece.end),
             (Proof::Sets(sets), Content::Bytes(bytes)) => {
                 let verifies = sets.add(bytes) && (!is_last || sets.are_whole());
                 verifies.then(|| piece.end - sets.incomplete_bytes())
@@ -101,7 +116,7 @@ impl Part {
                 found.extend_from_slice(bytes);
                 let verifies = |chunk: &RawChunk| {
                     sum(&found[index(chunk.offset - start)..][..index(chunk.len)]) == chunk.sum
-                        || overwritten.overlaps(range_of(chunk))
+                        || is_overwritten(range_of(chunk))
                 };
                 match is_last {
                     true => chunks.iter().all(verifies).then_some(end),

@@ -18,6 +18,7 @@ use super::footprint::Unsealed;
 use super::part::{Part, range_of};
 use super::stored::Stored;
 use super::{PIECE_BYTES, index};
+use crate::mirror::in_flight::in_ring;
 
 /// A region with no more than this in use is verified whole after a restart of the target's unit.
 /// That takes a moment, and finds damage sooner than the next scrub would.
@@ -92,11 +93,7 @@ impl Plan {
     /// region has its mirror again.
     pub(in crate::mirror) fn surveyed(self) -> Self {
         Self {
-            parts: self
-                .parts
-                .into_iter()
-                .map(|part| Part::plain(part.range))
-                .collect(),
+            parts: self.parts.into_iter().map(Part::without_proof).collect(),
             needs_survey: false,
         }
     }
@@ -109,6 +106,7 @@ impl Plan {
     }
 }
 
+/// Works with the addresses of the lead's geometry.
 struct Planner<'a, S> {
     known: &'a Known,
     lead: Stored<'a, S>,
@@ -150,7 +148,13 @@ impl<S: Source> Planner<'_, S> {
             record.incarnation == known.incarnation && record.generation >= known.gaps_since
         };
         if let Some(record) = record.filter(counts) {
-            self.gaps = record.ranges;
+            self.gaps = Ranges::default();
+            for (offset, addresses) in self.lead.map.split(0, index(known.len)) {
+                let address = |at: u64| at - offset + addresses.start as u64;
+                let gaps = record.ranges.within(offset..offset + addresses.len() as u64);
+                self.gaps
+                    .extend(gaps.map(|gap| address(gap.start)..address(gap.end)));
+            }
         }
         self.lacking()
     }
@@ -167,6 +171,9 @@ impl<S: Source> Planner<'_, S> {
             self.snapshot(&seal);
         }
         self.raw_part();
+        for part in &mut self.plan.parts {
+            part.map = self.lead.map.clone();
+        }
         self.plan
             .parts
             .extend(self.known.unsealed.ranges.iter().map(Part::plain));
@@ -187,7 +194,7 @@ impl<S: Source> Planner<'_, S> {
     fn snapshot(&mut self, seal: &Seal) {
         let (offset, annex) = (self.lead.geometry().slot_offset(seal.slot), self.lead.annex(seal));
         let target = self.target_with(seal);
-        let is_held = target.is_some_and(|target| target.geometry().slot_offset(seal.slot) == offset);
+        let is_held = target.is_some_and(|target| target.payload(seal).eq(self.lead.payload(seal)));
         // The lead's annex may be the damaged one.
         self.plan.needs_survey |= target.is_some_and(|target| target.annex(seal) != annex);
         for (section, sum) in annex.section_sums() {
@@ -233,11 +240,11 @@ impl<S: Source> Planner<'_, S> {
     /// Whether neither mirror has the set at this start, as after a resize, which moves only the
     /// sets behind the newest snapshot.
     fn is_gone(&mut self, start: u64) -> bool {
-        let offset = self.lead.geometry().journal_offset(start);
+        let offset = self.lead.journal_offset(start);
         let target = self
             .target
             .as_mut()
-            .filter(|target| target.geometry().journal_offset(start) == offset);
+            .filter(|target| target.journal_offset(start) == offset);
         self.lead.header(start).is_none() && target.is_none_or(|target| target.header(start).is_none())
     }
 
@@ -246,10 +253,9 @@ impl<S: Source> Planner<'_, S> {
         let geometry = self.lead.geometry();
         let ring = |it: &Geometry| (it.ring_start, it.ring_len, it.ring_base);
         let is_contained = self.relation() == Relation::Contained;
-        let target = self
-            .target
-            .as_mut()
-            .filter(|target| is_contained && ring(target.geometry()) == ring(geometry))?;
+        let target = self.target.as_mut().filter(|target| {
+            is_contained && ring(target.geometry()) == ring(geometry) && target.map == self.lead.map
+        })?;
         let first_gap = in_ring(geometry, journal.clone()).find_map(|(logical, range)| {
             Some(logical + self.gaps.within(range.clone()).next()?.start - range.start)
         });
@@ -331,7 +337,16 @@ impl<S: Source> Planner<'_, S> {
             return None;
         }
         let newest = target.head.newest_snapshot()?.clone();
-        Some(target.chunks(&newest, &self.known.formats)?.1)
+        let mut chunks = target.chunks(&newest, &self.known.formats)?.1;
+        // An expansion that the target has missed gave the raw part other addresses.
+        let (its_start, start) = (target.geometry().raw_part()?, self.lead.geometry().raw_part()?);
+        chunks.retain(|chunk| range_of(chunk).end <= self.known.len);
+        chunks.retain_mut(|chunk| {
+            let its_place = target.map.ranges(range_of(chunk));
+            chunk.offset = chunk.offset - its_start + start;
+            its_place.eq(self.lead.map.ranges(range_of(chunk)))
+        });
+        Some(chunks)
     }
 }
 
@@ -361,17 +376,4 @@ fn search_back<S: Source>(
         }
         end = start.saturating_sub(step);
     }
-}
-
-/// Where these logical offsets are in the region's data, each range with its first logical offset.
-fn in_ring(geometry: &Geometry, mut logical: Range<u64>) -> impl Iterator<Item = (u64, Range<u64>)> {
-    std::iter::from_fn(move || {
-        let start = Some(logical.start).filter(|start| *start < logical.end)?;
-        let (offset, len) = (
-            geometry.journal_offset(start),
-            geometry.ring_room(start).min(logical.end - start),
-        );
-        logical.start += len;
-        Some((start, offset..offset + len))
-    })
 }

@@ -1,11 +1,13 @@
 //! What one mirror's head says that the mirror stores.
 
+use std::ops::Range;
+
 use outlive_layout::annex::ANNEX_OFFSET;
 use outlive_layout::head::Head;
 use outlive_layout::lineage::{Lineage, RECORDS, Records};
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::survey::{Patches, RawChunk, RawFormat};
-use outlive_layout::{Annex, Geometry, RegionId, Seal, SetHeader, Source};
+use outlive_layout::{Annex, ExtentMap, Geometry, RegionId, Seal, SetHeader, Source};
 
 use super::index;
 
@@ -15,6 +17,7 @@ pub(super) struct Stored<'a, S> {
     source: &'a mut S,
     region: RegionId,
     pub(super) head: Head,
+    pub(super) map: ExtentMap,
     bytes: Vec<u8>,
 }
 
@@ -25,11 +28,12 @@ impl<'a, S: Source> Stored<'a, S> {
         let bytes = read(source, 0, head_len)?;
         let mut fixed = Patches::default();
         fixed.insert(0, &bytes);
-        let head = Head::read(&mut fixed.over(source), region, len).ok()?;
+        let (head, map) = Head::with_map(&mut fixed.over(source), region, len).ok()?;
         Some(Self {
             source,
             region,
             head,
+            map,
             bytes,
         })
     }
@@ -65,10 +69,21 @@ impl<'a, S: Source> Stored<'a, S> {
             .map_or((0, 0), |record| (record.generation, record.floor))
     }
 
+    /// Where a snapshot's payload lies in the region's data.
+    pub(super) fn payload(&self, seal: &Seal) -> impl Iterator<Item = Range<u64>> {
+        let address = self.geometry().slot_offset(seal.slot);
+        self.map.ranges(address..address + seal.length)
+    }
+
+    /// Where a logical offset lies in the region's data.
+    pub(super) fn journal_offset(&self, logical: u64) -> u64 {
+        self.map.offset(self.geometry().journal_offset(logical))
+    }
+
     /// Bytes of the journal that do not cross the ring's end.
     pub(super) fn journal(&mut self, logical: u64, len: u64) -> Option<Vec<u8>> {
         let offset = self.geometry().journal_offset(logical);
-        read(self.source, offset, len)
+        read(&mut self.map.over(self.source), offset, len)
     }
 
     pub(super) fn header(&mut self, logical: u64) -> Option<SetHeader> {
@@ -76,7 +91,7 @@ impl<'a, S: Source> Stored<'a, S> {
         SetHeader::decode_at(self.region, logical, &self.journal(logical, len)?).ok()
     }
 
-    /// All chunks to which a snapshot refers, in order and with offsets in the region's data.
+    /// All chunks to which a snapshot refers, in order and with their addresses.
     pub(super) fn chunks(
         &mut self,
         seal: &Seal,
@@ -89,7 +104,7 @@ impl<'a, S: Source> Stored<'a, S> {
             self.geometry().slot_offset(seal.slot),
         );
         let sum = Seal::payload_checksum(self.region, seal.generation, seal.sequence);
-        let payload = read(self.source, offset, seal.length)
+        let payload = read(&mut self.map.over(self.source), offset, seal.length)
             .filter(|payload| sum.with(payload).value() == seal.payload_crc)?;
         let (format, mut chunks) = formats.find_map(|format| Some((*format, (format.chunks)(&payload)?)))?;
         for chunk in &mut chunks {

@@ -27,6 +27,7 @@ fn abandoned() -> [Unit; 3] {
 fn succeed(units: &[Unit]) -> Link {
     let mut link = open_in(2, units, Rights::ReadWrite).expect("all are there");
     link.keep_mirrors(|| InFlight {
+        map: Default::default(),
         geometry: geometry(),
         journal: 0..JOURNAL_BYTES,
         committed: COMMITTED_BYTES,
@@ -78,6 +79,7 @@ fn sets_that_do_not_verify_on_the_lead_are_not_copied_to_another_mirror() {
     write_at(&units[0], &[rotten], &[7]);
     let mut link = open_in(2, &units, Rights::ReadWrite).expect("all are there");
     link.keep_mirrors(|| InFlight {
+        map: Default::default(),
         geometry: geometry(),
         journal: 0..JOURNAL_BYTES,
         committed: COMMITTED_BYTES,

@@ -9,7 +9,7 @@ use outlive_layout::heartbeat::FLOOR_OFFSET;
 use outlive_layout::lineage::Epoch;
 use outlive_layout::survey::{Mirror, RawChunk, RawFormat, Scope, Survey};
 use outlive_layout::{
-    Annex, Geometry, Reader, RecoveryOptions, SetPlan, SnapshotPlan, Source, Start, Writer,
+    Annex, Geometry, Reader, RecoveryOptions, SetPlan, SnapshotPlan, Source, Start, Wanted, Writer,
 };
 
 use super::deafness::take_read_bytes;
@@ -93,6 +93,7 @@ impl Region {
         link.footprint().note_journal_end(found.point.head);
         link.own(level, false).expect("they take a view");
         let (mut writer, takeover) = Writer::resume(ID, &found.point, generation, 0).unwrap();
+        writer.note_map(reader.map().clone());
         let epoch = Epoch::new(generation, generation, writer.last_sequence());
         let (offset, record) = found.records.next(found.end, epoch, true).write(ID);
         commit(&mut link, offset, &record);
@@ -125,11 +126,31 @@ impl Region {
         plan
     }
 
-    fn write_unsealed(&mut self, offset: u64, bytes: &[u8]) {
-        self.link
-            .footprint()
-            .note_unsealed(offset..offset + bytes.len() as u64);
-        commit(&mut self.link, offset, bytes);
+    fn write_unsealed(&mut self, address: u64, bytes: &[u8]) {
+        for (offset, part) in self.writer.map().split(address, bytes.len()) {
+            self.link
+                .footprint()
+                .note_unsealed(offset..offset + part.len() as u64);
+            commit(&mut self.link, offset, &bytes[part]);
+        }
+    }
+
+    /// Adds so many bytes to the ring and to each slot. A raw part gives up its last mebibytes.
+    fn expand(&mut self, bytes: u64) {
+        let now = self.writer.geometry();
+        let more = u64::from(now.slots + 1) * bytes;
+        let size = if now.has_raw_part {
+            self.link.len()
+        } else {
+            now.size + more
+        };
+        let mut wanted = Wanted::new(size, now.max_snapshot + bytes);
+        (wanted.ring_len, wanted.unused_from) = (now.ring_len + bytes, size - more);
+        let plan = self.writer.plan_expansion(&wanted).unwrap();
+        for (offset, block) in [plan.first_control(), plan.second_control()] {
+            commit(&mut self.link, *offset, block);
+        }
+        self.writer.resized(&plan);
     }
 
     fn seal(&mut self, plan: &SnapshotPlan, payload: &[u8]) {
@@ -233,7 +254,15 @@ fn commit_set(link: &mut Link, writer: &mut Writer, set: &SetPlan, payload: &[u8
     link.footprint().note_journal_end(writer.head());
     let bytes = [&set.header, payload].concat();
     let wrap = set.wrap.iter().map(|wrap| (wrap.offset, &wrap.header[..]));
-    let writes: Vec<_> = wrap.chain([(set.offset, &bytes[..])]).collect();
+    let mut writes = Vec::new();
+    for (address, bytes) in wrap.chain([(set.offset, &bytes[..])]) {
+        writes.extend(
+            writer
+                .map()
+                .split(address, bytes.len())
+                .map(|(offset, part)| (offset, &bytes[part])),
+        );
+    }
     link.commit(&writes, true).expect("it is committed");
     writer.journal_committed(set.sequence);
     commit(link, FLOOR_OFFSET, &writer.floor_record(0).encode(ID));
@@ -353,24 +382,69 @@ fn a_raw_part_costs_the_missed_chunks_if_their_format_is_known() {
     assert!(region.image(0).0[index(SIZE / 2)..] == region.image(1).0[index(SIZE / 2)..]);
 }
 
+#[test]
+fn a_missed_expansion_costs_neither_the_snapshot_nor_the_raw_part() {
+    crate::register_raw_format(LISTED);
+    let mut plain = Region::new(
+        &Geometry::new(SIZE - 3 * MIB, 2, IN_USE).unwrap(),
+        SIZE,
+        Level::Persistent,
+    );
+    plain.save(b"first");
+    plain.save(&noise(1, index(IN_USE)));
+    plain.lose_mirror();
+    plain.expand(MIB);
+    plain.append(CHUNK);
+    assert!(plain.resync(false) < MIB);
+
+    let mut raw = Region::new(
+        &Geometry::with_raw_part(SIZE, SIZE / 2, 2, MIB).unwrap(),
+        SIZE,
+        Level::Persistent,
+    );
+    let mut list = b"LIST".to_vec();
+    raw.save_chunks(&mut list, 0..IN_USE / CHUNK);
+    raw.lose_mirror();
+    raw.expand(MIB);
+    for first in [400, 410] {
+        raw.save_chunks(&mut list, first..first + 3);
+    }
+    assert!(raw.resync(false) < MIB);
+}
+
 /// The ring is short, so the owner overwrites what is being copied.
 #[test]
 fn a_mirror_that_comes_and_goes_at_random_has_everything_whenever_it_is_in_sync() {
+    come_and_go(false);
+}
+
+#[test]
+fn a_mirror_that_comes_and_goes_during_expansions_has_everything() {
+    come_and_go(true);
+}
+
+fn come_and_go(expands: bool) {
     let mut random = fastrand::Rng::with_seed(1);
     let mut region = Region::new(
         &Geometry::new(4 * MIB, 3, MIB).unwrap(),
-        4 * MIB,
+        6 * MIB,
         Level::Persistent,
     );
     let (mut saving, mut checks) = (None::<(SnapshotPlan, Vec<u8>)>, 0);
     for step in 0..1200 {
+        if expands && step % 40 == 20 {
+            region.expand(12 << 10);
+            saving
+                .iter_mut()
+                .for_each(|(begun, _)| begun.follow(region.writer.geometry()));
+        }
         let is_there = region.units[1].listener.is_some();
         let is_full = region.writer.usage().used > MIB / 2;
         match random.u8(..20) {
             _ if is_full || random.u8(..12) == 0 => match saving.take() {
                 Some((begun, payload)) => region.seal(&begun, &payload),
                 None => {
-                    let payload = noise(step, random.usize(..index(MIB)));
+                    let payload = noise(step, random.usize(..index(region.writer.geometry().max_snapshot)));
                     saving = Some((region.begin_save(&payload), payload));
                 }
             },

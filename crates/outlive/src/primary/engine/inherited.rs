@@ -47,7 +47,8 @@ impl Engine {
         };
         let check = begun.filter(|begun| begun.seal() == wanted.seal());
         let check = self.inherited.check.insert(check.unwrap_or(wanted));
-        let (offset, rest) = check.rest(self.writer.geometry());
+        let (address, rest) = check.rest(self.writer.geometry());
+        let (offset, rest) = self.writer.map().locate(address, rest);
         self.checks().inspect(|checks| checks.set_sums_old_bytes(true));
         self.attempt(|engine| {
             for at in (0..rest).step_by(SNAPSHOT_CHUNK_BYTES).take(chunks) {

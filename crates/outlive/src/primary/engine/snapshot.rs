@@ -23,7 +23,8 @@ use super::Engine;
 use crate::link::LinkError;
 use crate::primary::bounds::{SAVE_ATTEMPTS, SHARED_STEPS_IN_FLIGHT, SNAPSHOT_STEPS_IN_FLIGHT};
 use crate::primary::channel::{Op, SnapshotStep, broken};
-use crate::primary::state::no_slices;
+use crate::primary::pieces::Company;
+use crate::primary::state::{no_slices, part_of};
 use crate::{Error, Level};
 
 impl Engine {
@@ -63,7 +64,9 @@ impl Engine {
                     self.post_payload(run)?;
                 }
             }
-            Phase::Payload if !run.broken && !run.has_lost => self.post_payload(run)?,
+            Phase::Payload if !run.broken && !run.has_lost && !self.saves.is_held => {
+                self.post_payload(run)?
+            }
             Phase::Annex if !run.begun => {
                 let (offset, bytes) = run.annex();
                 self.post_and_read_back(run, offset, &bytes)?;
@@ -92,16 +95,19 @@ impl Engine {
         usage.capacity.saturating_sub(usage.used)
     }
 
-    /// Whether the save takes small steps, so that commits wait little behind it.
-    fn save_gives_way(&self) -> bool {
-        self.appends_go_on() && !self.saves.is_urgent(self.journal_free())
+    fn company_of(&self, run: &SnapshotRun) -> Company {
+        match self.appends_go_on() {
+            _ if run.pace.has_braked() => Company::CrowdedAppends,
+            true if self.saves.is_urgent(self.journal_free()) => Company::CrowdedAppends,
+            true => Company::Appends,
+            false => Company::None,
+        }
     }
 
     fn post_payload(&mut self, run: &mut SnapshotRun) -> std::result::Result<(), LinkError> {
-        let most = if self.save_gives_way() {
-            SHARED_STEPS_IN_FLIGHT
-        } else {
-            SNAPSHOT_STEPS_IN_FLIGHT
+        let most = match self.company_of(run) {
+            Company::Appends => SHARED_STEPS_IN_FLIGHT,
+            Company::None | Company::CrowdedAppends => SNAPSHOT_STEPS_IN_FLIGHT,
         };
         while run.in_flight < most
             && let Some(step) = run.next_step(self.snapshot_level)
@@ -125,26 +131,35 @@ impl Engine {
         let index = run.chunks.written;
         let mut room = no_slices();
         let bytes = run.payload.chunk(index, &mut room);
-        run.in_flight += 1;
         run.chunks.written += 1;
         if self.snapshot_level == Level::Placed {
             // At this level the write is also the commit.
             (run.chunks.flushed, run.chunks.committed) = (run.chunks.written, run.chunks.written);
         }
-        self.footprint.note_unsealed(run.range(index));
-        let offset = run.range(index).start;
+        let ranges = run.ranges(index, self.writer.map());
         let buffers = match self.channel.borrows() {
             true => run.payload.buffers(index, &mut run.lender),
             false => &[],
         };
-        self.channel
-            .write_from(offset, bytes, buffers, Op::Snapshot(SnapshotStep::Write))
+        let mut done = 0;
+        for range in ranges {
+            let len = usize::try_from(range.end - range.start).expect("a chunk");
+            self.footprint.note_unsealed(range.clone());
+            run.in_flight += 1;
+            run.pace.note_written(len as u64);
+            let part = part_of(bytes, done..done + len);
+            self.channel
+                .write_from(range.start, &part, buffers, Op::Snapshot(SnapshotStep::Write))?;
+            done += len;
+        }
+        Ok(())
     }
 
     /// Flushes only this piece, so that the flush costs little more than the piece. Its chunks need
     /// not be neighbours.
     fn post_piece_flush(&mut self, run: &mut SnapshotRun) -> std::result::Result<(), LinkError> {
-        let chunks = (run.chunks.flushed..run.chunks.written).map(|index| run.range(index));
+        let chunks =
+            (run.chunks.flushed..run.chunks.written).flat_map(|index| run.ranges(index, self.writer.map()));
         let piece = chunks
             .reduce(|all, one| all.start.min(one.start)..all.end.max(one.end))
             .unwrap_or_default();
@@ -159,12 +174,21 @@ impl Engine {
     /// Asks the unit for the checksum of a chunk.
     fn post_check(&mut self, run: &mut SnapshotRun) -> std::result::Result<(), LinkError> {
         let chunk = run.chunks.checked;
-        let Range { start: offset, end } = run.range(chunk);
-        let len = u32::try_from(end - offset).expect("a chunk");
-        run.in_flight += 1;
         run.chunks.checked += 1;
-        self.channel
-            .checksum(offset, len, Op::Snapshot(SnapshotStep::Checksum { chunk }))
+        let mut ranges = run.ranges(chunk, self.writer.map()).peekable();
+        while let Some(Range { start, end }) = ranges.next() {
+            let (len, is_last) = (
+                u32::try_from(end - start).expect("a chunk"),
+                ranges.peek().is_none(),
+            );
+            run.in_flight += 1;
+            self.channel.checksum(
+                start,
+                len,
+                Op::Snapshot(SnapshotStep::Checksum { chunk, len, is_last }),
+            )?;
+        }
+        Ok(())
     }
 
     fn post_and_read_back(
@@ -212,7 +236,6 @@ impl Engine {
         step: SnapshotStep,
         outcome: Outcome,
     ) -> std::result::Result<(), LinkError> {
-        let is_shared = self.save_gives_way();
         let Some(mut run) = self.saves.run.take() else {
             return Ok(());
         };
@@ -222,10 +245,13 @@ impl Engine {
             | (SnapshotStep::Persist { .. } | SnapshotStep::FlushSeal, Outcome::Persistent(_)) => {}
             (SnapshotStep::Flush { posted, through }, Outcome::Persistent(_)) => {
                 run.flushed(through);
-                run.pieces.flushed(posted.elapsed(), is_shared);
+                let company = self.company_of(&run);
+                run.pieces.flushed(posted.elapsed(), company);
             }
             (SnapshotStep::ReadSeal, Outcome::Read(bytes)) => run.read_back = bytes,
-            (SnapshotStep::Checksum { chunk }, Outcome::Checksum(found)) => run.checked(chunk, found),
+            (SnapshotStep::Checksum { chunk, len, is_last }, Outcome::Checksum(found)) => {
+                run.summed(chunk, (found, len), is_last);
+            }
             _ => {
                 self.saves.run = Some(run);
                 return Err(broken("a completion of another kind"));
@@ -334,7 +360,7 @@ impl Engine {
                     None => Error::Corrupt {
                         region,
                         sequence: run.plan.sequence(),
-                        offset: run.plan.payload_offset(),
+                        offset: self.writer.map().offset(run.plan.payload_offset()),
                     },
                 })
             }

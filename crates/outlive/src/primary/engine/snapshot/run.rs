@@ -7,12 +7,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use outlive_fabric::verbs::Lender;
-use outlive_layout::checksum::Checksum;
-use outlive_layout::{RegionWrite, SealedSnapshot, SnapshotPlan};
+use outlive_layout::checksum::{Behind, Checksum};
+use outlive_layout::{ExtentMap, Geometry, RegionWrite, SealedSnapshot, SnapshotPlan};
 
 use crate::primary::bounds::{
     FLUSHES_IN_FLIGHT, PIECE_CHUNKS_STREAMED, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT,
 };
+use crate::primary::pace::Pace;
 use crate::primary::payload::{CHANGED, ChunkPool, Payload};
 use crate::primary::pieces::Pieces;
 use crate::{Error, Level, Result};
@@ -70,6 +71,8 @@ pub(in crate::primary) struct Saves {
     pub(super) pieces: Pieces,
     /// Free bytes of the journal when the last save began.
     free_at_begin: u64,
+    /// A pause is due, so no more of the payload is posted.
+    pub(in crate::primary) is_held: bool,
     pub(in crate::primary) pool: ChunkPool,
 }
 
@@ -99,6 +102,13 @@ impl Saves {
         journal_free < self.free_at_begin / 2
     }
 
+    /// Whether a save that is [held](Self::is_held) has come to rest, or there is none.
+    pub(in crate::primary) fn rests(&self) -> bool {
+        self.run
+            .as_ref()
+            .is_none_or(|run| run.phase == Phase::Payload && run.in_flight == 0)
+    }
+
     /// Why the last save has failed, if its caller does not know that.
     pub(in crate::primary) fn untold_failure(&self) -> Option<Error> {
         let failure = self.last.outcome.get()?.clone().err();
@@ -123,6 +133,9 @@ pub(in crate::primary) struct SnapshotRun {
     pub(super) begun: bool,
     pub(super) in_flight: usize,
     pub(super) chunks: Chunks,
+    /// The unit's checksum of the first extents of a chunk that lies in several.
+    first_extents: Option<Checksum>,
+    pub(in crate::primary) pace: Pace,
     pub(super) pieces: Pieces,
     pub(super) flushes_in_flight: usize,
     /// The last step was a write. Writes and checks alternate, so that the unit checks one chunk
@@ -144,7 +157,7 @@ pub(in crate::primary) struct SnapshotRun {
     pub(super) awaits_approval: bool,
     /// Why the snapshot is no longer wanted, if its commit is to say that.
     pub(super) withdrawn: Option<String>,
-    pub(super) began: Instant,
+    pub(in crate::primary) began: Instant,
     pub(super) attempts: Attempts,
     pub(super) ending: Arc<Ending>,
 }
@@ -211,6 +224,8 @@ impl SnapshotRun {
             checksum: plan.checksum(),
             awaits_approval: matches!(&payload, Payload::Whole(state) if state.is_lent()),
             withdrawn: None,
+            first_extents: None,
+            pace: Pace::expecting(plan.length()),
             plan,
             lender: Lender::default(),
             payload,
@@ -238,6 +253,12 @@ impl SnapshotRun {
     /// repeated over the next connection, in the same slot and with the same sequence. Returns
     /// whether to do that.
     pub(in crate::primary) fn interrupt(&mut self) -> bool {
+        self.leave_link();
+        self.attempts.lost(self.chunks.confirmed())
+    }
+
+    /// Prepares to continue after the confirmed chunks, over another connection.
+    pub(in crate::primary) fn leave_link(&mut self) {
         let confirmed = self.chunks.confirmed();
         // Chunks of an earlier connection that are still in doubt are not sent again, since a
         // stream no longer has them. The unit is asked about the rest of them.
@@ -246,7 +267,6 @@ impl SnapshotRun {
         // Start with small pieces again, so that some chunks are confirmed even if no connection
         // lasts.
         self.pieces = Pieces::default();
-        self.attempts.lost(confirmed)
     }
 
     /// The unit has a new incarnation, and may have lost confirmed chunks. So it is asked about
@@ -261,7 +281,7 @@ impl SnapshotRun {
 
     /// Restarts at the first phase. The payload continues after the first `confirmed` chunks.
     pub(super) fn start_behind(&mut self, confirmed: usize) {
-        self.sealed = None;
+        (self.sealed, self.first_extents) = (None, None);
         self.read_back.clear();
         (self.broken, self.has_lost) = (self.is_abandoned, false);
         self.in_flight = 0;
@@ -319,8 +339,21 @@ impl SnapshotRun {
         !self.broken && sealed.is_some_and(|sealed| sealed.verify(&self.read_back, &self.checksum))
     }
 
-    /// The unit has answered with the checksum of what it holds in the place of a chunk.
-    pub(super) fn checked(&mut self, chunk: usize, found: u32) {
+    /// The unit has answered with the checksum of the next `len` bytes of a chunk.
+    pub(super) fn summed(&mut self, chunk: usize, (found, len): (u32, u32), is_last: bool) {
+        let found = Checksum::from_value(found);
+        let joined = self.first_extents.take().map_or(found, |mut before| {
+            before.append(&found, &Behind::new(len as usize));
+            before
+        });
+        match is_last {
+            true => self.checked(chunk, joined.value()),
+            false => self.first_extents = Some(joined),
+        }
+    }
+
+    /// The unit holds bytes with this checksum in the place of a chunk.
+    fn checked(&mut self, chunk: usize, found: u32) {
         if found == self.payload.sum(chunk).value() {
             if !self.broken && !self.has_lost {
                 self.chunks.verified = chunk + 1;
@@ -356,8 +389,17 @@ impl SnapshotRun {
     }
 
     /// Where a chunk lies in the region's data.
-    pub(super) fn range(&self, index: usize) -> Range<u64> {
-        self.payload.range(index, self.plan.payload_offset())
+    pub(super) fn ranges<'a>(
+        &self,
+        index: usize,
+        map: &'a ExtentMap,
+    ) -> impl Iterator<Item = Range<u64>> + use<'a> {
+        self.payload.ranges(index, self.plan.payload_offset(), map)
+    }
+
+    /// The region was expanded. What is written stays where it is, under other addresses.
+    pub(in crate::primary) fn follow(&mut self, geometry: &Geometry) {
+        self.plan.follow(geometry);
     }
 
     /// The next step of the payload that can be posted now, if any.

@@ -74,7 +74,7 @@ impl Engine {
         self.turn();
     }
 
-    pub(super) fn stream(&mut self, number: u64) -> Option<&mut SnapshotRun> {
+    pub(in crate::primary) fn stream(&mut self, number: u64) -> Option<&mut SnapshotRun> {
         // Only one save runs at a time, so the current one is the last that was begun.
         let is_last = self.saves.begun == number;
         self.saves.run.as_mut().filter(|_| is_last)
