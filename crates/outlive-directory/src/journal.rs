@@ -100,7 +100,8 @@ impl Journal {
     }
 
     /// Reserves room for a record, after which so many chunks may have to be written. Waits while
-    /// there is none: a snapshot is under way then.
+    /// there is none: a snapshot is under way then. Before that, it keeps the snapshot's
+    /// [pace](Primary::pace).
     pub(crate) fn reserve(&self, record_bytes: usize, chunks: u64) -> io::Result<Reserved<'_>> {
         let mut gathered = lock(&self.gathered);
         loop {
@@ -108,6 +109,13 @@ impl Journal {
             if let Some(need) = gathered.room.reserve(record_bytes, chunks) {
                 if gathered.room.waiting == 0 {
                     gathered.room.full_since = None;
+                }
+                let step = gathered.room.take_step();
+                drop(gathered);
+                if let Some((taken, free)) = step {
+                    // If the owner has ended, the change fails later.
+                    let wait = self.with_primary(|primary| Ok(primary.pace(taken, free)));
+                    std::thread::sleep(wait.unwrap_or_default());
                 }
                 return Ok(Reserved { journal: self, need });
             }

@@ -32,8 +32,7 @@ pub fn region(size: u64) -> RegionSpec {
     region_with(size, Footprint::default())
 }
 
-/// The same, with snapshots that take this directory's names. Growing them later would move them
-/// and the journal to new space.
+/// The same, with snapshots that take this directory's names.
 pub(crate) fn region_with(size: u64, directory: Footprint) -> RegionSpec {
     let snapshot = (directory.snapshot / 4 * 5)
         .clamp(size / SNAPSHOT_SHARE, size / LARGEST_SNAPSHOT_SHARE)

@@ -288,20 +288,30 @@ impl Recorder {
 
     fn grow(&self, growth: &outlive::Growth) -> Result<(), Error> {
         let journal = &self.journal;
-        let (extender, now, used) =
-            journal.with_primary(|primary| Ok((primary.extender(), primary.room(), primary.usage().used)))?;
+        let (extender, used) =
+            journal.with_primary(|primary| Ok((primary.extender(), primary.usage().used)))?;
+        if extender.can_expand()? {
+            return self.after_growth(extender.expand(growth));
+        }
         extender.extend(growth.size)?;
+        let now = extender.room();
         if (growth.max_snapshot, growth.journal) != (now.max_snapshot, now.journal) && used > MOVED_AT_MOST {
             self.save()?;
         }
-        // No snapshot may choose places meanwhile.
+        // No snapshot may choose places while snapshots and journal move into the raw part.
         let _table = lock(&self.table);
+        self.after_growth(journal.with_primary(|primary| primary.try_grow(growth)))
+    }
+
+    /// Also a growth that has failed may have added places.
+    fn after_growth(&self, outcome: Result<(), Error>) -> Result<(), Error> {
         let chunk_bytes = Some(self.limits().places.chunk_bytes);
-        let (grown, limits) = journal
-            .with_primary(|primary| Ok((primary.try_grow(growth), Limits::of(primary, chunk_bytes))))?;
+        let (limits, room) = self
+            .journal
+            .with_primary(|primary| Ok((Limits::of(primary, chunk_bytes), primary.room())))?;
         *write(&self.limits) = limits;
-        journal.grown(limits.places.changes())?;
-        grown.inspect(|()| tracing::info!(size = growth.size, "the region has grown"))
+        self.journal.grown(limits.places.changes())?;
+        outcome.inspect(|()| tracing::info!(size = room.size, "the region has grown"))
     }
 
     /// Saves the directory. Changes go on meanwhile.
@@ -374,15 +384,17 @@ impl Recorder {
         let (whole_files, whole_chunks) = damage.spare(before);
         // After a loss of power, the region may only have an older snapshot than this directory.
         let is_known = before.sequence >= self.restored_from;
-        let (mut saving, outline) = self.journal.begin_save(|sequence| {
+        let (mut saving, (outline, written)) = self.journal.begin_save(|sequence| {
             let outline = Outline::of(&self.replica.tree(), is_known.then_some(&*whole_files));
             // If this snapshot fails, the next one has its chunks to write, too, and finds places
             // for twice as many as may usually be changed.
             let written = self.replica.tree().written();
             let beyond = written.saturating_sub(self.limits().places.changes());
             self.replica.mark_from(sequence, beyond);
-            outline
+            (outline, written)
         })?;
+        let names = self.replica.tree().footprint().snapshot;
+        saving.expect_bytes(written * self.limits().places.chunk_bytes + names);
         self.journal.recount(|| self.replica.tree().written());
         let free = self.limits().places.free(before);
         let known = is_known.then_some(before);

@@ -18,6 +18,9 @@ const SPARE_BYTES: u64 = 2 * SET_BYTES as u64;
 /// The smallest journal in which changes go on during a snapshot.
 pub(crate) const LEAST_JOURNAL_BYTES: u64 = 3 * SPARE_BYTES;
 
+/// Changes are paced each time that they have taken one part in this many of the free room.
+const PACE_SHARE: u64 = 256;
+
 /// Records that will be one set.
 pub(crate) struct Set {
     pub(crate) bytes: Vec<u8>,
@@ -57,6 +60,8 @@ pub(crate) struct Room {
     written: u64,
     /// Reserved for changes that are being made or were not sent yet.
     reserved: Need,
+    /// What was used and written when changes were last paced.
+    paced: Need,
     /// Threads that wait for room.
     pub(crate) waiting: u32,
     /// Since when there have been such threads.
@@ -94,6 +99,7 @@ impl Gathered {
                 chunks,
                 written: 0,
                 reserved: Need::default(),
+                paced: Need::default(),
                 waiting: 0,
                 full_since: None,
                 is_damaged: false,
@@ -210,6 +216,30 @@ impl Room {
         self.reserved.bytes += bytes;
         self.reserved.chunks += chunks;
         Some(Need { bytes, chunks })
+    }
+
+    /// What changes have taken since the last step, and what is free: of the journal or of the
+    /// chunks, whichever runs out sooner. `None` while that is too little for a step.
+    pub(crate) fn take_step(&mut self) -> Option<(u64, u64)> {
+        let step = |paced: &mut u64, now: u64, most: u64| {
+            // A snapshot may have made room since.
+            *paced = now.min(*paced);
+            (now - *paced, most.saturating_sub(now))
+        };
+        let steps = [
+            step(
+                &mut self.paced.bytes,
+                self.used,
+                self.capacity.saturating_sub(SPARE_BYTES),
+            ),
+            step(&mut self.paced.chunks, self.written, self.chunks),
+        ];
+        let due = steps
+            .into_iter()
+            .filter(|(taken, free)| *taken > free / PACE_SHARE);
+        let tightest = due.min_by_key(|(taken, free)| free / taken)?;
+        (self.paced.bytes, self.paced.chunks) = (self.used, self.written);
+        Some(tightest)
     }
 
     pub(crate) fn release(&mut self, need: Need) {

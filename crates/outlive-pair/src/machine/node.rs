@@ -102,6 +102,8 @@ pub struct Node<S> {
     /// Calls that are not carried out yet because the journal has no room for them.
     waiting: VecDeque<Call>,
     room: Room,
+    /// The state can grow to this size, also if the region must be expanded for that.
+    pub(crate) prospect: u64,
     /// Size of the last snapshot that was made or read, in bytes.
     state_bytes: u64,
     /// See [`PairConfig::accept_replay`].
@@ -140,6 +142,7 @@ impl<S: Service> Node<S> {
             stopped: None,
             waiting: VecDeque::new(),
             room: Room::default(),
+            prospect: 0,
             long_request_bytes: 0,
             format_level: NEWEST_LEVEL,
             state_bytes: 0,

@@ -54,6 +54,8 @@ pub(super) struct Core<S> {
     /// Increased whenever a link is dropped, so that late events of the old link are ignored.
     pub(super) epoch: u64,
     pub(super) growth: Grower,
+    /// No call is taken before this time, so that the journal lasts until a snapshot has ended.
+    pub(super) paced_until: Option<Instant>,
     pub(super) format_level: FormatLevel,
     /// Largest snapshot of the region, as this member last read it as a backup.
     backup_max_snapshot: u64,
@@ -120,6 +122,7 @@ impl<S: Service> Core<S> {
                 .accepting(config.accept_replay)
                 .with_long_requests(config.long_request_bytes),
             growth: Grower::new(&session, &config, &shared),
+            paced_until: None,
             format_level: FormatLevel::default(),
             backup_max_snapshot: 0,
             shared,
@@ -330,10 +333,7 @@ impl<S: Service> Core<S> {
 
     fn take(&mut self, input: Input) {
         match input {
-            Input::Event {
-                epoch,
-                event: Event::Measured { bytes },
-            } if epoch == self.epoch && bytes > self.node.max_state_bytes() => {
+            Input::Outgrown { epoch, bytes } if epoch == self.epoch => {
                 if !self.grow_for(bytes) {
                     self.feed(Event::Measured { bytes });
                 }
@@ -342,7 +342,7 @@ impl<S: Service> Core<S> {
                 let event = self.complete(event);
                 self.feed(event);
             }
-            Input::Event { .. } => {}
+            Input::Event { .. } | Input::Outgrown { .. } => {}
             Input::Switchover => self.feed(Event::SwitchoverAsked),
             Input::Rehome => self.feed(Event::RehomeAsked),
             Input::Leave => self.feed(Event::LeaveAsked),
@@ -353,7 +353,13 @@ impl<S: Service> Core<S> {
     /// Adds data that only this thread has.
     fn complete(&mut self, event: Event) -> Event {
         match (event, &self.link) {
+            (Event::Measured { bytes }, Link::Primary(primary, _)) => {
+                self.node.note_room(journal(primary));
+                self.growth.resume(primary, bytes);
+                Event::Measured { bytes }
+            }
             (Event::Saved { .. }, Link::Primary(primary, _)) => {
+                self.paced_until = None;
                 self.shared.counters.snapshots.fetch_add(1, Ordering::Relaxed);
                 self.growth.look_ahead(primary, self.node.state_bytes());
                 Event::Saved {
@@ -405,6 +411,8 @@ impl<S: Service> Core<S> {
     /// The event that is due at this time, if any.
     pub(super) fn time(&mut self) -> Option<Event> {
         self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
+        // The region grows on other threads.
+        self.publish_size();
         if let Link::Primary(primary, flights) = &self.link {
             let held = flights.held() as u64;
             self.shared.counters.held_replies.store(held, Ordering::Relaxed);

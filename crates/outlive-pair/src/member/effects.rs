@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use outlive::{Commit, Primary, bugs};
+use outlive_layout::set::SET_HEADER_BYTES;
 use tracing::{info, warn};
 
 use crate::machine::{Effect, Event, Journal, Place};
@@ -142,6 +143,10 @@ impl<S: Service> Core<S> {
                     return None;
                 }
                 flights.hold_for_commit(commit, answers);
+                if let Some(free) = self.node.room_beside_save() {
+                    let wait = primary.pace((SET_HEADER_BYTES + set.len()) as u64, free);
+                    self.paced_until = (!wait.is_zero()).then(|| Instant::now() + wait);
+                }
                 None
             }
             Err(error) => {
@@ -218,14 +223,16 @@ impl<S: Service> Core<S> {
         let Link::Primary(primary, _) = &self.link else {
             return None;
         };
-        let limit = primary.max_snapshot();
+        let make_room = self.growth.room_maker(primary);
         let (shared, epoch) = (Arc::clone(&self.shared), self.epoch);
         let begun = primary.begin_save().map_err(|error| error.to_string());
         let begun = begun.and_then(|saving| {
             let write = move || {
                 // The receiver is gone only when the member has ended.
                 let tell = |event| drop(shared.inputs.send(Input::Event { epoch, event }));
-                frozen::write(state, saving, limit, &tell);
+                if let Err(bytes) = frozen::write(state, saving, &make_room, &tell) {
+                    drop(shared.inputs.send(Input::Outgrown { epoch, bytes }));
+                }
             };
             let thread = thread::Builder::new().name("pair-snapshot".into()).spawn(write);
             thread.map_err(|error| format!("cannot start a thread: {error}"))

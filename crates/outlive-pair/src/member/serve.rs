@@ -76,6 +76,7 @@ impl<S: Service> Core<S> {
                 alarm.as_mut().reset(self.deadline().into());
                 checks_left = checks_left.saturating_sub(1);
             }
+            self.paced_until.take_if(|until| *until <= Instant::now());
             if let Some(due) = self.take_waiting() {
                 return due;
             }
@@ -140,6 +141,7 @@ impl<S: Service> Core<S> {
 
     fn takes_calls(&self) -> bool {
         self.in_flight() < self.config.flow.batches_in_flight
+            && self.paced_until.is_none()
             && (self.node.role() != Role::Primary || self.node.takes_calls())
     }
 
@@ -166,7 +168,11 @@ impl<S: Service> Core<S> {
                 None => std::future::pending().await,
             }
         };
+        let paced_until = self.paced_until;
         let alarm = async {
+            if let Some(until) = paced_until {
+                return sleep_until(until.into()).await;
+            }
             if let Some(primary) = primary.filter(|_| rests) {
                 // Either way, the next check is due.
                 let _ = timeout(REST, primary.ending()).await;

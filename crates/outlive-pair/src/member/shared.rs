@@ -30,6 +30,8 @@ pub(super) type Reply = oneshot::Sender<Result<Vec<u8>, CallError>>;
 pub(super) enum Input {
     /// An event of work that the core began in this epoch. It is ignored in a later epoch.
     Event { epoch: u64, event: Event },
+    /// The state that was frozen in this epoch takes `bytes`, for which the region has no room.
+    Outgrown { epoch: u64, bytes: u64 },
     /// An operator or the manager asks for a handover.
     Switchover,
     /// An operator tells the member to write its state to the region that the unit has now.

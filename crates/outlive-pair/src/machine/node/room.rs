@@ -74,6 +74,12 @@ impl Room {
         Some(usize::try_from(spare).unwrap_or(usize::MAX) / 2)
     }
 
+    /// Bytes of the journal that ordinary requests can still take.
+    pub(super) fn for_requests(&self) -> u64 {
+        self.spare_bytes(0, Purpose::Any)
+            .map_or(0, |half| 2 * half as u64)
+    }
+
     /// Size limit of an entry that replaces a request, in bytes.
     pub(super) fn longest_entry(&self) -> usize {
         set_share(self.journal.capacity)
@@ -94,8 +100,8 @@ impl Room {
 
     /// Whether the next snapshot may be nearly too large, if the newest one in the region has
     /// `state_bytes`. The last eighth is the time between a warning and the first refusal.
-    pub(super) fn may_be_outgrown_by(&self, state_bytes: u64) -> bool {
-        state_bytes + self.journal.used > self.journal.max_snapshot / 8 * 7
+    pub(super) fn may_be_outgrown_by(&self, state_bytes: u64, prospect: u64) -> bool {
+        state_bytes + self.journal.used > self.journal.max_snapshot.max(prospect) / 8 * 7
     }
 
     /// Whether a snapshot is due: when the share `snapshot_at` of the journal is used, and earlier

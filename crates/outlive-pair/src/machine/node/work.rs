@@ -298,6 +298,16 @@ impl<S: Service> Node<S> {
         effects
     }
 
+    /// The region has this room now.
+    pub(crate) fn note_room(&mut self, journal: Journal) {
+        self.room.told(journal);
+    }
+
+    /// While a snapshot is under way: the bytes that requests can still add to the journal.
+    pub(crate) fn room_beside_save(&self) -> Option<u64> {
+        (self.leading.saving == Saving::UnderWay).then(|| self.room.for_requests())
+    }
+
     /// Whether the state is too large for a snapshot, and none is under way.
     pub(crate) fn waits_for_room(&self) -> bool {
         self.role == Role::Primary && matches!(self.leading.saving, Saving::Outgrown { measuring: false, .. })
@@ -323,7 +333,7 @@ impl<S: Service> Node<S> {
     pub(super) fn due(&self, now: Clock) -> Option<Urgency> {
         let in_doubt = match self.leading.size_is_old_until_ms {
             Some(until_ms) => now.mono_ms >= until_ms,
-            None => self.room.may_be_outgrown_by(self.state_bytes),
+            None => self.room.may_be_outgrown_by(self.state_bytes, self.prospect),
         };
         if !self.room.wants_snapshot(self.limits.snapshot_at, in_doubt) {
             None

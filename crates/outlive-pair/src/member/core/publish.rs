@@ -19,12 +19,22 @@ const IN_DOUBT: &str = "its snapshot differs from the primary's although both ru
 impl<S: Service> Core<S> {
     /// Publishes the state's size. Logs when the state becomes too large for a snapshot, and when
     /// it fits again.
-    fn publish_size(&mut self) {
+    pub(super) fn publish_size(&mut self) {
         let bytes = self.node.state_bytes();
-        let max_bytes = match &self.link {
-            Link::Backup(_) => self.backup_max_snapshot,
+        let max_snapshot = match &self.link {
+            Link::Backup(_) => {
+                self.growth.follow(self.backup_max_snapshot, bytes);
+                self.backup_max_snapshot
+            }
+            Link::Primary(primary, _) if !self.node.is_outgrown() => primary.max_snapshot(),
             _ => self.node.max_state_bytes(),
         };
+        self.node.prospect = if self.node.is_outgrown() {
+            0
+        } else {
+            self.growth.prospect(bytes)
+        };
+        let max_bytes = max_snapshot.max(self.node.prospect);
         let counters = &self.shared.counters;
         counters.state_bytes.store(bytes, Ordering::Relaxed);
         counters.max_state_bytes.store(max_bytes, Ordering::Relaxed);

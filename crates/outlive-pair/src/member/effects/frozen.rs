@@ -7,20 +7,25 @@ use crate::frozen::{FrozenReplica, Measured};
 use crate::machine::{Event, Journal};
 
 /// Measures the state, writes it if it fits, and waits for its commit. Reports each result to the
-/// node.
-pub(super) fn write(frozen: FrozenReplica, saving: Saving, limit: u64, tell: &dyn Fn(Event)) {
+/// node. The error is the size of a state for which there is no room.
+pub(super) fn write(
+    frozen: FrozenReplica,
+    saving: Saving,
+    make_room: &dyn Fn(u64) -> bool,
+    tell: &dyn Fn(Event),
+) -> Result<(), u64> {
     let measured = match frozen.measure() {
         Ok(measured) => measured,
         Err(error) => {
             let why = format!("the service cannot write its state: {error}");
-            return tell(Event::SaveFailed { why });
+            tell(Event::SaveFailed { why });
+            return Ok(());
         }
     };
     let bytes = measured.len();
-    if bytes > limit {
-        // Release the reservation before the node can ask for the next save.
-        drop(saving);
-        return tell(Event::Measured { bytes });
+    saving.expect_bytes(bytes);
+    if !make_room(bytes) {
+        return Err(bytes);
     }
     tell(Event::Measured { bytes });
     tell(match save(&measured, saving) {
@@ -29,6 +34,7 @@ pub(super) fn write(frozen: FrozenReplica, saving: Saving, limit: u64, tell: &dy
         },
         Err(why) => Event::SaveFailed { why },
     });
+    Ok(())
 }
 
 fn save(measured: &Measured, mut saving: Saving) -> Result<(), String> {
