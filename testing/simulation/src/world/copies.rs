@@ -9,7 +9,7 @@ use outlive_layout::control::ControlBlock;
 use outlive_layout::seal::SealState;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::view::{View, mirrored_ranges};
-use outlive_layout::{RegionId, Seal, SetHeader};
+use outlive_layout::{ExtentMap, RegionId, Seal, SetHeader};
 
 use super::judge::violation;
 use super::ledger::{Ledger, state_of};
@@ -113,6 +113,11 @@ fn in_use(region: RegionId, bytes: &[u8]) -> Vec<u8> {
     let Some(ControlBlock { geometry, .. }) = ControlBlock::decode(region, bytes.len() as u64, bytes) else {
         return bytes.to_vec();
     };
+    let map = ExtentMap::decode(region, bytes.len() as u64, bytes);
+    let by_address = map
+        .ranges(0..bytes.len() as u64)
+        .map(|range| &bytes[index(range.start)..index(range.end)]);
+    let bytes = by_address.collect::<Vec<_>>().concat();
     let (mut used, mut starts) = (vec![(0, geometry.head_len())], vec![0]);
     for slot in 0..geometry.slots {
         let block = &bytes[index(geometry.seal_offset(slot))..];

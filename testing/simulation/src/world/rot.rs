@@ -46,5 +46,5 @@ pub(super) fn needed_byte(image: &Image, region: RegionId) -> Option<u64> {
     } else {
         update.or(snapshot)
     };
-    Some(extent.base + offset?)
+    Some(extent.base + reader.map().offset(offset?))
 }

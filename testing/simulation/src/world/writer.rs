@@ -24,6 +24,8 @@ pub(super) const REGION_BYTES: u64 = 80 << 10;
 /// Step by which the region grows, and its largest size.
 const GROWTH_BYTES: u64 = 16 << 10;
 const LARGEST_BYTES: u64 = 160 << 10;
+/// What an expansion adds to each slot and to the ring.
+const EXTENT_BYTES: u64 = 4 << 10;
 
 /// State that the writers share with the checks.
 pub(super) struct Plain {
@@ -267,6 +269,9 @@ impl Writer {
             match machine::below(40) {
                 0 => self.clear(primary, generation)?,
                 1 => self.save(primary, generation)?,
+                5 if self.manner == Manner::Restless && generation.is_multiple_of(2) => {
+                    self.expand(primary, generation)?
+                }
                 5 if self.manner == Manner::Restless => self.grow(primary)?,
                 _ => self.append(primary, generation)?,
             }
@@ -358,6 +363,36 @@ impl Writer {
             Err(Error::Invalid { .. } | Error::NoSpace { .. } | Error::JournalFull { .. }) => Ok(()),
             other => other,
         }
+    }
+
+    /// Expands the region beside a save that fills its slot, and so spans all earlier extents.
+    fn expand(&self, primary: &Primary, generation: u64) -> Result<(), Error> {
+        let now = primary.room();
+        let growth = now.expanded_to(
+            now.max_snapshot + EXTENT_BYTES,
+            now.journal + EXTENT_BYTES,
+            primary.slots(),
+        );
+        if growth.size > LARGEST_BYTES {
+            return Ok(());
+        }
+        let (doings, state) = (
+            self.plain.ledger.doings(generation),
+            self.plain.ledger.present(generation),
+        );
+        let filler = usize::try_from(now.max_snapshot)
+            .expect("short")
+            .saturating_sub(snapshot(&state, 0).len());
+        let saved = primary.save(snapshot(&state, filler))?;
+        match primary.extender().expand(&growth) {
+            // An earlier owner may have extended the region further.
+            Err(Error::Invalid { .. } | Error::NoSpace { .. }) => {}
+            Ok(()) => machine::trace(|| format!("expanded the region to {growth:?}")),
+            Err(error) => return Err(error),
+        }
+        self.finish(vec![(saved, doings)], generation)?;
+        self.plain.ledger.saved(generation, doings);
+        Ok(())
     }
 
     fn check(&self, receipt: &outlive::Receipt, generation: u64, sequence: u64) {

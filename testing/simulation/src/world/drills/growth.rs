@@ -1,5 +1,5 @@
-//! A region grows while a mirror is absent, and again while that mirror returns. Each growth moves
-//! its journal and its snapshots. In the end, that mirror alone must have everything.
+//! A region grows while a mirror is absent, and again while that mirror returns. One growth is an
+//! expansion, and the other one a move. In the end, that mirror alone must have everything.
 
 use std::time::Duration;
 
@@ -55,12 +55,17 @@ pub(super) fn play(site: &mut Site, session: &Session, absence: Absence) -> Resu
     let mut sets = fill(&primary)?;
 
     absence.set(site, mirrors[0], true);
+    let expands_last = machine::below(2) == 0;
     for is_last in [false, true] {
         std::thread::sleep(Duration::from_millis(machine::below(RETURNS_WITHIN_MS)));
         let now = primary.room();
         let growth = Growth::new(3 * now.size, 2 * now.max_snapshot, 0);
         await_that("growth-stops", || {
-            primary.try_grow(&growth).map_err(|error| error.to_string())
+            let grown = match is_last == expands_last {
+                true => primary.extender().expand(&growth),
+                false => primary.try_grow(&growth),
+            };
+            grown.map_err(|error| error.to_string())
         });
         check(&mut reader, &sets)?;
         sets = fill(&primary)?;
