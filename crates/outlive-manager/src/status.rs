@@ -284,7 +284,7 @@ impl Inspector {
             data_address: attachment.data_address.clone(),
             incarnation: attachment.incarnation,
             media_bytes: state.media_bytes,
-            free_bytes: unit.catalog.free_bytes(),
+            free_bytes: unit.catalog.free_bytes().saturating_sub(state.shortfall_bytes),
             growable_bytes: state.growable_bytes,
             media: state.media,
             strongest: attachment.strongest.into(),

@@ -135,6 +135,20 @@ pub enum MediaError {
         /// The cause, and what helps.
         why: String,
     },
+    /// A part of the medium has no space on the disk, and the disk has no room for it.
+    #[error(
+        "{medium} needs {} MiB more of its disk, and {} MiB are free: free space there, or delete regions",
+        missing.div_ceil(1 << 20),
+        free >> 20
+    )]
+    NoDiskSpace {
+        /// The medium.
+        medium: String,
+        /// Bytes that it needs.
+        missing: u64,
+        /// Free bytes on the disk.
+        free: u64,
+    },
     /// The requested size is smaller than the medium's, or differs from that of persistent memory.
     #[error(
         "the medium {path} has {found} bytes, but size={asked} was asked for; no medium shrinks, and only `file:` grows: leave the size out to open it as it is"

@@ -7,6 +7,9 @@
 //! btrfs, copy-on-write is switched off for it. A lock on the file (`flock`) keeps a second unit
 //! out.
 //!
+//! A medium that grows by itself has holes where no region lies. They are allocated again before
+//! a region gets them.
+//!
 //! What a flush guarantees depends on the [file system](crate::file_system()). If flushes do not
 //! reach a device, the medium promises only *placed*.
 
@@ -17,6 +20,7 @@ mod early_flush;
 mod extents;
 mod fill;
 mod folios;
+mod holes;
 mod length;
 mod room;
 mod unshare;
@@ -32,11 +36,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise, fallocate};
-use rustix::io::Errno;
+use rustix::fs::{Advice, FlockOperation, fadvise};
 use rustix::mm::MapFlags;
 
 pub(crate) use self::create::{lock, open_error, write_zeros};
+pub(crate) use self::holes::Holes;
 pub use self::watch::FileWatch;
 pub(crate) use self::watch::check_length;
 
@@ -51,6 +55,7 @@ use crate::error::is_full;
 use crate::file_system::file_system;
 use crate::mapping::{Access, Mapping};
 use crate::media::check_range;
+use crate::superblock::{self, SPARSE_VERSION};
 use crate::{Media, MediaError, Persistence, Stored, Trap};
 
 /// Bytes that are zeroed or copied in one aligned step.
@@ -60,7 +65,7 @@ const ZEROS_BYTES: usize = 1 << 20;
 /// ones.
 const FLUSHERS: usize = 4;
 
-/// A file with all its space. Its lock is held until this is dropped.
+/// A file that holds a medium. Its lock is held until this is dropped.
 pub struct FileMedia {
     /// Declared first, so that their threads end before the file's lock is released.
     filler: Filler,
@@ -102,6 +107,15 @@ impl FileMedia {
     /// [`MediaError::Missing`], [`MediaError::ReadOnly`], [`MediaError::InUse`],
     /// [`MediaError::NoRoom`], [`MediaError::TooSmall`], [`MediaError::Open`].
     pub fn open(path: &Path, size: Option<u64>) -> Result<(Self, Stored), MediaError> {
+        Self::open_with(path, size, Holes::Fill)
+    }
+
+    /// Like [`open`](Self::open), with a choice about the holes of an existing medium.
+    pub(crate) fn open_with(
+        path: &Path,
+        size: Option<u64>,
+        holes: Holes,
+    ) -> Result<(Self, Stored), MediaError> {
         let opening = |source| MediaError::Open {
             path: path.to_owned(),
             source,
@@ -116,7 +130,7 @@ impl FileMedia {
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
             let media = Self::of(file, path, found.len()).announced();
             if !media.copies_on_write {
-                media.take_space(found.blocks() * 512);
+                media.take_space(found.blocks() * 512, holes);
             }
             return Ok((media, Stored::Before));
         }
@@ -195,22 +209,29 @@ impl FileMedia {
 
     /// Makes the medium own all its blocks again, as after its creation: a copied file may have
     /// holes or shared blocks. Space that is taken now cannot be taken by other files later.
-    fn take_space(&self, allocated: u64) {
+    fn take_space(&self, allocated: u64, holes: Holes) {
         let medium = self.describe();
-        if allocated > self.len() + length::BOOKKEEPING_BYTES {
-            // A unit ended while the medium grew.
+        if !(self.len()..=self.len() + length::BOOKKEEPING_BYTES).contains(&allocated) {
+            // A unit may have ended while the medium grew. Holes can hide that space in the sum.
             length::release(&self.file, self.len());
         }
         if allocated < self.len() {
-            let missing = self.len() - allocated;
-            match fallocate(&self.file, FallocateFlags::empty(), 0, self.len()) {
-                Err(Errno::NOSPC | Errno::DQUOT) => tracing::error!(
+            let is_sparse =
+                |found: &superblock::Superblock| holes == Holes::Keep && found.format_level >= SPARSE_VERSION;
+            let kept = superblock::newest(self)
+                .filter(is_sparse)
+                .map(|found| found.geometry);
+            let kept = kept.map_or(0..0, |it| it.allocatable_start.min(self.len())..it.media_len);
+            match self
+                .allocate(0..kept.start)
+                .and_then(|()| self.allocate(kept.end..self.len()))
+            {
+                Err(MediaError::NoDiskSpace { missing, free, .. }) => tracing::error!(
                     medium,
                     "{}",
-                    warning("has no space on the disk yet", missing, free_bytes(&self.file))
+                    warning("has no space on the disk yet", missing, Some(free))
                 ),
-                // Not every file system can reserve space for a file.
-                allocated => tracing::debug!(?allocated, missing, "the medium has its space"),
+                allocated => tracing::debug!(?allocated, "the medium has its space"),
             }
         }
         match unshare::copy_in_foreground(&self.file, self.len()) {
@@ -410,6 +431,48 @@ impl Media for FileMedia {
         }
     }
 
+    fn allocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        // With copy-on-write, no space can be reserved for later writes.
+        if range.is_empty() || self.copies_on_write {
+            return Ok(());
+        }
+        let (at, len) = (range.start, range.end - range.start);
+        // XFS wants free space even for parts that have their blocks, so those are left out.
+        let (missing, parts) = match holes::within(&self.file, range.clone()) {
+            Some(holes) => (holes.iter().map(|hole| hole.end - hole.start).sum(), holes),
+            None => (holes::total(&self.file, self.len()).min(len), vec![range]),
+        };
+        if missing == 0 {
+            return Ok(());
+        }
+        let free = free_bytes(&self.file);
+        let no_space = || MediaError::NoDiskSpace {
+            medium: self.describe(),
+            missing,
+            free: free.unwrap_or(0),
+        };
+        // An attempt would fill the disk, and other programs would fail.
+        if free.is_some_and(|free| free < missing) {
+            return Err(no_space());
+        }
+        let filled = parts.iter().try_for_each(|part| holes::fill(&self.file, part));
+        filled.map_err(|source| match is_full(&source) {
+            true => no_space(),
+            false => MediaError::Store { at, len, source },
+        })
+    }
+
+    fn deallocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        let (at, len) = (range.start, range.end.saturating_sub(range.start));
+        self.filler.cancel(&range);
+        holes::punch(&self.file, range).map_err(|source| self.not_written(at, len, source))
+    }
+
+    fn shortfall(&self) -> u64 {
+        let free = free_bytes(&self.file).unwrap_or(u64::MAX);
+        holes::total(&self.file, self.len()).saturating_sub(free.saturating_sub(length::BOOKKEEPING_BYTES))
+    }
+
     fn room(&self) -> u64 {
         length::room(&self.file, self.len())
     }
@@ -422,7 +485,10 @@ impl Media for FileMedia {
         let _turn = self.filler.changing(0);
         // The watch must never expect more than the file has.
         let before = self.len.fetch_min(len, Ordering::AcqRel);
-        length::set(&self.file, before, len).map_err(|error| self.not_grown(len, &error))?;
+        // The flushers of commits stay free, and still learn of a failed write.
+        let file = open_again(&self.file).or_else(|_| self.file.try_clone());
+        file.and_then(|file| length::set(&Flusher::of(file, len), before, len))
+            .map_err(|error| self.not_grown(len, &error))?;
         self.len.store(len, Ordering::Release);
         Ok(())
     }

@@ -130,8 +130,32 @@ pub trait Media: Send + Sync {
         let _ = range;
     }
 
+    /// Takes space on the disk for the parts of a range that have none. No byte changes.
+    ///
+    /// # Errors
+    /// [`MediaError::NoDiskSpace`], [`MediaError::Store`].
+    fn allocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        let _ = range;
+        Ok(())
+    }
+
+    /// Gives the space of a range back to the file system, if that is possible. Its bytes are
+    /// undefined afterwards. [Allocate](Self::allocate) it before it is used again.
+    ///
+    /// # Errors
+    /// The device's errors.
+    fn deallocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        let _ = range;
+        Ok(())
+    }
+
+    /// Bytes that are not allocated, and for which the disk has no room now.
+    fn shortfall(&self) -> u64 {
+        0
+    }
+
     /// Bytes by which the backend can become longer and still leave a margin of its disk to other
-    /// files. 0 if its length is fixed.
+    /// files, once all of it is allocated. 0 if its length is fixed.
     fn room(&self) -> u64 {
         0
     }
@@ -145,7 +169,7 @@ pub trait Media: Send + Sync {
         Err(MediaError::fixed(self.describe(), len))
     }
 
-    /// Sets the length, persistently. No other call may be in progress.
+    /// Sets the length, persistently. Other calls may only use bytes within both lengths meanwhile.
     ///
     /// # Errors
     /// [`MediaError::CannotGrow`]. The length is undefined until a later call succeeds.
@@ -154,7 +178,7 @@ pub trait Media: Send + Sync {
     }
 
     /// Takes on the longer geometry of `next`, and renews the superblock with it. Only a backend
-    /// from [`redo::open`](crate::redo::open) can. Other calls wait for a few flushes.
+    /// from [`redo::open`](crate::redo::open) can. Other calls continue meanwhile.
     ///
     /// # Errors
     /// [`MediaError::Poisoned`] if the medium must be reopened. After any other error it is as

@@ -176,6 +176,31 @@ impl Medium {
         self.media.prepare_writes(range);
     }
 
+    /// Like [`Media::allocate`].
+    ///
+    /// # Errors
+    /// The same, and [`MediaError::OutOfRange`] and [`MediaError::Poisoned`].
+    pub fn allocate(&self, at: u64, len: u64) -> Result<(), MediaError> {
+        self.group.check()?;
+        check_range(at, len, self.len())?;
+        self.media.allocate(at..at + len)
+    }
+
+    /// Like [`Media::deallocate`].
+    pub(crate) fn deallocate(&self, at: u64, len: u64) -> Result<(), MediaError> {
+        check_range(at, len, self.len())?;
+        self.write_deferred(at, len)?;
+        match self.media.deallocate(at..at + len) {
+            Err(MediaError::Flush { source }) => self.poison(source),
+            outcome => outcome,
+        }
+    }
+
+    /// Like [`Media::shortfall`].
+    pub(crate) fn shortfall(&self) -> u64 {
+        self.media.shortfall()
+    }
+
     /// Like [`Media::room`].
     pub(crate) fn room(&self) -> u64 {
         self.media.room()

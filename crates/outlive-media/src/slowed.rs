@@ -345,6 +345,18 @@ impl Media for SlowedMedia {
         self.media.zero(at, len)
     }
 
+    fn allocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        self.media.allocate(range)
+    }
+
+    fn deallocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        self.media.deallocate(range)
+    }
+
+    fn shortfall(&self) -> u64 {
+        self.media.shortfall()
+    }
+
     fn room(&self) -> u64 {
         self.media.room()
     }

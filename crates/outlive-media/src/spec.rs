@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+use crate::file::Holes;
 use crate::redo::{self, Settling};
 use crate::slowed::SlowDisk;
 use crate::superblock::{BLOCK, MIN_MEDIA_LEN};
@@ -95,17 +96,19 @@ impl MediaSpec {
     /// # Errors
     /// See [`FileMedia::open`], [`MemoryMedia::new`] and [`DaxMedia::open`].
     pub fn open(&self) -> Result<(Medium, Stored), MediaError> {
-        self.open_over(|media| media)
+        self.open_over(Holes::Fill, |media| media)
     }
 
     /// Like [`open`](Self::open), with a wrapper around the backend.
     fn open_over(
         &self,
+        holes: Holes,
         over: impl FnOnce(Box<dyn Media>) -> Box<dyn Media>,
     ) -> Result<(Medium, Stored), MediaError> {
         let (media, stored): (Box<dyn Media>, _) = match self {
             Self::File { path, size } => {
-                let (media, stored) = FileMedia::open(path, size.map(whole_blocks).map(redo::with_log))?;
+                let (media, stored) =
+                    FileMedia::open_with(path, size.map(whole_blocks).map(redo::with_log), holes)?;
                 (
                     redo::open(over(Box::new(media)), stored, Settling::Aside)?,
                     stored,
@@ -152,7 +155,25 @@ impl MediaSpec {
     /// # Errors
     /// The same.
     pub fn open_volume_on(&self, disk: &SlowDisk) -> Result<Volume, MediaError> {
-        self.start(self.open_over(|media| disk.slow(media))?)
+        self.start(self.open_over(Holes::Fill, |media| disk.slow(media))?)
+    }
+
+    /// Like [`open_volume`](Self::open_volume), for a file that grows by itself, optionally on a
+    /// slowed disk. The space that it has [given back](Volume::trim) is not allocated again.
+    ///
+    /// # Errors
+    /// The same, except that the file may have grown beyond its size.
+    pub fn open_growing_volume(&self, disk: Option<&SlowDisk>) -> Result<Volume, MediaError> {
+        let over = |media| match disk {
+            Some(disk) => disk.slow(media),
+            None => media,
+        };
+        let open = |spec: &Self| spec.start(spec.open_over(Holes::Keep, over)?);
+        let volume = match open(self) {
+            Err(MediaError::SizeMismatch { path, .. }) => open(&Self::File { path, size: None }),
+            opened => opened,
+        };
+        volume.map(Volume::growing_by_itself)
     }
 
     fn start(&self, (medium, stored): (Medium, Stored)) -> Result<Volume, MediaError> {

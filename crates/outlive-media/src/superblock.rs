@@ -25,6 +25,9 @@ pub const FORMATTING: [u8; 32] = *b"OUTLIVE medium, being formatted\n";
 const MAGIC: [u8; 8] = *b"OUTLIVE\x01";
 /// The highest version that this build opens. See [`Superblock::format_level`].
 pub const VERSION: u32 = 3;
+/// From this version on, a medium that grows by itself has holes where no region lies. Earlier
+/// releases would fill all holes when they start, even if that fills the disk.
+pub const SPARSE_VERSION: u32 = 3;
 /// Highest valid incarnation, manager generation or sequence. Counting up a million times a second
 /// takes 292,000 years to reach it. Above it there is still room for the successors of any valid
 /// value.

@@ -6,15 +6,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_layout::{Geometry as CheckpointGeometry, MetadataPage, RegionId, RegionKind};
 
-use crate::superblock::{BLOCK, Copy, Geometry, Superblock, UnitId, next_incarnation};
+use crate::superblock::{BLOCK, Copy, Geometry, SPARSE_VERSION, Superblock, UnitId, next_incarnation};
 use crate::{MediaError, Medium, Stored};
 
 /// Name of the catalog's region.
 const CATALOG_NAME: &str = "catalog";
 const CATALOG_SLOTS: u32 = 2;
 /// A medium that grows by itself adds at least one part in this many of its length, while the disk
-/// has that room. So commits seldom have to wait for it.
-const GROWTH_FRACTION: u64 = 8;
+/// has that room. So it need not grow for each small region, and little space lies unused.
+const GROWTH_FRACTION: u64 = 32;
 
 /// A medium in use. Its layout is known, and its new incarnation is as durable as the medium can
 /// make it.
@@ -63,6 +63,24 @@ impl Volume {
     /// Bytes by which the medium can grow by itself, as its disk is now. `None` if it never does.
     pub fn growable_bytes(&self) -> Option<u64> {
         self.grows.then(|| self.medium.room() / BLOCK * BLOCK)
+    }
+
+    /// Bytes that the medium has [given back](Self::trim), and for which its disk has no room now.
+    pub fn shortfall_bytes(&self) -> u64 {
+        if self.grows { self.medium.shortfall() } else { 0 }
+    }
+
+    /// Gives the space of unused bytes back to the file system, if the medium grows by itself and
+    /// has the [format level](SPARSE_VERSION) for that. [Allocate](Medium::allocate) and zero them
+    /// before they are used again.
+    ///
+    /// # Errors
+    /// The medium's errors.
+    pub fn trim(&self, at: u64, len: u64) -> Result<(), MediaError> {
+        if !self.grows || self.format_level() < SPARSE_VERSION {
+            return Ok(());
+        }
+        self.medium.deallocate(at, len)
     }
 
     /// Grows the medium, if it grows by itself, until it has at least `allocatable_len` bytes for

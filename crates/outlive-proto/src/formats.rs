@@ -28,6 +28,8 @@ pub const PURPOSES: u32 = 2;
 pub const SHORT_MIRRORS: u32 = 2;
 /// The level from which the catalogs record the zones of units, and the moves of members.
 pub const ZONES: u32 = 3;
+/// The level from which a medium that grows by itself gives its free space back.
+pub const SPARSE_MEDIA: u32 = 3;
 /// The highest level that this build supports.
 pub const NEWEST: u32 = 3;
 

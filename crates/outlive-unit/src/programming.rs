@@ -47,12 +47,13 @@ pub(crate) struct Grant {
 /// delay them. After each step, the call also checks whether it must give way to a manager that
 /// attaches.
 const ZEROED_AT_ONCE: usize = 8 << 20;
-/// Up to this length, extents are zeroed by writing, so that every commit costs the same from the
-/// first one on; a slow disk takes seconds for it. Longer extents are cleared, which takes almost
-/// no time, and are written in the background.
+/// Up to this length, a new region is zeroed by writing, so that every commit costs the same from
+/// the first one on; a slow disk takes seconds for it. A longer one is cleared, which takes almost
+/// no time, and is written in the background.
 const ZEROED_BY_WRITING: u64 = 64 << 20;
-/// Bytes cleared in one step. Each step blocks other access to the file while its cached pages are
-/// dropped.
+/// The same for the extension of a region, whose owner is running out of space.
+const EXTENDED_BY_WRITING: u64 = 1 << 20;
+/// Bytes cleared between two checks for a manager that attaches.
 const CLEARED_AT_ONCE: usize = 256 << 20;
 
 impl Core {
@@ -70,9 +71,32 @@ impl Core {
             }
         }
         let _preparing = Preparing::begin(self, extents)?;
-        self.place_new(&translation, writes)?;
-        self.prepare_writes(&translation);
+        extents.iter().try_for_each(|extent| self.allocate(*extent))?;
+        // A new region gets at least its metadata page.
+        let most_written = if writes.is_empty() {
+            EXTENDED_BY_WRITING
+        } else {
+            ZEROED_BY_WRITING
+        };
+        self.place_new(&translation, writes, most_written)?;
+        self.prepare_writes(&translation, most_written);
         Ok(())
+    }
+
+    /// Makes sure that an extent has its space on the disk.
+    pub(crate) fn allocate(&self, extent: Extent) -> Result<(), ControlError> {
+        self.check_extents(&[extent])?;
+        let allocated = self.volume.medium().allocate(extent.start, extent.len);
+        allocated.map_err(|error| self.media_error(&error))
+    }
+
+    /// Lets the medium give an extent that belongs to no region back to the file system.
+    pub(crate) fn trim(&self, extent: Extent) -> Result<(), ControlError> {
+        let extents = [extent];
+        self.check_extents(&extents)?;
+        let _preparing = Preparing::begin(self, &extents)?;
+        let trimmed = self.volume.trim(extent.start, extent.len);
+        trimmed.map_err(|error| self.media_error(&error))
     }
 
     /// Programs a region's translation, or replaces it after a resize.
@@ -125,7 +149,7 @@ impl Core {
         }
         registry.occupied.add(id, &region.translation);
         // Continue writing in the background: the unit may have ended before all of it was written.
-        self.prepare_writes(&region.translation);
+        self.prepare_writes(&region.translation, ZEROED_BY_WRITING);
         registry.regions.insert(id, region);
         tracing::info!(region = %id, extents = extents.len(), data_len, min_generation, "translation programmed");
         Ok(())
@@ -239,11 +263,16 @@ impl Core {
         Translation::new(extents).ok_or_else(|| invalid("the extents cannot be mapped as one range"))
     }
 
-    fn place_new(&self, translation: &Translation, writes: &[(u64, Vec<u8>)]) -> Result<(), ControlError> {
+    fn place_new(
+        &self,
+        translation: &Translation,
+        writes: &[(u64, Vec<u8>)],
+        most_written: u64,
+    ) -> Result<(), ControlError> {
         let failed = |error: MediaError| self.media_error(&error);
         let medium = self.volume.medium();
         for extent in translation.extents() {
-            if translation.len() > ZEROED_BY_WRITING && self.clear(extent)? {
+            if translation.len() > most_written && self.clear(extent)? {
                 continue;
             }
             for start in (extent.start..extent.end()).step_by(ZEROED_AT_ONCE) {
@@ -274,8 +303,8 @@ impl Core {
         Ok(true)
     }
 
-    fn prepare_writes(&self, translation: &Translation) {
-        if translation.len() > ZEROED_BY_WRITING {
+    fn prepare_writes(&self, translation: &Translation, most_written: u64) {
+        if translation.len() > most_written {
             let extents = translation.extents();
             extents.for_each(|extent| self.volume.medium().prepare_writes(extent.range()));
         }
@@ -299,6 +328,12 @@ impl Core {
     }
 
     pub(crate) fn media_error(&self, error: &MediaError) -> ControlError {
+        if matches!(
+            error,
+            MediaError::CannotGrow { .. } | MediaError::NoDiskSpace { .. }
+        ) {
+            return ControlError::new(ErrorCode::NoSpace, error.to_string());
+        }
         self.events.note_media(error);
         if error.is_out_of_space() {
             return ControlError::new(ErrorCode::DiskFull, with_causes(error));
@@ -308,7 +343,7 @@ impl Core {
     }
 }
 
-/// Reserves extents that a call is zeroing, even after its manager has given up on the call.
+/// Reserves extents that a call is zeroing or trimming, even after its manager has given up on it.
 struct Preparing<'a> {
     core: &'a Core,
     extents: &'a [Extent],

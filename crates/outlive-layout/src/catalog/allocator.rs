@@ -107,6 +107,18 @@ impl Allocator {
         }
     }
 
+    /// The first free range at or behind `at`, without its bytes before `at`.
+    pub fn free_from(&self, at: u64) -> Option<Extent> {
+        let before = self.free.range(..at).next_back();
+        let mut ranges = before.into_iter().chain(self.free.range(at..));
+        let (begin, len) = ranges.find(|(begin, len)| **begin + **len > at)?;
+        let start = at.max(*begin);
+        Some(Extent {
+            start,
+            len: begin + len - start,
+        })
+    }
+
     /// Free bytes.
     pub fn free_bytes(&self) -> u64 {
         self.free.values().sum()

@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 
 use outlive_layout::catalog::{
-    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Followers, IdentityEntry,
-    Members, NameList, Purpose, Record, RegionEntry,
+    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Extent, Followers,
+    IdentityEntry, Members, NameList, Purpose, Record, RegionEntry,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
 use super::change::subject;
 use super::listed::Listed;
+use super::untrimmed::Untrimmed;
 use super::{RegionRecord, exists};
 
 /// Bytes of a region's id and its rule for copies in a snapshot.
@@ -24,6 +25,7 @@ pub(super) struct Inner {
     pub(super) generation: u64,
     pub(super) state: State,
     pub(super) allocator: Allocator,
+    pub(super) untrimmed: Untrimmed,
     pub(super) listed: Listed,
     /// Names of regions that are being created.
     pub(super) creating: HashSet<String>,
@@ -49,6 +51,7 @@ impl Inner {
             generation,
             state,
             allocator,
+            untrimmed: Untrimmed::new(),
             listed,
             creating: HashSet::new(),
             snapshot_bytes,
@@ -227,10 +230,16 @@ impl Inner {
             self.snapshot_bytes =
                 (self.snapshot_bytes + self.region_bytes(region)).saturating_sub(bytes_before);
             if let (Some(entry), None) = (before, after) {
-                self.allocator.release(&entry.extents);
+                self.release(&entry.extents);
             }
         }
         Ok(())
+    }
+
+    /// Frees space.
+    pub(super) fn release(&mut self, extents: &[Extent]) {
+        self.allocator.release(extents);
+        self.untrimmed.add(extents);
     }
 
     /// Bytes that a region takes in a snapshot.

@@ -8,6 +8,7 @@ mod inner;
 mod listed;
 mod recover;
 mod space;
+mod untrimmed;
 mod writer;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -19,7 +20,7 @@ use outlive_layout::catalog::{
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::access::rights::{self, MayStay, Sight};
 use crate::names::layout_id;
@@ -37,6 +38,8 @@ pub(crate) struct Catalog {
     inner: RwLock<Inner>,
     /// Counts changes of access rights.
     rights: watch::Sender<u64>,
+    /// Notified when there may be free space to trim.
+    freed: Notify,
 }
 
 impl Default for Catalog {
@@ -53,6 +56,7 @@ impl Catalog {
         Self {
             inner: RwLock::new(Inner::new(0, nothing, 0)),
             rights,
+            freed: Notify::new(),
         }
     }
 
@@ -283,6 +287,11 @@ impl Catalog {
             tracing::error!(%error, ?change, "a change that was made durable breaks a rule of the catalog");
             CommitError::Refused(ControlError::new(ErrorCode::Invalid, error.to_string()))
         });
+        // A writer ends when a change has an unknown outcome, so there has been none.
+        inner.untrimmed.is_paused = false;
+        if inner.untrimmed.is_due() {
+            self.freed.notify_one();
+        }
         drop(inner);
         let changes_rights = |record: &Record| {
             matches!(

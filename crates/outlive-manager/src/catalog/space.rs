@@ -3,8 +3,8 @@
 use std::sync::{Arc, RwLockWriteGuard};
 
 use outlive_layout::catalog::{Extent, MAX_EXTENTS, NoSpace, footprint};
-use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+use outlive_proto::{ControlError, formats};
 
 use super::{Catalog, Inner, RegionRecord, exists};
 use crate::limits;
@@ -66,6 +66,7 @@ impl Reservation {
     }
 
     /// Reserves `bytes` more for a region, directly behind its last extent if that space is free.
+    /// Otherwise the region gets up to `most_added` new extents.
     ///
     /// # Errors
     /// `NO_SPACE`; `UNIT_UNREACHABLE` when the manager has attached again.
@@ -74,6 +75,7 @@ impl Reservation {
         generation: u64,
         record: &RegionRecord,
         bytes: u64,
+        most_added: usize,
     ) -> Result<Self, ControlError> {
         let mut inner = catalog.write_under(generation)?;
         let mut all = record.extents.clone();
@@ -91,7 +93,7 @@ impl Reservation {
                 }]
             }
             None => {
-                let room = MAX_EXTENTS.saturating_sub(all.len());
+                let room = MAX_EXTENTS.saturating_sub(all.len()).min(most_added);
                 let added = inner
                     .allocator
                     .allocate(bytes, room)
@@ -114,7 +116,8 @@ impl Reservation {
     pub(crate) fn give_back(self) {
         let mut inner = self.catalog.write();
         if inner.generation == self.generation {
-            inner.allocator.release(&self.added);
+            inner.release(&self.added);
+            self.catalog.freed.notify_one();
             self.name.map(|name| inner.creating.remove(&name));
         }
     }
@@ -133,7 +136,13 @@ impl Reservation {
             Ok(()) => self.used(),
             // The outcome is unknown: the reservation lasts until the manager attaches again.
             Err(error) if matches!(error.code, ErrorCode::UnitUnreachable | ErrorCode::Superseded) => {}
-            Err(_) => self.give_back(),
+            Err(error) => {
+                // A change that met a full disk may still show when the catalog is read again.
+                if let Ok(mut inner) = self.catalog.write_under(self.generation) {
+                    inner.untrimmed.is_paused |= error.code == ErrorCode::DiskFull;
+                }
+                self.give_back();
+            }
         }
     }
 }
@@ -144,13 +153,58 @@ impl Catalog {
         self.read().allocator.free_bytes()
     }
 
+    /// The unreserved bytes at the end of the medium, which a growth would continue.
+    pub(crate) fn unreserved_tail_bytes(&self) -> u64 {
+        let inner = self.read();
+        let next = |free: &Extent| inner.allocator.free_from(free.start + free.len);
+        let last = std::iter::successors(inner.allocator.free_from(0), next).last();
+        last.filter(|last| last.end() == inner.state.allocatable().end())
+            .map_or(0, |last| last.len)
+    }
+
+    /// The space that regions cover, with neighbouring extents joined.
+    pub(crate) fn held_space(&self) -> Vec<Extent> {
+        let inner = self.read();
+        let Extent { mut start, len } = inner.state.allocatable();
+        let end = Extent {
+            start: start + len,
+            len: 0,
+        };
+        let mut held = Vec::new();
+        for free in inner.state.free_ranges().into_iter().chain([end]) {
+            if free.start > start {
+                held.push(Extent {
+                    start,
+                    len: free.start - start,
+                });
+            }
+            start = free.start + free.len;
+        }
+        held
+    }
+
+    /// Takes the next piece of unreserved space that the unit should give back to its file system.
+    pub(crate) fn next_untrimmed(&self, generation: u64) -> Option<Extent> {
+        let inner = &mut *self.write_under(generation).ok()?;
+        if inner.state.format_level() < formats::SPARSE_MEDIA {
+            return None;
+        }
+        inner.untrimmed.take(&inner.allocator)
+    }
+
+    /// Waits until there may be [such a piece](Self::next_untrimmed) again.
+    pub(crate) async fn space_freed(&self) {
+        self.freed.notified().await;
+    }
+
     /// The unit has told the attachment of `generation` that it has this much space for regions.
     pub(crate) fn grow(&self, generation: u64, allocatable_len: u64) {
         let mut inner = self.write();
         if inner.generation == generation
             && let Some(added) = inner.state.grow(allocatable_len)
         {
-            inner.allocator.release(&[added]);
+            inner.release(&[added]);
+            self.freed.notify_one();
         }
     }
 
@@ -195,9 +249,59 @@ fn no_space(error: &NoSpace) -> ControlError {
 
 #[cfg(test)]
 mod tests {
-    use outlive_layout::catalog::Catalog as State;
+    use outlive_layout::catalog::{Catalog as State, Record};
 
     use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// An empty catalog whose free space may be trimmed.
+    fn sparse() -> Arc<Catalog> {
+        let catalog = Arc::new(Catalog::default());
+        catalog.replace(
+            1,
+            State::new(Extent {
+                start: 0,
+                len: 200 * MIB,
+            }),
+            1 << 16,
+        );
+        assert_eq!(trimmed_mib(&catalog), [], "the upgrade is not finished");
+        let level = formats::SPARSE_MEDIA;
+        catalog.apply(1, &Record::FormatRaised { level }.into()).unwrap();
+        catalog
+    }
+
+    fn trimmed_mib(catalog: &Catalog) -> Vec<(u64, u64)> {
+        let pieces = std::iter::from_fn(|| catalog.next_untrimmed(1));
+        pieces.map(|piece| (piece.start / MIB, piece.len / MIB)).collect()
+    }
+
+    #[test]
+    fn only_unreserved_space_is_trimmed_in_pieces_and_once() {
+        let catalog = sparse();
+        let reserve = |name, mib: u64| Reservation::of_new(&catalog, 1, name, mib * MIB - 4096).unwrap();
+        let first = reserve("first", 10);
+        assert_eq!(catalog.next_untrimmed(2), None, "another attachment");
+        assert_eq!(trimmed_mib(&catalog), [(10, 128), (138, 62)]);
+        first.give_back();
+        let _second = reserve("second", 4);
+        assert_eq!(trimmed_mib(&catalog), [(4, 6)]);
+    }
+
+    #[test]
+    fn nothing_is_trimmed_while_a_change_that_met_a_full_disk_may_have_been_made() {
+        let catalog = sparse();
+        let full = ControlError::new(ErrorCode::DiskFull, "full");
+        Reservation::of_new(&catalog, 1, "r", MIB)
+            .unwrap()
+            .end(&Err(full));
+        assert_eq!(trimmed_mib(&catalog), []);
+        catalog
+            .apply(1, &Record::ManagerGeneration { generation: 1 }.into())
+            .unwrap();
+        assert_ne!(trimmed_mib(&catalog), []);
+    }
 
     #[test]
     fn nothing_is_set_aside_for_a_call_of_an_older_attachment() {

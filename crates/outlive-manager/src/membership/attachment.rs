@@ -18,6 +18,7 @@ use crate::ownership::successors::on_successor_connected;
 use crate::unit::link;
 use crate::unit::live::region_of;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
+use crate::unit::trimming::keep_trimmed;
 use crate::{AttachError, limits};
 
 /// Keeps the manager attached to a unit, in a task, until it is superseded or stopped. `attached`
@@ -47,6 +48,7 @@ async fn keep(membership: Arc<Membership>, unit: Arc<ManagedUnit>, first: Option
         let why = tokio::select! {
             why = follow(&membership, &unit, &attachment, &mut events) => why,
             why = attachment.loss.wait() => why,
+            never = keep_trimmed(&unit, &attachment) => match never {},
             () = attachment.writer.room_again() => {
                 ControlError::new(ErrorCode::UnitUnreachable, "its disk was full, and has room again")
             }

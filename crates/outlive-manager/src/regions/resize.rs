@@ -24,7 +24,7 @@ use crate::site::parts::{Part, ReachedRegion};
 const MIN_BYTES: u64 = PAGE_BYTES;
 
 impl Regions {
-    /// Grows a region, for its owner.
+    /// Grows a region, for its owner. Overlapping calls take turns, and the largest size counts.
     ///
     /// # Errors
     /// `FENCED` if the generation is not the current one; `INVALID` for a smaller size; `NO_SPACE`;
@@ -48,6 +48,28 @@ impl Regions {
             );
             return Err(ControlError::new(ErrorCode::Invalid, message));
         }
+        if has_everywhere(&region, size) {
+            return Ok(self.inspector.region_of(&region));
+        }
+        let _turn = self
+            .units
+            .regions
+            .turn_to_extend(region.id, region.generation)
+            .await;
+        let now = self.units.authorised(caller, &request.want())?.reached().await?;
+        check_meant(&now, &region.id.0)?;
+        check_generation(&now, request.generation)?;
+        let size = size.max(now.size);
+        self.extend(caller, request, now, size).await
+    }
+
+    async fn extend(
+        &self,
+        caller: &Caller,
+        request: &ResizeRegionRequest,
+        region: ReachedRegion,
+        size: u64,
+    ) -> Result<Region, ControlError> {
         let parts = self.parts_to_grow(&region, size).await?;
         if parts.is_empty() {
             return Ok(self.inspector.region_of(&region));
@@ -90,8 +112,7 @@ impl Regions {
     /// The parts that must grow before the owner uses `size` bytes. That can be the region's
     /// present size, if a mirror that has missed a growth is still in sync.
     async fn parts_to_grow(&self, region: &ReachedRegion, size: u64) -> Result<Vec<Arc<Part>>, ControlError> {
-        let is_short = |part: &Arc<Part>| region.missing_bytes(&part.unit) > 0;
-        if size == region.size && !region.parts.iter().any(is_short) {
+        if has_everywhere(region, size) {
             return Ok(Vec::new());
         }
         if region.members.is_none() {
@@ -168,6 +189,15 @@ impl Growth {
     fn end(self, why: &ControlError) {
         self.reservation.end(&Err(why.clone()));
     }
+}
+
+/// Whether a region has this size, also on each mirror that was reached.
+fn has_everywhere(region: &ReachedRegion, size: u64) -> bool {
+    size == region.size
+        && region
+            .parts
+            .iter()
+            .all(|part| region.missing_bytes(&part.unit) == 0)
 }
 
 /// Checks that a region has not changed since space was reserved for it.

@@ -137,7 +137,7 @@ impl Placement {
             all_bytes: unit.catalog.allocatable_bytes().saturating_add(growable(unit)),
             grows: unit.growable_bytes().is_some(),
             free_bytes: match unit.has_been_read() {
-                true => unit.catalog.free_bytes().saturating_add(growable(unit)),
+                true => unit.free_bytes().saturating_add(growable(unit)),
                 false => u64::MAX,
             },
             promised_bytes: promised.get(&unit.id()).copied().unwrap_or(0),

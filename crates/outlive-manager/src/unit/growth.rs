@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use outlive_layout::catalog::{MAX_EXTENTS, footprint};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+use tokio::sync::MutexGuard;
 
 use super::managed_unit::{Attachment, ManagedUnit};
 use crate::catalog::{RegionRecord, Reservation};
@@ -18,6 +19,16 @@ impl ManagedUnit {
         Some(attachment.growth.as_ref()?.growable_bytes.load(Ordering::Relaxed))
     }
 
+    /// Bytes that regions can get without a growth of the unit, when it was last asked.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let attachment = self.attached();
+        let growth = attachment
+            .as_ref()
+            .and_then(|attachment| attachment.growth.as_ref());
+        let shortfall = growth.map_or(0, |growth| growth.shortfall_bytes.load(Ordering::Relaxed));
+        self.catalog.free_bytes().saturating_sub(shortfall)
+    }
+
     /// Bytes that regions can still get. Asks a unit that grows by itself, but does not wait long.
     pub(crate) async fn room(&self) -> u64 {
         if let Some(attachment) = self.attached().filter(|attachment| attachment.growth.is_some()) {
@@ -25,7 +36,7 @@ impl ManagedUnit {
             let _ = tokio::time::timeout(limits::UNIT_STATUS, self.grow_by(&attachment, 0)).await;
         }
         let growable = self.growable_bytes().unwrap_or(0);
-        self.catalog.free_bytes().saturating_add(growable)
+        self.free_bytes().saturating_add(growable)
     }
 
     /// As [`Reservation::of_new`].
@@ -35,6 +46,7 @@ impl ManagedUnit {
         name: &str,
         size: u64,
     ) -> Result<Reservation, ControlError> {
+        let _turn = take_turn(attachment).await?;
         let reserve = || Reservation::of_new(&self.catalog, attachment.manager_generation(), name, size);
         self.with_room(attachment, footprint(size).unwrap_or(size), reserve)
             .await
@@ -47,12 +59,25 @@ impl ManagedUnit {
         record: &RegionRecord,
         bytes: u64,
     ) -> Result<Reservation, ControlError> {
-        let reserve = || Reservation::of_more(&self.catalog, attachment.manager_generation(), record, bytes);
+        let _turn = take_turn(attachment).await?;
+        let generation = attachment.manager_generation();
+        let reserve = |most_added| Reservation::of_more(&self.catalog, generation, record, bytes, most_added);
         if record.extents.len() >= MAX_EXTENTS {
             // The region could not use new space.
-            return reserve();
+            return reserve(0);
         }
-        self.with_room(attachment, bytes, reserve).await
+        if attachment.growth.is_some() {
+            // A region may grow dozens of times, so scattered space is only the last resort.
+            if let Ok(reserved) = reserve(1) {
+                return Ok(reserved);
+            }
+            let more = bytes.saturating_sub(self.catalog.unreserved_tail_bytes());
+            match self.grow_by(attachment, more).await {
+                Err(error) if error.code == ErrorCode::NoSpace => {}
+                grown => grown?,
+            }
+        }
+        self.with_room(attachment, bytes, || reserve(MAX_EXTENTS)).await
     }
 
     async fn with_room(
@@ -61,10 +86,9 @@ impl ManagedUnit {
         bytes: u64,
         reserve: impl Fn() -> Result<Reservation, ControlError>,
     ) -> Result<Reservation, ControlError> {
-        let Some(growth) = &attachment.growth else {
+        if attachment.growth.is_none() {
             return reserve().map_err(with_advice);
-        };
-        let _turn = growth.turn.lock().await;
+        }
         // First by what is missing. If the free space is too fragmented, then by all of it.
         for more in [bytes.saturating_sub(self.catalog.unreserved_bytes()), bytes] {
             match reserve() {
@@ -81,12 +105,23 @@ impl ManagedUnit {
         self.catalog
             .grow(attachment.manager_generation(), grown.allocatable_len);
         if let Some(growth) = &attachment.growth {
-            growth
-                .growable_bytes
-                .store(grown.growable_bytes, Ordering::Relaxed);
+            growth.update(&grown);
         }
         Ok(())
     }
+}
+
+/// On a unit that grows by itself, waits for other reservations and for a [trim](super::trimming).
+async fn take_turn(attachment: &Attachment) -> Result<Option<MutexGuard<'_, bool>>, ControlError> {
+    let Some(growth) = &attachment.growth else {
+        return Ok(None);
+    };
+    let is_trimming = growth.turn.lock().await;
+    if *is_trimming {
+        let message = "the unit was lost while it gave free space back: try again";
+        return Err(ControlError::new(ErrorCode::UnitUnreachable, message));
+    }
+    Ok(Some(is_trimming))
 }
 
 fn with_advice(mut error: ControlError) -> ControlError {

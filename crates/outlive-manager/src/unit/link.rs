@@ -60,9 +60,26 @@ impl UnitLink {
         let request = GrowRequest {
             manager_generation: self.manager_generation,
             allocatable_len,
+            ..GrowRequest::default()
         };
-        // Some file systems allocate only by writing, and a unit adds an eighth at least.
+        // Some file systems allocate only by writing, and a unit may add an eighth of its size.
         let bound = time_to_write(more.max(allocatable_len / 8));
+        self.call_within(bound, self.client.clone().grow(request)).await
+    }
+
+    /// Has the unit give the space of `free` back to its file system, and allocate that of `held`.
+    pub(crate) async fn adjust_space(
+        &self,
+        free: Option<Extent>,
+        held: Option<Extent>,
+    ) -> Result<GrowResponse, ControlError> {
+        let request = GrowRequest {
+            manager_generation: self.manager_generation,
+            allocatable_len: 0,
+            free,
+            held,
+        };
+        let bound = time_to_write(held.map_or(0, |held| held.len));
         self.call_within(bound, self.client.clone().grow(request)).await
     }
 

@@ -8,7 +8,7 @@ use outlive_audit::Audit;
 use outlive_fabric::RegionId;
 use outlive_layout::UnitId;
 use outlive_layout::catalog::{Record, UnitEntry};
-use outlive_proto::v1::{Build, DataTls, ErrorCode, Level};
+use outlive_proto::v1::{Build, DataTls, ErrorCode, GrowResponse, Level};
 use outlive_proto::{ControlError, UnitClient, formats};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -446,15 +446,26 @@ impl ManagedUnit {
 pub(crate) struct UnitGrowth {
     /// As the unit said last. Other files on its disk change that.
     pub(super) growable_bytes: AtomicU64,
+    /// Free bytes that the unit has given back and cannot get again, as it said last.
+    pub(super) shortfall_bytes: AtomicU64,
     /// Held during a reservation, so that no other takes the space for which the unit has grown.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    /// Also held while the unit trims free space. It stays true if that call got no answer.
+    pub(super) turn: tokio::sync::Mutex<bool>,
 }
 
 impl UnitGrowth {
     pub(crate) fn new(growable_bytes: u64) -> Self {
         Self {
             growable_bytes: growable_bytes.into(),
+            shortfall_bytes: AtomicU64::new(0),
             turn: tokio::sync::Mutex::default(),
         }
+    }
+
+    pub(super) fn update(&self, answer: &GrowResponse) {
+        self.growable_bytes
+            .store(answer.growable_bytes, Ordering::Relaxed);
+        self.shortfall_bytes
+            .store(answer.shortfall_bytes, Ordering::Relaxed);
     }
 }

@@ -10,3 +10,4 @@ pub(crate) mod region_table;
 pub(crate) mod remote;
 pub(crate) mod serial;
 pub(crate) mod stalls;
+pub(crate) mod trimming;

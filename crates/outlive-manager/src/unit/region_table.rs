@@ -26,6 +26,8 @@ struct Entry {
     /// Taken before `lock` by operations that only give read access. So at most one of them waits
     /// ahead of a takeover.
     readers: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the owner of this generation extends the region. Taken before `lock`.
+    extending: (u64, Arc<tokio::sync::Mutex<()>>),
     /// How many operations wait for `lock`, apart from background work.
     waiting: watch::Sender<usize>,
     /// Changes when a unit has voided the tickets of successors.
@@ -107,6 +109,19 @@ impl RegionTable {
             _turn: turn,
             waiting,
         }
+    }
+
+    /// Waits for the other extensions of a region by the owner of `generation`.
+    pub(crate) async fn turn_to_extend(&self, region: RegionId, generation: u64) -> OwnedMutexGuard<()> {
+        let turn = {
+            let mut regions = self.lock();
+            let extending = &mut regions.entry(region).or_default().extending;
+            if extending.0 < generation {
+                *extending = (generation, Arc::default());
+            }
+            Arc::clone(&extending.1)
+        };
+        turn.lock_owned().await
     }
 
     /// Watches a region.

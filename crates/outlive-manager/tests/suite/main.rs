@@ -12,6 +12,7 @@ mod support;
 mod crash;
 mod crowd;
 mod full_disk;
+mod growing_unit;
 mod laps;
 mod layers;
 mod ownership;

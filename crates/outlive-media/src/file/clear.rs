@@ -16,6 +16,10 @@ use rustix::io::Errno;
 use super::direct::free_bytes;
 use super::unshare::LEFT_FREE;
 
+/// Most written bytes that one call drops. Stores to the file wait while the kernel frees the
+/// cached pages, and some file systems first write the dirty ones.
+pub(super) const DROPPED_AT_ONCE: u64 = 4 << 20;
+
 /// What happens to the blocks of a cleared range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Clearing {
@@ -53,8 +57,14 @@ impl Clearing {
                 return Err(ErrorKind::StorageFull.into());
             }
             let how = FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE;
-            fallocate(file, how, written.start, len)?;
-            rest.start = written.end;
+            rest.start = written.start;
+            while rest.start < written.end {
+                let end = (rest.start + 1)
+                    .next_multiple_of(DROPPED_AT_ONCE)
+                    .min(written.end);
+                fallocate(file, how, rest.start, end - rest.start)?;
+                rest.start = end;
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Finds blocks that a file shares with other files, after `cp --reflink` or a snapshot.
+//! Finds the holes of a file, and the blocks that it shares with other files after `cp --reflink`
+//! or a snapshot.
 //!
 //! Only the ioctl `FIEMAP` reports them. rustix does not wrap it, hence the `unsafe` here.
 
@@ -56,6 +57,35 @@ const _: () = assert!(size_of::<Head>() == 32 && size_of::<Extent>() == 56);
 /// # Errors
 /// The system's error. Not every file system supports this.
 pub(super) fn next_shared(file: &File, range: &Range<u64>) -> io::Result<Range<u64>> {
+    let shared = find_extent(file, range, |extent| extent.flags & SHARED != 0)?;
+    Ok(shared.map_or(range.end..range.end, |shared| {
+        shared.start.max(range.start)..(shared.start + shared.len).min(range.end)
+    }))
+}
+
+/// The next part of a range that has no blocks. If there is none, an empty range at its end.
+/// `SEEK_HOLE` would also report blocks that are allocated and not written yet.
+///
+/// # Errors
+/// As for [`next_shared`].
+pub(super) fn next_hole(file: &File, range: &Range<u64>) -> io::Result<Range<u64>> {
+    let mut at = range.start;
+    let behind = find_extent(file, range, |extent| {
+        let follows_hole = extent.start > at;
+        if !follows_hole {
+            at = at.max(extent.start + extent.len);
+        }
+        follows_hole
+    })?;
+    Ok(at.min(range.end)..behind.map_or(range.end, |behind| behind.start.min(range.end)))
+}
+
+/// The first extent in a range for which `is_wanted` returns true.
+fn find_extent(
+    file: &File,
+    range: &Range<u64>,
+    mut is_wanted: impl FnMut(&Extent) -> bool,
+) -> io::Result<Option<Extent>> {
     let mut at = range.start;
     while at < range.end {
         let mut map = Map {
@@ -71,13 +101,13 @@ pub(super) fn next_shared(file: &File, range: &Range<u64>) -> io::Result<Range<u
         // `struct fiemap` followed by `fm_extent_count` extents. `Map` has room for them.
         unsafe { ioctl(file, Updater::<FIEMAP, Map>::new(&mut map))? };
         let found = &map.extents[..map.head.found.min(EXTENTS) as usize];
-        if let Some(shared) = found.iter().find(|extent| extent.flags & SHARED != 0) {
-            return Ok(shared.start.max(at)..(shared.start + shared.len).min(range.end));
+        if let Some(wanted) = found.iter().find(|extent| is_wanted(extent)) {
+            return Ok(Some(*wanted));
         }
         match found.last() {
             Some(last) if last.flags & LAST == 0 && last.start + last.len > at => at = last.start + last.len,
             _ => break,
         }
     }
-    Ok(range.end..range.end)
+    Ok(None)
 }

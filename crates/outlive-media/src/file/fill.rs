@@ -29,11 +29,13 @@ use rustix::fs::SeekFrom;
 use super::clear::find;
 use super::{Flusher, ZEROS_BYTES, folios, unshare};
 
-/// Bytes between two flushes. Few enough that no client's flush waits long behind them.
-const BYTES_PER_FLUSH: u64 = 8 << 20;
-/// After each flush the thread pauses for this many times the duration of its work, so that clients
+/// Zeros between two flushes. Few enough that no client's flush waits long behind them.
+const ZEROS_PER_FLUSH: u64 = 2 << 20;
+/// Bytes between two pauses.
+const BYTES_PER_ROUND: u64 = 8 << 20;
+/// After each round the thread pauses for this many times the duration of its work, so that clients
 /// get most of the device's bandwidth. It continues to pause while clients write at least
-/// [`BYTES_PER_FLUSH`] bytes per pause.
+/// [`BYTES_PER_ROUND`] bytes per pause.
 const PAUSES: u32 = 2;
 /// The least such pause if clients have written an eighth of that since the last one began. A cloud
 /// disk allows bursts, so there a short flush does not show that the disk has time to spare.
@@ -100,6 +102,17 @@ impl Filler {
     pub(super) fn changing(&self, bytes: u64) -> RwLockReadGuard<'_, ()> {
         self.shared.changed.fetch_add(bytes, Ordering::Relaxed);
         self.shared.turn.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops the requests for zeros that touch this range. No more of their zeros are written.
+    pub(super) fn cancel(&self, unused: &Range<u64>) {
+        let _turn = self.changing(0);
+        for (work, range) in &mut self.shared.queue().ranges {
+            if *work == Work::Zeros && range.start < unused.end && unused.start < range.end {
+                // Only the thread removes entries.
+                *range = 0..0;
+            }
+        }
     }
 
     /// Queues this work for the background thread. If none is running, starts one with the file
@@ -170,7 +183,7 @@ impl Shared {
 
     fn least_pause(&self) -> Duration {
         let changed = self.changed.load(Ordering::Relaxed);
-        match changed - self.changed_at_pause.swap(changed, Ordering::Relaxed) >= BYTES_PER_FLUSH / 8 {
+        match changed - self.changed_at_pause.swap(changed, Ordering::Relaxed) >= BYTES_PER_ROUND / 8 {
             true => SHARED_PAUSE,
             false => Duration::ZERO,
         }
@@ -182,7 +195,7 @@ impl Shared {
             if pause() {
                 return true;
             }
-            if self.changed.load(Ordering::Relaxed) - before < BYTES_PER_FLUSH {
+            if self.changed.load(Ordering::Relaxed) - before < BYTES_PER_ROUND {
                 return false;
             }
         }
@@ -213,28 +226,13 @@ impl Shared {
     fn fill(&self, file: &Flusher, range: &Range<u64>, zeros: &[u8]) -> io::Result<()> {
         let mut rest = range.clone();
         while !rest.is_empty() {
-            let (began, mut written) = (Instant::now(), rest.start..rest.start);
-            while !rest.is_empty() && written.end - written.start < BYTES_PER_FLUSH {
-                let Ok(turn) = self.turn.try_write() else {
-                    if self.pause(TURN_PAUSE) {
-                        return Ok(());
-                    }
-                    continue;
-                };
-                let next = next_unwritten(&file.file, &rest)?;
-                let len = usize::try_from(next.end - next.start).expect("a piece at most");
-                folios::write(&zeros[..len], next.start, |zeros, at| {
-                    file.file.write_all_at(zeros, at)
-                })?;
-                drop(turn);
-                if written.is_empty() {
-                    written.start = next.start;
+            let began = Instant::now();
+            for _ in 0..BYTES_PER_ROUND / ZEROS_PER_FLUSH {
+                let written = self.write_zeros(&file.file, rest.clone(), zeros)?;
+                rest.start = written.end;
+                if !written.is_empty() {
+                    file.flush(&written)?;
                 }
-                written.end = next.end;
-                rest.start = next.end;
-            }
-            if !written.is_empty() {
-                file.flush(&written)?;
             }
             if self.give_way(began.elapsed() * PAUSES) {
                 return Ok(());
@@ -243,13 +241,43 @@ impl Shared {
         Ok(())
     }
 
+    /// Writes the zeros for one flush, and returns a range that covers them. If there is no more to
+    /// do, that is an empty range at the end of `rest`.
+    fn write_zeros(&self, file: &File, mut rest: Range<u64>, zeros: &[u8]) -> io::Result<Range<u64>> {
+        let (nothing, mut first) = (rest.end..rest.end, rest.end);
+        while !rest.is_empty() {
+            let Ok(_turn) = self.turn.try_write() else {
+                if self.pause(TURN_PAUSE) {
+                    return Ok(nothing);
+                }
+                continue;
+            };
+            let is_cancelled = self
+                .queue()
+                .ranges
+                .front()
+                .is_none_or(|(_, range)| range.is_empty());
+            if is_cancelled {
+                return Ok(nothing);
+            }
+            let next = next_unwritten(file, &rest)?;
+            let len = usize::try_from(next.end - next.start).expect("a piece at most");
+            folios::write(&zeros[..len], next.start, |zeros, at| {
+                file.write_all_at(zeros, at)
+            })?;
+            first = first.min(next.start);
+            rest = next.end..rest.end.min((first + 1).next_multiple_of(ZEROS_PER_FLUSH));
+        }
+        Ok(first..rest.end)
+    }
+
     /// While there is no room, retries after a pause: other files may be deleted meanwhile.
     fn copy_shared(&self, file: &Flusher, mut rest: Range<u64>) -> io::Result<()> {
         let mut piece = vec![0; ZEROS_BYTES];
         loop {
             let (began, first) = (Instant::now(), rest.start);
             let mut has_room = unshare::has_room(&file.file);
-            while has_room && rest.start - first < BYTES_PER_FLUSH {
+            while has_room && rest.start - first < BYTES_PER_ROUND {
                 let next = unshare::next_piece(&file.file, &rest)?;
                 if next.is_empty() {
                     file.flush(&(first..rest.end))?;
@@ -304,6 +332,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::file::extents::next_hole;
     use crate::file::open_again;
     use crate::{FileMedia, Media};
 
@@ -352,9 +381,26 @@ mod tests {
     }
 
     #[test]
+    fn no_zeros_are_written_into_space_that_was_given_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let Some(media) = unwritten(folder.path()) else {
+            return;
+        };
+        let turn = media.filler.changing(0);
+        media.prepare_writes(0..LEN / 2);
+        media.prepare_writes(LEN / 2..LEN);
+        media.deallocate(0..LEN).unwrap();
+        drop(turn);
+        while media.filler.shared.queue().is_served {
+            thread::yield_now();
+        }
+        assert_eq!(next_hole(&media.file, &(0..LEN)).unwrap(), 0..LEN);
+    }
+
+    #[test]
     fn a_heavy_writer_has_the_device_alone() {
         let filler = Filler::new();
-        let mut writes = [BYTES_PER_FLUSH, BYTES_PER_FLUSH, 4096].into_iter();
+        let mut writes = [BYTES_PER_ROUND, BYTES_PER_ROUND, 4096].into_iter();
         let is_closing = filler.shared.give_way_with(|| {
             drop(filler.changing(writes.next().expect("it goes on after little was written")));
             false

@@ -1,14 +1,15 @@
-//! Changes the length of a medium's file. Every byte of it stays allocated on the disk.
+//! Changes the length of a medium's file. The new bytes are allocated on the disk.
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 use super::direct::free_bytes;
-use super::write_zeros;
+use super::{Flusher, holes, write_zeros};
 
 /// A file may take this much more than its length, for the file system's own records.
 pub(super) const BOOKKEEPING_BYTES: u64 = 1 << 20;
@@ -19,13 +20,14 @@ const MARGIN_FRACTION: u64 = 20;
 const LEAST_MARGIN: u64 = 256 << 20;
 const MOST_MARGIN: u64 = 4 << 30;
 
-/// Bytes by which a file of `len` bytes can grow and leave the margin.
+/// Bytes by which a file of `len` bytes can grow, fill its holes, and leave the margin.
 pub(super) fn room(file: &File, len: u64) -> u64 {
     let Ok(disk) = fstatvfs(file) else {
         return 0;
     };
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    beside_margin(bytes(disk.f_bavail), bytes(disk.f_blocks)).min(longest().saturating_sub(len))
+    let free = bytes(disk.f_bavail).saturating_sub(holes::total(file, len));
+    beside_margin(free, bytes(disk.f_blocks)).min(longest().saturating_sub(len))
 }
 
 fn beside_margin(free: u64, disk: u64) -> u64 {
@@ -47,14 +49,8 @@ pub(super) fn reserve(file: &File, len: u64, to: u64) -> io::Result<()> {
     if free_bytes(file).is_some_and(|free| free < more) {
         return Err(Errno::NOSPC.into());
     }
-    match fallocate(file, FallocateFlags::KEEP_SIZE, len, more.max(1)) {
-        // Without support, `set` writes zeros.
-        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-        Err(error) => {
-            release(file, len);
-            Err(error.into())
-        }
-    }
+    // If the file system cannot allocate, `set` writes zeros.
+    holes::fill(file, &(len..to)).inspect_err(|_| release(file, len))
 }
 
 /// Frees the space that is allocated behind the end of a file of `len` bytes.
@@ -67,16 +63,19 @@ pub(super) fn release(file: &File, len: u64) {
 }
 
 /// Changes the length from `len` to `to`, persistently.
-pub(super) fn set(file: &File, len: u64, to: u64) -> io::Result<()> {
+pub(super) fn set(flusher: &Flusher, len: u64, to: u64) -> io::Result<()> {
+    let file = &flusher.file;
     if to <= len {
         file.set_len(to)?;
-    } else {
-        match fallocate(file, FallocateFlags::empty(), len, to - len) {
-            Err(Errno::OPNOTSUPP) => write_zeros(file, len, to - len)?,
-            outcome => outcome?,
-        }
+        return file.sync_all();
     }
-    file.sync_all()
+    match fallocate(file, FallocateFlags::empty(), len, to - len) {
+        Err(Errno::OPNOTSUPP) => write_zeros(file, len, to - len)?,
+        outcome => outcome?,
+    }
+    // A flush of the last byte includes the length, without the bytes that clients have placed.
+    file.write_all_at(&[0], to - 1)?;
+    flusher.flush(&(len..to))
 }
 
 #[cfg(test)]

@@ -195,6 +195,12 @@ pub(super) struct Batch {
     len: usize,
 }
 
+impl Default for Batch {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Batch {
     pub(super) fn new() -> Self {
         Self {

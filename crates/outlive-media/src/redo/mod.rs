@@ -19,6 +19,9 @@
 //!
 //! Large writes are flushed in place, their own range and no other.
 //!
+//! A medium has no log while it [grows](growth), or if an early release created it. All persists
+//! then flush in place.
+//!
 //! On a full disk a batch may find no space, or only space for its first part. It was not
 //! acknowledged, so recovery treats it like a torn last batch, and ignores it. Here it stays
 //! *unfinished*: the same bytes must be written to the same place before the log takes anything
@@ -35,7 +38,7 @@ pub use open::{open, open_for_check, with_log};
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 
@@ -45,7 +48,7 @@ use pieces::{Mark, Pieces};
 use crate::locks::lock;
 use crate::media::check_range;
 use crate::superblock::BLOCK;
-use crate::{FileWatch, Media, MediaError, Persistence};
+use crate::{FileWatch, Media, MediaError, Persistence, Superblock};
 
 /// From this size on, a flush in place takes no longer than the log, which writes the bytes twice.
 const MUCH_BYTES: u64 = 64 << 10;
@@ -57,6 +60,12 @@ const NOTE_BYTES: u64 = 64 << 10;
 /// Copies of the batch that moves the start of the log. If the only copy were damaged, a replay
 /// would bring back all earlier entries.
 const BEGINNINGS: u64 = 2;
+/// Most bytes in one flush of scattered pieces. A cloud disk needs 16 ms for them, and the commits
+/// of other threads queue behind it.
+const SPAN_BYTES: u64 = 2 << 20;
+
+const ALL_MARKS: &[Mark] = &[Mark::Placed, Mark::Noted, Mark::Logged];
+const IN_LOG: &[Mark] = &[Mark::Noted, Mark::Logged];
 
 /// Which thread flushes the logged bytes in place once half of the log is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +87,8 @@ struct LoggedMedia {
 /// Lock order: `turn`, `log`, `notes`, `known`.
 struct Shared {
     media: Arc<dyn Media>,
-    label: Label,
+    /// Length of the medium without its log.
+    len: AtomicU64,
     /// Held by the thread that flushes to make room.
     turn: Mutex<()>,
     /// Held while a batch is written.
@@ -92,13 +102,17 @@ struct Shared {
 }
 
 /// The state of the medium's bytes.
+#[derive(Default)]
 struct Known {
     pieces: Pieces,
     /// Sequence of the last entry.
     sequence: u64,
+    /// The log on which persists may rely. `None` if there is none, or if it is about to end.
+    reliable: Option<Label>,
 }
 
 /// Positions in a ring. They grow for ever, and are taken modulo its length.
+#[derive(Default)]
 struct Ring {
     len: u64,
     /// Where the next item goes.
@@ -108,7 +122,10 @@ struct Ring {
 }
 
 /// The state of the batches. Positions are in blocks.
+#[derive(Default)]
 struct Log {
+    /// `None` while the medium has no log.
+    label: Option<Label>,
     ring: Ring,
     batch: Batch,
     /// Copies of the last batch that are still to be written. The log takes nothing else before.
@@ -126,13 +143,20 @@ struct Log {
 }
 
 /// The state of the notes. Positions are in bytes.
+#[derive(Default)]
 struct Notes {
+    /// `None` while the medium has no log.
+    label: Option<Label>,
     ring: Ring,
     note: Vec<u8>,
 }
 
 fn in_memory(len: u64) -> usize {
     usize::try_from(len).expect("at most some mebibytes")
+}
+
+fn not_flushed(source: io::Error) -> MediaError {
+    MediaError::full_disk_or(source, |source| MediaError::Flush { source })
 }
 
 impl Ring {
@@ -158,7 +182,17 @@ impl Ring {
     }
 }
 
+impl Log {
+    fn present(&self) -> Label {
+        self.label.expect("batches are written only while there is a log")
+    }
+}
+
 impl Shared {
+    fn whole(&self) -> Range<u64> {
+        0..self.len.load(Ordering::Acquire)
+    }
+
     fn check(&self) -> io::Result<()> {
         match self.failure.get() {
             Some(reason) => Err(io::Error::other(reason.clone())),
@@ -205,6 +239,12 @@ impl Shared {
         Ok(())
     }
 
+    /// Flushes the parts of the ranges that have one of these marks in place, and few other bytes.
+    fn write_back_marked(&self, ranges: &[Range<u64>], marks: &[Mark]) -> io::Result<()> {
+        let spans = lock(&self.known).pieces.spans(ranges, marks, SPAN_BYTES);
+        spans.into_iter().try_for_each(|span| self.write_back(span))
+    }
+
     /// Makes the parts of the ranges that have one of these marks persistent through the log.
     fn log(&self, ranges: &[Range<u64>], marks: &[Mark]) -> io::Result<()> {
         let mut log = self.log_in_order()?;
@@ -219,6 +259,11 @@ impl Shared {
         drop(known);
         while !places.is_empty() {
             log = self.with_room(log)?;
+            if log.label.is_none() {
+                // The log has ended, so its older values of these bytes are void. A persist notices
+                // the end, and flushes in place.
+                return Ok(());
+            }
             self.fill(&mut log.batch, &mut places)?;
             self.write(&mut log, 1)?;
         }
@@ -251,7 +296,7 @@ impl Shared {
     /// Seals the batch, writes it `copies` times, and starts the next one.
     fn write(&self, log: &mut Log, copies: u64) -> io::Result<()> {
         log.number += 1;
-        log.batch.seal(self.label.id, log.number, log.first, log.since);
+        log.batch.seal(log.present().id, log.number, log.first, log.since);
         log.unfinished = copies;
         self.finish(log)
     }
@@ -260,7 +305,7 @@ impl Shared {
     fn finish(&self, log: &mut Log) -> io::Result<()> {
         while log.unfinished > 0 {
             let head = log.ring.head;
-            let at = self.label.data_len + log.ring.take(log.batch.blocks()) * BLOCK;
+            let at = log.present().data_len + log.ring.take(log.batch.blocks()) * BLOCK;
             let written = self.media.store_through(at, log.batch.sealed());
             if written
                 .as_ref()
@@ -288,7 +333,7 @@ impl Shared {
 
     /// Waits until there is room for the longest batch.
     fn with_room<'a>(&'a self, mut log: MutexGuard<'a, Log>) -> io::Result<MutexGuard<'a, Log>> {
-        while !log.ring.fits(BATCH_BLOCKS as u64 + BEGINNINGS) {
+        while log.label.is_some() && !log.ring.fits(BATCH_BLOCKS as u64 + BEGINNINGS) {
             drop(log);
             self.empty_log()?;
             log = self.log_in_order()?;
@@ -300,15 +345,18 @@ impl Shared {
     fn note(&self, sequence: u64, place: &Range<u64>) -> Result<bool, MediaError> {
         let len = place.end - place.start;
         let mut notes = lock(&self.notes);
+        let Some(label) = notes.label else {
+            return Ok(true);
+        };
         if len > NOTE_BYTES || !notes.ring.fits(batch::note_bytes(in_memory(len)) as u64) {
             return Ok(false);
         }
-        let Notes { ring, note } = &mut *notes;
+        let Notes { ring, note, .. } = &mut *notes;
         let fill = |into: &mut [u8]| self.media.load(place.start, into);
-        batch::note(note, self.label.id, (sequence, place.start, in_memory(len)), fill)?;
+        batch::note(note, label.id, (sequence, place.start, in_memory(len)), fill)?;
         let head = ring.head;
         let at = ring.take(note.len() as u64);
-        let stored = self.media.store(self.label.notes_start() + at, note);
+        let stored = self.media.store(label.notes_start() + at, note);
         if stored.is_err() {
             // The next note goes there instead.
             ring.head = head;
@@ -318,6 +366,16 @@ impl Shared {
 
     /// Flushes all bytes in place, so that the log can drop its entries.
     fn empty_log(&self) -> io::Result<()> {
+        self.empty_log_after(ALL_MARKS, || self.tried(self.media.flush()))
+    }
+
+    /// Like [`empty_log`](Self::empty_log), but leaves the bytes alone that are only placed.
+    fn drain_log(&self) -> io::Result<()> {
+        self.empty_log_after(IN_LOG, || self.write_back_marked(&[self.whole()], IN_LOG))
+    }
+
+    /// Drops the log's entries after `flush` has written the bytes with these marks in place.
+    fn empty_log_after(&self, marks: &[Mark], flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let _turn = lock(&self.turn);
         let log = self.log_in_order()?;
         let notes = lock(&self.notes);
@@ -326,17 +384,14 @@ impl Shared {
         let mut known = lock(&self.known);
         let (epoch, sequence) = (known.pieces.end_epoch(), known.sequence);
         drop((known, notes, log));
-        self.tried(self.media.flush())?;
+        flush()?;
         if !is_empty {
             let mut log = self.log_in_order()?;
             (log.first, log.since) = (number + 1, sequence + 1);
             log.beginning = Some((head, noted));
             self.write(&mut log, BEGINNINGS)?;
         }
-        let all = [Mark::Placed, Mark::Noted, Mark::Logged];
-        lock(&self.known)
-            .pieces
-            .forget(0..self.label.data_len, &all, epoch);
+        lock(&self.known).pieces.forget(self.whole(), marks, epoch);
         Ok(())
     }
 }
@@ -402,7 +457,7 @@ impl LoggedMedia {
 
 impl Media for LoggedMedia {
     fn len(&self) -> u64 {
-        self.shared.label.data_len
+        self.shared.whole().end
     }
 
     fn persistence(&self) -> Persistence {
@@ -452,6 +507,42 @@ impl Media for LoggedMedia {
         self.shared.media.prepare_writes(range);
     }
 
+    fn allocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        self.shared.media.allocate(range)
+    }
+
+    fn deallocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        let shared = &self.shared;
+        shared.refuse_after_failure()?;
+        let mut known = lock(&shared.known);
+        known.pieces.forget(range.clone(), &[Mark::Placed], u64::MAX);
+        let is_logged = known.pieces.parts(range.clone()).next().is_some();
+        drop(known);
+        if is_logged {
+            // A replay into a hole would need free space, and a start must work on a full disk.
+            shared.drain_log().map_err(not_flushed)?;
+        }
+        shared.media.deallocate(range)
+    }
+
+    fn shortfall(&self) -> u64 {
+        self.shared.media.shortfall()
+    }
+
+    fn room(&self) -> u64 {
+        // The log grows, too.
+        let longest_log = open::MOST_LOG_BYTES + batch::LABELS * BLOCK;
+        self.shared.media.room().saturating_sub(longest_log)
+    }
+
+    fn reserve(&self, len: u64) -> Result<(), MediaError> {
+        self.shared.media.reserve(with_log(len))
+    }
+
+    fn grow(&self, next: &mut Superblock) -> Result<(), MediaError> {
+        growth::grow(&self.shared, next)
+    }
+
     fn local_file(&self, to_write: bool) -> Option<BorrowedFd<'_>> {
         self.shared.media.local_file(to_write).filter(|_| !to_write)
     }
@@ -493,21 +584,30 @@ impl Media for LoggedMedia {
         let parts = ranges.iter().flat_map(|range| known.pieces.parts(range.clone()));
         let mut parts = parts.filter(|(_, mark)| *mark != Mark::Logged);
         let (first, second) = (parts.next(), parts.next());
+        let reliable = known.reliable;
         drop(parts);
         drop(known);
-        match (first, second) {
-            (None, _) => self.shared.await_batch(),
-            // One place costs the device no more in place than in the log, and needs no later
-            // flush.
-            (Some((alone, Mark::Placed)), None) => {
-                self.shared.write_back(alone)?;
-                self.shared.await_batch()
+        if reliable.is_some() {
+            match (first, second) {
+                (None, _) => self.shared.await_batch()?,
+                // One place costs the device no more in place than in the log, and needs no later
+                // flush.
+                (Some((alone, Mark::Placed)), None) => {
+                    self.shared.write_back(alone)?;
+                    self.shared.await_batch()?;
+                }
+                _ => {
+                    self.shared.log(ranges, &[Mark::Placed, Mark::Noted])?;
+                    self.look_after()?;
+                }
             }
-            _ => {
-                self.shared.log(ranges, &[Mark::Placed, Mark::Noted])?;
-                self.look_after()
+            // A growth that begins after this check finds these bytes in the log, and flushes them.
+            if lock(&self.shared.known).reliable == reliable {
+                return Ok(());
             }
         }
+        self.shared.write_back_marked(ranges, ALL_MARKS)?;
+        self.shared.log(ranges, &[Mark::Noted])
     }
 
     fn flush(&self) -> io::Result<()> {

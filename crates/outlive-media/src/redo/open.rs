@@ -4,11 +4,11 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use super::batch::{self, BLOCK_BYTES, Batch, Found, LABELS, Label};
-use super::growth::{self, Growable};
-use super::pieces::Pieces;
+use super::batch::{self, BLOCK_BYTES, Found, LABELS, Label};
+use super::growth;
+use super::pieces::Mark;
 use super::view::View;
-use super::{BEGINNINGS, Known, Log, LoggedMedia, Notes, Ring, Settling, Shared, in_memory, lock};
+use super::{BEGINNINGS, Log, LoggedMedia, Notes, Ring, Settling, Shared, in_memory, lock, not_flushed};
 use crate::media::check_range;
 use crate::superblock::{self, BLOCK};
 use crate::{Media, MediaError, Stored};
@@ -23,7 +23,7 @@ const NOTES_FRACTION: u64 = 4;
 /// A power loss may keep only the beginning of a note. A later note at the same place could
 /// complete it. So the sequences skip this many after each opening, which makes the completed note
 /// obsolete.
-const SEQUENCES_SKIPPED: u64 = 1 << 32;
+pub(super) const SEQUENCES_SKIPPED: u64 = 1 << 32;
 
 /// File length for a medium of `data_len` bytes with its log.
 pub fn with_log(data_len: u64) -> u64 {
@@ -37,27 +37,27 @@ pub fn with_log(data_len: u64) -> u64 {
 /// # Errors
 /// [`MediaError::RedoLog`] if the log is incomplete; the backend's errors.
 pub fn open(media: Box<dyn Media>, stored: Stored, settling: Settling) -> Result<Box<dyn Media>, MediaError> {
-    let media = Arc::from(media);
-    let logged = open_log(Arc::clone(&media), stored, settling)?;
-    Ok(Box::new(Growable::new(media, logged, settling)))
-}
-
-fn open_log(media: Arc<dyn Media>, stored: Stored, settling: Settling) -> Result<Arc<dyn Media>, MediaError> {
+    let media: Arc<dyn Media> = media.into();
     if stored == Stored::Before
         && let Some(len) = growth::interrupted(&*media)
     {
-        return growth::complete(media, len, settling);
+        let logged = without_log(media, len, settling);
+        growth::resume(&logged.shared)?;
+        return Ok(logged);
     }
     let label = match stored {
         Stored::New => Some(make(&*media)?),
         Stored::Before => find(&*media)?,
     };
     let Some(label) = label else {
-        return if has_lost_its_label(&*media) {
-            Err(damaged(&*media))
-        } else {
-            Ok(media)
-        };
+        if has_lost_its_label(&*media) {
+            return Err(damaged(&*media));
+        }
+        let len = media.len();
+        let plain = without_log(media, len, settling);
+        // A killed unit may have left any byte only placed.
+        lock(&plain.shared.known).pieces.mark(0..len, Mark::Placed);
+        return Ok(plain);
     };
     let log = load(&*media, &label)?;
     let found = read(&log, &label);
@@ -66,19 +66,24 @@ fn open_log(media: Arc<dyn Media>, stored: Stored, settling: Settling) -> Result
     if !is_whole {
         return Err(damaged(&*media));
     }
-    carry_out(media, label, &found, settling).map(Arc::from)
+    carry_out(media, label, &found, settling)
 }
 
-/// Begins an empty log at the end of a backend, whatever is there now.
-pub(super) fn begin_anew(media: Arc<dyn Media>, settling: Settling) -> Result<Box<dyn Media>, MediaError> {
-    let label = make(&*media)?;
-    // Commits wait for this, so the zeros are written later where that is possible.
+/// Begins an empty log at the end of the backend, whatever is there now.
+pub(super) fn begin_anew(shared: &Shared) -> Result<Label, MediaError> {
+    let media = &*shared.media;
+    let label = make(media)?;
+    // A region waits for its space, so the zeros are written later where that is possible.
     if media.clear(label.data_len, label.log_bytes())? {
         media.prepare_writes(label.data_len..label.data_len + label.log_bytes());
     } else {
         media.zero(label.data_len, label.log_bytes())?;
     }
-    reset(media, label, &read(&[], &label), settling)
+    media
+        .write_back(label.data_len..media.len())
+        .map_err(not_flushed)?;
+    begin(shared, label, &read(&[], &label)).map_err(not_flushed)?;
+    Ok(label)
 }
 
 /// Opens a backend for a check or a repair. Also returns what is wrong with its log. A check
@@ -135,67 +140,65 @@ fn carry_out(
         check_range(entry.at, entry.bytes.len() as u64, label.data_len)?;
         media.store(entry.at, entry.bytes)?;
     }
-    reset(media, label, found, settling)
-}
-
-/// Flushes the backend, and continues its log behind what was `found`.
-fn reset(
-    media: Arc<dyn Media>,
-    label: Label,
-    found: &Found<'_>,
-    settling: Settling,
-) -> Result<Box<dyn Media>, MediaError> {
     // A killed unit may have left many more bytes that are only placed, and that the log does not
     // mention.
-    let flushing = |source| MediaError::full_disk_or(source, |source| MediaError::Flush { source });
-    media.flush().map_err(flushing)?;
-    let sequence = found.sequence + SEQUENCES_SKIPPED;
-    let log = Log {
+    media.flush().map_err(not_flushed)?;
+    let logged = without_log(media, label.data_len, settling);
+    begin(&logged.shared, label, found).map_err(not_flushed)?;
+    lock(&logged.shared.known).reliable = Some(label);
+    Ok(logged)
+}
+
+fn without_log(media: Arc<dyn Media>, len: u64, settling: Settling) -> Box<LoggedMedia> {
+    let shared = Shared {
+        media,
+        len: len.into(),
+        turn: Mutex::default(),
+        log: Mutex::default(),
+        notes: Mutex::default(),
+        known: Mutex::default(),
+        is_emptying: AtomicBool::new(false),
+        failure: OnceLock::new(),
+    };
+    Box::new(LoggedMedia {
+        shared: Arc::new(shared),
+        settling,
+        emptier: Mutex::default(),
+    })
+}
+
+/// Continues a log behind what was `found` in it, which must be persistent in place.
+fn begin(shared: &Shared, label: Label, found: &Found<'_>) -> io::Result<()> {
+    let mut log = lock(&shared.log);
+    let mut known = lock(&shared.known);
+    // This also voids a late note that was meant for the previous log.
+    known.sequence = known.sequence.max(found.sequence) + SEQUENCES_SKIPPED;
+    let since = known.sequence + 1;
+    drop(known);
+    *log = Log {
+        label: Some(label),
         ring: Ring {
             len: label.batches,
             head: found.head,
             tail: found.head,
         },
-        batch: Batch::new(),
-        unfinished: 0,
-        beginning: None,
-        places: Vec::new(),
         number: found.number,
         first: found.number + 1,
-        since: sequence + 1,
+        since,
+        ..Log::default()
     };
-    let notes = Notes {
+    *lock(&shared.notes) = Notes {
+        label: Some(label),
         ring: Ring {
             len: label.notes * BLOCK,
-            head: 0,
-            tail: 0,
+            ..Ring::default()
         },
         note: Vec::new(),
     };
-    let known = Known {
-        pieces: Pieces::default(),
-        sequence,
-    };
-    let shared = Shared {
-        media,
-        label,
-        turn: Mutex::default(),
-        log: Mutex::new(log),
-        notes: Mutex::new(notes),
-        known: Mutex::new(known),
-        is_emptying: AtomicBool::new(false),
-        failure: OnceLock::new(),
-    };
     if found.number == 0 || !found.entries.is_empty() {
-        shared
-            .write(&mut lock(&shared.log), BEGINNINGS)
-            .map_err(flushing)?;
+        shared.write(&mut log, BEGINNINGS)?;
     }
-    Ok(Box::new(LoggedMedia {
-        shared: Arc::new(shared),
-        settling,
-        emptier: Mutex::default(),
-    }))
+    Ok(())
 }
 
 /// Creates the label of a new backend.

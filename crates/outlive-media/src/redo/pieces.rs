@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::superblock::BLOCK;
+
 /// Above this number, pieces are joined across the gaps between them. This bounds the memory that
 /// clients can make a unit use.
 const MOST_PIECES: usize = 1 << 16;
@@ -94,6 +96,11 @@ impl Pieces {
         }
     }
 
+    /// Sets the mark of all bytes that have one.
+    pub(crate) fn mark_all(&mut self, mark: Mark) {
+        self.pieces.values_mut().for_each(|piece| piece.mark = mark);
+    }
+
     /// The marked parts of a range, in order.
     pub(crate) fn parts(&self, range: Range<u64>) -> impl Iterator<Item = (Range<u64>, Mark)> {
         let before = self.pieces.range(..range.start).next_back();
@@ -102,6 +109,34 @@ impl Pieces {
         parts
             .map(move |(begin, piece)| ((*begin).max(range.start)..piece.end.min(range.end), piece.mark))
             .filter(|(part, _)| !part.is_empty())
+    }
+
+    /// Few ranges that cover the parts of `ranges` with one of these marks. A flush of each writes
+    /// about `most` bytes at most, including those of other pieces between the parts.
+    pub(crate) fn spans(&self, ranges: &[Range<u64>], marks: &[Mark], most: u64) -> Vec<Range<u64>> {
+        let parts = ranges.iter().flat_map(|range| self.parts(range.clone()));
+        let mut wanted: Vec<_> = parts.filter(|(_, mark)| marks.contains(mark)).collect();
+        wanted.sort_unstable_by_key(|(part, _)| part.start);
+        let (mut spans, mut bytes) = (Vec::<Range<u64>>::new(), 0);
+        for (mut part, _) in wanted {
+            if let Some(last) = spans.last_mut() {
+                part = part.start.max(last.end)..part.end.max(last.end);
+                // The device writes whole blocks.
+                let added = self.parts(last.end..part.end);
+                let added: u64 = added.map(|(part, _)| part.end - part.start + BLOCK).sum();
+                bytes += added.min(part.end - last.end);
+                if bytes <= most {
+                    last.end = part.end;
+                    continue;
+                }
+            }
+            while !part.is_empty() {
+                bytes = most.min(part.end - part.start);
+                spans.push(part.start..part.start + bytes);
+                part.start += bytes;
+            }
+        }
+        spans
     }
 
     /// Removes these marks from a range, if they were set in `epoch` or earlier.
@@ -147,6 +182,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn spans_join_small_pieces_split_long_ones_and_leave_out_long_ones_of_others() {
+        const MIB: u64 = 1 << 20;
+        let mut pieces = Pieces::default();
+        for logged in [0..8, 50 * MIB..50 * MIB + 8, 70 * MIB..73 * MIB] {
+            pieces.mark(logged, Mark::Logged);
+        }
+        pieces.mark(100..200, Mark::Placed);
+        pieces.mark(60 * MIB..69 * MIB, Mark::Placed);
+        let spans = pieces.spans(&[MIB..99 * MIB, 0..51 * MIB], &[Mark::Logged], 2 * MIB);
+        assert_eq!(spans, [0..50 * MIB + 8, 70 * MIB..72 * MIB, 72 * MIB..73 * MIB]);
+    }
 
     const LEN: u64 = 64;
     /// Longest range that is noted as one piece.

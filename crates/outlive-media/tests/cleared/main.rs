@@ -1,5 +1,5 @@
 //! On the usual file systems of servers a range is zeroed immediately, and the medium keeps its
-//! space. These tests need root, to mount a disk.
+//! space unless it gives it back. These tests need root, to mount a disk.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
@@ -9,7 +9,8 @@ mod disk;
 use std::os::unix::fs::MetadataExt;
 
 use disk::Disk;
-use outlive_media::{Medium, Volume};
+use outlive_media::superblock::SPARSE_VERSION;
+use outlive_media::{MediaError, MediaSpec, Medium, Volume};
 
 const MEDIUM: u64 = 96 << 20;
 const RANGE: std::ops::Range<u64> = 16 << 20..80 << 20;
@@ -27,6 +28,68 @@ fn a_range_on_btrfs_is_zero_immediately() {
 #[test]
 fn a_range_on_ext4_is_zero_immediately() {
     clears(&["mkfs.ext4", "-q", "-F"]);
+}
+
+#[test]
+fn space_on_xfs_is_given_back_and_taken_again() {
+    gives_back(&["mkfs.xfs", "-q"]);
+}
+
+#[test]
+fn space_on_btrfs_is_given_back_and_taken_again() {
+    gives_back(&["mkfs.btrfs", "-q"]);
+}
+
+#[test]
+fn space_on_ext4_is_given_back_and_taken_again() {
+    gives_back(&["mkfs.ext4", "-q", "-F"]);
+}
+
+fn gives_back(format: &[&str]) {
+    let Some(disk) = Disk::mount(format, 400 << 20) else {
+        return;
+    };
+    let (path, len) = (disk.at.join("unit.media"), RANGE.end - RANGE.start);
+    let allocated = || path.metadata().unwrap().blocks() * 512;
+    let is_trimmed = || allocated() < MEDIUM - len + (4 << 20);
+    let spec = MediaSpec::File {
+        path: path.clone(),
+        size: Some(MEDIUM),
+    };
+    let volume = spec.open_growing_volume(None).unwrap();
+    volume.trim(RANGE.start, len).unwrap();
+    assert!(allocated() >= MEDIUM, "the upgrade is not finished");
+    volume.raise_format_level(SPARSE_VERSION).unwrap();
+    volume.trim(RANGE.start, len).unwrap();
+    assert!(is_trimmed());
+    drop(volume);
+
+    let fixed = disk.open(None);
+    fixed.trim(RANGE.start, len).unwrap();
+    assert!(
+        allocated() >= MEDIUM,
+        "without --grow the medium has all its space"
+    );
+    fill_range(fixed.medium(), 7);
+    fixed.growing_by_itself().trim(RANGE.start, len).unwrap();
+
+    let volume = spec.open_growing_volume(None).unwrap();
+    assert!(is_trimmed(), "a start leaves the holes");
+    assert_eq!(volume.shortfall_bytes(), 0);
+    disk.fill();
+    assert!(volume.shortfall_bytes().abs_diff(len) < 4 << 20);
+    let refused = volume.medium().allocate(RANGE.start, len).unwrap_err();
+    assert!(
+        matches!(refused, MediaError::NoDiskSpace { missing, .. } if missing == len),
+        "{refused}"
+    );
+    volume.medium().allocate(RANGE.end, MEDIUM - RANGE.end).unwrap();
+
+    let others = std::fs::File::create(disk.at.join("others")).unwrap();
+    rustix::fs::syncfs(others).unwrap();
+    volume.medium().allocate(RANGE.start, len).unwrap();
+    disk.fill();
+    fill_range(volume.medium(), 5);
 }
 
 fn clears(format: &[&str]) {

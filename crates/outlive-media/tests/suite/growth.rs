@@ -11,13 +11,17 @@ use std::thread;
 
 use outlive_media::redo::{self, Settling, with_log};
 use outlive_media::simulated::{SimulatedMedia, Survival};
-use outlive_media::superblock::{BLOCK, MIN_MEDIA_LEN};
+use outlive_media::superblock::{BLOCK, MIN_MEDIA_LEN, SPARSE_VERSION};
 use outlive_media::{
     FileMedia, Media, MediaError, MediaSpec, Medium, Persistence, Stored, Superblock, Volume,
 };
 
 const SMALL: u64 = MIN_MEDIA_LEN;
 const LARGE: u64 = 3 * SMALL;
+
+/// A client that acts in the middle of another operation. Its argument says whether it may commit,
+/// which is not so while a batch of the log is written.
+type Client = Box<dyn FnMut(bool) + Send>;
 
 /// A file on a simulated disk.
 #[derive(Clone)]
@@ -26,12 +30,15 @@ struct SimulatedFile {
     /// Each length, with the number of the disk's events before it.
     lengths: Arc<Mutex<Vec<(usize, u64)>>>,
     longest: u64,
+    /// Acts before and after each flush, except for its own.
+    client: Arc<Mutex<Option<Client>>>,
 }
 
 impl SimulatedFile {
     fn new(disk: SimulatedMedia, len: u64) -> Self {
         Self {
             longest: disk.len(),
+            client: Arc::default(),
             disk,
             lengths: Arc::new(Mutex::new(vec![(0, len)])),
         }
@@ -40,6 +47,18 @@ impl SimulatedFile {
     fn start(&self, stored: Stored) -> Volume {
         let logged = redo::open(Box::new(self.clone()), stored, Settling::Inline).unwrap();
         Volume::start(Medium::new(logged), stored).unwrap()
+    }
+
+    fn beside_client(&self, may_commit: bool, flush: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let act = || {
+            if let Ok(mut client) = self.client.try_lock()
+                && let Some(client) = &mut *client
+            {
+                client(may_commit);
+            }
+        };
+        act();
+        flush().inspect(|()| act())
     }
 
     /// The lengths that a crash after this many events may leave.
@@ -96,7 +115,15 @@ impl Media for SimulatedFile {
     }
 
     fn write_back(&self, range: Range<u64>) -> io::Result<()> {
-        self.disk.write_back(range)
+        self.beside_client(true, || self.disk.write_back(range))
+    }
+
+    fn store_through(&self, at: u64, blocks: &[u8]) -> io::Result<()> {
+        self.beside_client(false, || self.disk.store_through(at, blocks))
+    }
+
+    fn deallocate(&self, range: Range<u64>) -> Result<(), MediaError> {
+        self.disk.zero(range.start, range.end - range.start)
     }
 
     fn flush(&self) -> io::Result<()> {
@@ -169,6 +196,97 @@ fn a_crash_at_any_point_of_growing_leaves_the_old_or_the_new_length() {
 #[test]
 fn the_new_log_may_overlap_the_old_one() {
     crash_everywhere(SMALL + BLOCK);
+}
+
+#[test]
+fn commits_end_during_each_step_of_a_growth_and_survive_a_crash_at_any_point() {
+    let place = |value: u8| SMALL / 2 + u64::from(value) * 1024;
+    let file = SimulatedFile::new(SimulatedMedia::new(with_log(LARGE)), with_log(SMALL));
+    let volume = file.start(Stored::New);
+    commit(volume.medium(), place(0), 0);
+    file.disk.forget();
+    // The number of events at each acknowledgement, the value, and whether it is persistent.
+    let acknowledged = Arc::new(Mutex::new(Vec::new()));
+    let (medium, disk, told) = (
+        Arc::clone(volume.medium()),
+        file.disk.clone(),
+        Arc::clone(&acknowledged),
+    );
+    let mut value = 0;
+    *file.client.lock().unwrap() = Some(Box::new(move |may_commit| {
+        value += 1;
+        if may_commit {
+            commit(&medium, place(0), value);
+            commit(&medium, place(value), value);
+        } else {
+            medium.store(place(0), &[value; 64]).unwrap();
+        }
+        told.lock().unwrap().push((disk.events(), value, may_commit));
+    }));
+    volume.grow_to(LARGE).unwrap();
+    let mut client = file.client.lock().unwrap().take().unwrap();
+    client(true);
+    let acknowledged = acknowledged.lock().unwrap();
+    assert!(acknowledged.len() > 20, "{acknowledged:?}");
+
+    let Ok(()) = file.disk.trace().each_cut(|cut| {
+        let random = cut.survivors(Survival::Sampled(cut.event() as u64));
+        let len = *file.lengths_at(cut.event()).last().unwrap();
+        for (image, has_power) in [(cut.persistent(), false), (&random, false), (cut.placed(), true)] {
+            let left = SimulatedFile::new(SimulatedMedia::of(image.clone()), len);
+            let (view, problem) = redo::open_for_check(Box::new(left), false).unwrap();
+            assert!(problem.is_none(), "{problem:?} at event {}", cut.event());
+            let (view, mut overwritten) = (Medium::new(view), [0; 64]);
+            view.load(place(0), &mut overwritten).unwrap();
+            for &(_, value, is_persistent) in acknowledged.iter().filter(|(at, ..)| *at <= cut.event()) {
+                if is_persistent {
+                    assert_eq!(committed(&view, place(value)), value, "at event {}", cut.event());
+                }
+                if is_persistent || has_power {
+                    assert!(
+                        overwritten.iter().all(|byte| *byte >= value),
+                        "at event {}",
+                        cut.event()
+                    );
+                }
+            }
+        }
+        Ok::<_, std::convert::Infallible>(())
+    });
+}
+
+#[test]
+fn a_growth_does_not_flush_a_snapshot_that_is_being_written() {
+    let file = SimulatedFile::new(SimulatedMedia::new(with_log(LARGE)), with_log(SMALL));
+    let volume = file.start(Stored::New);
+    let (medium, at, mut snapshot) = (volume.medium(), SMALL / 2, vec![9; 2 << 20]);
+    commit(medium, at - BLOCK, 7);
+    commit(medium, SMALL - BLOCK, 7);
+    medium.store(at, &snapshot).unwrap();
+    volume.grow_to(LARGE).unwrap();
+    file.disk.persistent().read(at, &mut snapshot);
+    assert!(!snapshot.contains(&9));
+    medium.persist_ranges(std::iter::once(at..SMALL)).unwrap();
+    file.disk.persistent().read(at, &mut snapshot);
+    assert!(!snapshot.contains(&0), "its own persist still flushes it");
+}
+
+#[test]
+fn a_replay_writes_nothing_into_space_that_was_given_back_and_keeps_other_commits() {
+    let file = SimulatedFile::new(SimulatedMedia::new(with_log(SMALL)), with_log(SMALL));
+    let volume = file.start(Stored::New).growing_by_itself();
+    volume.raise_format_level(SPARSE_VERSION).unwrap();
+    let [deleted, kept] = [SMALL / 2, SMALL - BLOCK];
+    commit(volume.medium(), deleted, 6);
+    commit(volume.medium(), kept, 7);
+    file.disk.forget();
+    volume.trim(deleted, BLOCK).unwrap();
+    let restarted = |image| SimulatedFile::new(SimulatedMedia::of(image), file.len()).start(Stored::Before);
+    assert_eq!(committed(restarted(file.disk.placed()).medium(), deleted), 0);
+    let Ok(()) = file.disk.trace().each_cut(|cut| {
+        assert_eq!(committed(restarted(cut.persistent().clone()).medium(), kept), 7);
+        Ok::<_, std::convert::Infallible>(())
+    });
 }
 
 #[test]
@@ -264,4 +382,9 @@ fn only_a_medium_that_was_told_so_grows_by_itself() {
     }
     volume.make_room(LARGE).unwrap();
     assert_eq!(volume.geometry().allocatable_len, LARGE);
+    volume.make_room(LARGE + BLOCK).unwrap();
+    assert!(
+        volume.geometry().allocatable_len < LARGE + LARGE / 25,
+        "its steps are small"
+    );
 }

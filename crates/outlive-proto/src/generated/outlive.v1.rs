@@ -8219,9 +8219,16 @@ pub struct TicketHolder {
 pub struct GrowRequest {
     #[prost(uint64, tag = "1")]
     pub manager_generation: u64,
-    /// With no more than the unit has already, the call only asks.
+    /// With no more than the unit has already, the call does not grow the medium.
     #[prost(uint64, tag = "2")]
     pub allocatable_len: u64,
+    /// Space that no region holds. From format level 3 on, the unit gives it back to the file system,
+    /// and its bytes are lost. The manager must not use it until this call has ended at the unit.
+    #[prost(message, optional, tag = "3")]
+    pub free: ::core::option::Option<Extent>,
+    /// Space that regions hold. The unit allocates its holes, which a copied file may have.
+    #[prost(message, optional, tag = "4")]
+    pub held: ::core::option::Option<Extent>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GrowResponse {
@@ -8231,6 +8238,9 @@ pub struct GrowResponse {
     /// Bytes by which the medium can grow further.
     #[prost(uint64, tag = "2")]
     pub growable_bytes: u64,
+    /// Free bytes that the medium has given back, and for which its disk has no room now.
+    #[prost(uint64, tag = "3")]
+    pub shortfall_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LiveConnection {
@@ -8491,6 +8501,9 @@ pub struct UnitStateResponse {
     /// Whole seconds for which the flush that commits wait for has been running.
     #[prost(uint64, tag = "18")]
     pub flushing_s: u64,
+    /// As in GrowResponse.
+    #[prost(uint64, tag = "19")]
+    pub shortfall_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActivityRequest {
@@ -8715,7 +8728,8 @@ pub mod unit_admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// Prepares extents for a region: zeroes them, writes the given bytes, and makes all of it as
-        /// durable as the medium allows. No client can reach the extents yet.
+        /// durable as the medium allows. No client can reach the extents yet. Fails with NO_SPACE if
+        /// they were given back to the file system, and the disk has no room for them now.
         pub async fn prepare(
             &mut self,
             request: impl tonic::IntoRequest<super::PrepareRequest>,
@@ -9141,7 +9155,8 @@ pub mod unit_admin_server {
             request: tonic::Request<super::GrowRequest>,
         ) -> std::result::Result<tonic::Response<super::GrowResponse>, tonic::Status>;
         /// Prepares extents for a region: zeroes them, writes the given bytes, and makes all of it as
-        /// durable as the medium allows. No client can reach the extents yet.
+        /// durable as the medium allows. No client can reach the extents yet. Fails with NO_SPACE if
+        /// they were given back to the file system, and the disk has no room for them now.
         async fn prepare(
             &self,
             request: tonic::Request<super::PrepareRequest>,

@@ -7,7 +7,7 @@ use outlive::Rdma;
 use outlive_audit::Audit;
 use outlive_fabric::verbs::has_adapter;
 use outlive_media::slowed::SlowDisk;
-use outlive_media::{MediaError, MediaSpec, Volume};
+use outlive_media::{MediaSpec, Volume};
 use outlive_unit::{TlsPolicy, Unit, UnitOptions};
 
 use super::ContextFile;
@@ -90,17 +90,10 @@ impl UnitConfig {
                 Some(disk.map_err(ServerError::file("read the speed of a disk from", file))?)
             }
         };
-        let open = |media: &MediaSpec| match &disk {
+        let opened = match &disk {
+            disk if self.grows => media.open_growing_volume(disk.as_ref()),
             None => media.open_volume(),
             Some(disk) => media.open_volume_on(disk),
-        };
-        let opened = match open(&media) {
-            opened if !self.grows => opened,
-            // It has grown beyond its first size.
-            Err(MediaError::SizeMismatch { path, .. }) => {
-                open(&MediaSpec::File { path, size: None }).map(Volume::growing_by_itself)
-            }
-            opened => opened.map(Volume::growing_by_itself),
         };
         opened.map_err(ServerError::Medium)
     }

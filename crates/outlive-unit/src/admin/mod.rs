@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use outlive_audit::{Act, Entry};
 use outlive_identity::ServerTls;
-use outlive_media::MediaError;
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
 use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
@@ -194,16 +193,21 @@ impl UnitAdmin for AdminService {
     }
 
     async fn grow(&self, request: Request<GrowRequest>) -> Result<Response<GrowResponse>, Status> {
+        const { assert!(outlive_media::superblock::SPARSE_VERSION == outlive_proto::formats::SPARSE_MEDIA) };
         let request = request.into_inner();
         self.call(request.manager_generation, move |core| {
+            for free in convert::extents(request.free.as_slice()) {
+                core.trim(free)?;
+            }
+            for held in convert::extents(request.held.as_slice()) {
+                core.allocate(held)?;
+            }
             let grown = core.volume.make_room(request.allocatable_len);
-            grown.map_err(|error| match error {
-                MediaError::CannotGrow { .. } => ControlError::new(ErrorCode::NoSpace, error.to_string()),
-                error => core.media_error(&error),
-            })?;
+            grown.map_err(|error| core.media_error(&error))?;
             Ok(GrowResponse {
                 allocatable_len: core.volume.geometry().allocatable_len,
                 growable_bytes: core.volume.growable_bytes().unwrap_or(0),
+                shortfall_bytes: core.volume.shortfall_bytes(),
             })
         })
         .await
@@ -592,6 +596,7 @@ impl Core {
             media: medium.describe(),
             media_bytes: medium.len(),
             growable_bytes: self.volume.growable_bytes(),
+            shortfall_bytes: self.volume.shortfall_bytes(),
             superblock: self.volume.superblock_problems(),
             scrub: self.scrub().report(),
             method: convert::method(medium.persistence()).into(),
