@@ -63,6 +63,9 @@ pub use tls::{Tls, TlsError};
 /// How long a stopping server waits for clients to read their remaining replies. A client that does
 /// not read must not delay the switchover.
 const STOP_GRACE: Duration = Duration::from_secs(2);
+/// How long a stopping server goes on serving for a snapshot that its successor needs. Kubernetes
+/// kills a process after 30 s by default.
+const SNAPSHOT_GRACE: Duration = Duration::from_secs(20);
 /// Pause after a failed accept, which avoids a busy loop. The usual cause is a lack of file
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -321,7 +324,12 @@ impl Server {
 
     /// Stops as planned: accepts no more clients, sends the remaining replies and closes the
     /// region, so that the backup takes over immediately.
+    ///
+    /// If the journal is short of room, it first serves until a snapshot under way has ended, for
+    /// at most 20 s.
     pub async fn stop(mut self) -> RoleView {
+        // After the timeout, the successor has to repeat the snapshot.
+        let _ = tokio::time::timeout(SNAPSHOT_GRACE, self.shared.member.ready_to_leave()).await;
         // Each connection holds a receiver, so the channel closes when the last connection has
         // ended.
         let _ = self.stopping.send(true);

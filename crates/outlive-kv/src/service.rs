@@ -159,6 +159,7 @@ impl Service for Kv {
     fn step_down(&mut self) {
         self.local.waiters.dismiss();
         self.local.channels.dismiss();
+        self.databases.watches.report(&self.databases.watches.all());
     }
 
     /// The members of a pair may be of different releases, which word their replies differently.

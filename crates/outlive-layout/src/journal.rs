@@ -51,6 +51,14 @@ impl JournalPosition {
         self == read && [0, self.time_ns].contains(&read.time_ns)
     }
 
+    /// Whether this snapshot's journal begins exactly behind the set that was `read`. If the
+    /// generation matches, too, it belongs to the same history, unless it is later and has no
+    /// higher sequence.
+    pub(crate) fn is_snapshot_at(&self, read: &Self) -> bool {
+        let is_other = self.sequence <= read.sequence && (1..self.time_ns).contains(&read.time_ns);
+        self.logical == read.logical && self.generation == read.generation && !is_other
+    }
+
     /// The position behind a snapshot whose journal begins at `logical`.
     pub(crate) fn behind_snapshot(logical: u64, generation: u64, sequence: u64, time_ns: u64) -> Self {
         Self {
@@ -297,17 +305,25 @@ impl Journal {
         source: &mut S,
         place: &JournalPosition,
     ) -> Result<Option<JournalPosition>, ReadError<S::Error>> {
-        if self.geometry.ring_room(place.begin) < HEADER {
-            return Ok(None);
-        }
-        let bytes = self.read_header(source, place.begin)?;
-        let header = bytes.and_then(|it| SetHeader::decode_at(self.seeds.region, place.begin, &it).ok());
-        let behind = header.map(|header| {
+        let behind = self.header_at(source, place.begin)?.map(|header| {
             let mut behind = *place;
             behind.pass(&header);
             behind
         });
         Ok(behind.filter(|behind| behind == place))
+    }
+
+    /// The header at a logical offset, if one verifies there.
+    pub(crate) fn header_at<S: Source>(
+        &self,
+        source: &mut S,
+        logical: u64,
+    ) -> Result<Option<SetHeader>, ReadError<S::Error>> {
+        if self.geometry.ring_room(logical) < HEADER {
+            return Ok(None);
+        }
+        let bytes = self.read_header(source, logical)?;
+        Ok(bytes.and_then(|it| SetHeader::decode_at(self.seeds.region, logical, &it).ok()))
     }
 
     /// Like [`still_holds`](Self::still_holds), but also checks the set's payload. For a place that

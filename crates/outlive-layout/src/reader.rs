@@ -12,6 +12,7 @@ mod lost;
 mod progress;
 mod quiet;
 mod ranges;
+mod recheck;
 mod scrub;
 mod skimming;
 mod snapshots;
@@ -81,6 +82,8 @@ pub struct Cursor {
     pub(crate) snapshot: Option<(u64, u64)>,
     /// The same for the newest one that did not verify.
     pub(crate) damaged_snapshot: Option<(u64, u64)>,
+    /// See [`recheck_in`](Self::recheck_in).
+    recheck: Option<Box<recheck::Recheck>>,
 }
 
 /// Which state of a region to read.
@@ -505,6 +508,7 @@ impl Cursor {
             place,
             snapshot,
             damaged_snapshot: None,
+            recheck: None,
         }
     }
 

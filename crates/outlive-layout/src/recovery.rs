@@ -35,7 +35,8 @@ pub enum Start<'a> {
     /// Start behind the sets that a backup has already read. Valid only if the unit is still in the
     /// incarnation in which they were read. A unit that lost power may have lost sets before the
     /// cursor, and a journal that continued behind such a gap would be unreadable. After a change
-    /// of incarnation read everything: [`Again`](Self::Again).
+    /// of incarnation [check them](Reader::finish_recheck), or read everything:
+    /// [`Again`](Self::Again).
     Cursor(&'a Cursor),
     /// Start at the newest snapshot, and check whether the sets that a backup has read up to this
     /// cursor still exist.
@@ -273,13 +274,7 @@ impl Reader {
             Start::Again(cursor) => Some(cursor.place),
             Start::Everything | Start::Cursor(_) => None,
         };
-        // A snapshot may begin exactly at the backup's position. If the generation matches, too, it
-        // belongs to the same history, unless it is later and has no higher sequence.
-        let begins = |seen: JournalPosition| {
-            let is_other = place.sequence <= seen.sequence && (1..place.time_ns).contains(&seen.time_ns);
-            place.logical == seen.logical && place.generation == seen.generation && !is_other
-        };
-        salvage.passed = seen.is_some_and(begins);
+        salvage.passed = seen.is_some_and(|seen| place.is_snapshot_at(&seen));
         self.journal().forget();
         // Usually one read is enough: it covers a few sets and the scan behind them.
         self.journal().set_chunk(RECOVERY_PIECE_BYTES);

@@ -12,6 +12,7 @@ mod resizing;
 mod snapshots;
 
 use crate::checksum::Origin;
+use crate::journal::JournalPosition;
 use crate::recovery::ResumePoint;
 use crate::room::{Room, SetPlace, Stretch};
 use crate::set::{SET_ALIGN, SET_HEADER_BYTES, SetHeader, SetKind};
@@ -43,8 +44,8 @@ pub struct Writer {
     /// The same for those that the region itself marks.
     pinned: Vec<u64>,
     snapshot_under_way: Option<u32>,
-    /// Sequence of the last set planned for the journal.
-    last_journal: u64,
+    /// The position behind the last set planned for the journal; zeroes before the first.
+    last_journal: JournalPosition,
     /// The last sequence reserved for a snapshot, and the sequence of the last journal set at that
     /// time.
     last_reserved: Option<(u64, u64)>,
@@ -168,7 +169,7 @@ impl Writer {
             held: Vec::new(),
             pinned: Vec::new(),
             snapshot_under_way: None,
-            last_journal: 0,
+            last_journal: JournalPosition::behind_snapshot(0, 0, 0, 0),
             last_reserved: None,
             pending_takeover: Some(MarkFields {
                 time_ns,
@@ -250,7 +251,7 @@ impl Writer {
     pub fn journal_committed(&mut self, sequence: u64) {
         let sequence = match self.last_reserved {
             Some((snapshot, journal)) if snapshot == sequence => journal,
-            _ => sequence.min(self.last_journal),
+            _ => sequence.min(self.last_journal.sequence),
         };
         self.floor = self.floor.max(sequence);
         if sequence >= self.first_sequence {
@@ -261,6 +262,14 @@ impl Writer {
     /// Highest journal sequence known to be committed.
     pub fn floor(&self) -> u64 {
         self.floor
+    }
+
+    /// The cursor of a reader that has seen all journal sets of this writer. `None` unless there is
+    /// one, and all are committed.
+    pub fn cursor(&self) -> Option<crate::Cursor> {
+        let verified = crate::slots::newest_verified(&self.slots).map(SlotState::order);
+        let is_committed = (1..=self.floor).contains(&self.last_journal.sequence);
+        is_committed.then(|| crate::Cursor::new(self.last_journal, verified))
     }
 
     /// The floor record to write at [`FLOOR_OFFSET`](crate::heartbeat::FLOOR_OFFSET), with
@@ -400,14 +409,14 @@ impl Writer {
             length,
             stride: stretch.len,
             floor: match bugs::is_made("floor-ahead") {
-                true => self.last_journal,
+                true => self.last_journal.sequence,
                 false => self.floor,
             },
             continues: fields.continues,
             predecessor: fields.predecessor,
             payload_crc,
         };
-        self.last_journal = self.next_sequence;
+        self.last_journal.pass(&header);
         self.next_sequence += 1;
         self.room.take(&self.geometry, stretch);
         header.encode_seeded(self.region, stretch.seed)

@@ -14,6 +14,10 @@ use crate::tenure::Tenure;
 /// Version of the snapshot encoding.
 pub(crate) const VERSION: u8 = 1;
 
+/// A measurement asks after so many bytes whether it is still wanted. Otherwise each handover could
+/// leave a thread behind that holds a frozen state.
+const MEASURE_STEP_BYTES: u64 = 1 << 20;
+
 /// The part before the service's own state: journalled time, last primary, bounds and replies.
 type Head = (u64, Tenure, Bounds, FrozenReplies);
 
@@ -38,7 +42,12 @@ impl FrozenReplica {
     ///
     /// # Errors
     /// Errors of the service itself. Counting its bytes cannot fail.
-    pub fn measure(mut self) -> io::Result<Measured> {
+    pub fn measure(self) -> io::Result<Measured> {
+        self.measure_while(&|| true)
+    }
+
+    /// As [`measure`](Self::measure), but stops counting once the snapshot is no longer wanted.
+    pub(crate) fn measure_while(mut self, is_wanted: &dyn Fn() -> bool) -> io::Result<Measured> {
         if let Some(mut spare) = self.spare {
             let snapshot = match self.service {
                 Ok(frozen) => {
@@ -53,9 +62,9 @@ impl FrozenReplica {
         }
         let service_bytes = match &self.service {
             Ok(frozen) => {
-                let mut count = Count(0);
+                let mut count = Count { bytes: 0, is_wanted };
                 frozen.write_to(&mut count)?;
-                count.0
+                count.bytes
             }
             Err(snapshot) => snapshot.len() as u64,
         };
@@ -144,11 +153,18 @@ impl Measured {
 }
 
 /// Counts bytes and discards them.
-struct Count(u64);
+struct Count<'a> {
+    bytes: u64,
+    is_wanted: &'a dyn Fn() -> bool,
+}
 
-impl Write for Count {
+impl Write for Count<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len() as u64;
+        let steps = self.bytes / MEASURE_STEP_BYTES;
+        self.bytes += bytes.len() as u64;
+        if self.bytes / MEASURE_STEP_BYTES > steps && !(self.is_wanted)() {
+            return Err(io::Error::other("the save has ended"));
+        }
         Ok(bytes.len())
     }
 

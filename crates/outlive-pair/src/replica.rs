@@ -44,6 +44,8 @@ pub struct Replica<S> {
     parting: Vec<u8>,
     /// A change of the state has begun and not ended.
     is_spoilt: bool,
+    /// The primary of a full pair has advanced the time without a set.
+    pub(crate) is_time_ahead: bool,
     /// This primary has changed the state since its last fingerprint.
     lacks_fingerprint: bool,
     /// Size of the service's snapshot at the last restore or fingerprint.
@@ -92,6 +94,7 @@ impl<S: Service> Replica<S> {
             at_ms: 0,
             tenure: Tenure::default(),
             is_spoilt: false,
+            is_time_ahead: false,
             lacks_fingerprint: false,
             service_bytes: 0,
             proven_level: 1,
@@ -283,9 +286,20 @@ impl<S: Service> Replica<S> {
         self.is_spoilt
     }
 
+    /// Whether a primary of a later generation has begun to serve, as far as the state shows that.
+    pub(crate) fn has_successor_of(&self, generation: u64) -> bool {
+        self.tenure.is_after(generation)
+    }
+
+    /// Whether this primary has made a set of each change.
+    pub(crate) fn is_journalled(&self) -> bool {
+        !self.is_spoilt && !self.is_time_ahead
+    }
+
     /// Takes the state as right, whatever has led to it.
     pub(crate) fn trust(&mut self) {
         self.replay.reset();
+        self.is_time_ahead = false;
         self.is_spoilt = false;
     }
 
@@ -357,6 +371,7 @@ impl<S: Service> Replica<S> {
     /// The primary hands over.
     pub fn end(&mut self, at_ms: u64) {
         self.advance(at_ms);
+        self.is_time_ahead = false;
         self.tenure.end();
     }
 

@@ -153,6 +153,7 @@ pub trait Service: Send + 'static {
     /// By default they need not. A primary that leaves or switches over then ends with a snapshot,
     /// which its successor loads, so new code never repeats old requests. Clients wait for both.
     /// With `true`, the successor serves immediately from its replay, if its replies have matched.
+    /// The former primary then follows with the state that it has, if all of that is committed.
     fn replays_alike(&self) -> bool {
         false
     }

@@ -56,6 +56,11 @@ impl Tenure {
         self.generation
     }
 
+    /// Whether the last primary is known to be a later one. A final snapshot hides its generation.
+    pub(crate) fn is_after(&self, generation: u64) -> bool {
+        generation < self.generation && self.generation < MAX_GENERATION
+    }
+
     /// The form that a snapshot stores.
     pub(crate) fn stamped(&self, stamp: Stamp) -> Self {
         let strict = if stamp.is_strict { STRICT } else { 0 };

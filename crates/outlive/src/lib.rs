@@ -94,6 +94,8 @@ mod transport;
 mod waiting;
 
 pub use access::{AccessRight, IdentityView, IssueOptions, IssuedIdentity};
+#[doc(hidden)]
+pub use backup::Bookmark;
 pub use backup::{
     Backup, BackupOptions, DirectRead, Follow, Fresh, LoadOptions, Overrun, Suspicion, TakenOver,
     TakeoverOptions,

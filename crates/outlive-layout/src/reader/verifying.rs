@@ -6,8 +6,12 @@ use crate::checksum::Checksum;
 use crate::{ReadError, SnapshotCheck, Source};
 
 impl Reader {
-    /// Whether `cursor` has no verdict yet on the newest snapshot, as of the last read of the head.
+    /// Whether `cursor` has no verdict yet on the newest snapshot, as of the last read of the head,
+    /// or on the journal of a [restarted unit](Cursor::recheck_in).
     pub fn has_to_verify(&self, cursor: &Cursor) -> bool {
+        if cursor.is_recheck_due() {
+            return true;
+        }
         let newest = self.newest_seal.as_ref().map(crate::Seal::order);
         newest.is_some() && newest != cursor.snapshot && newest != cursor.damaged_snapshot
     }
@@ -15,6 +19,7 @@ impl Reader {
     /// Verifies at most one more mebibyte of the newest snapshot, in place if the source can
     /// compute checksums. After the last step `cursor` holds the verdict. A
     /// [recovery](Self::recover) from that cursor reads the snapshot only if it is damaged.
+    /// The journal of a [restarted unit](Cursor::recheck_in) comes first.
     ///
     /// # Errors
     /// Errors of the source.
@@ -23,6 +28,9 @@ impl Reader {
         source: &mut S,
         cursor: &mut Cursor,
     ) -> Result<(), ReadError<S::Error>> {
+        if cursor.is_recheck_due() {
+            return self.recheck(source, cursor, VERIFY_STEP_BYTES.into());
+        }
         let Some(seal) = self.newest_seal.as_ref().filter(|_| self.has_to_verify(cursor)) else {
             return Ok(());
         };

@@ -27,7 +27,7 @@ impl Writer {
         let kept = [&self.held[..], &self.pinned].concat();
         let slot = slots::choose(&self.slots, self.geometry.keep_for_s, time_ns, &kept)?;
         let sequence = self.reserve_sequence()?;
-        self.last_reserved = Some((sequence, self.last_journal));
+        self.last_reserved = Some((sequence, self.last_journal.sequence));
         self.snapshot_under_way = Some(slot);
         if bugs::is_made("reclaim-at-once") {
             self.room.tail = self.room.head;

@@ -28,6 +28,7 @@ use work::Saving;
 mod fingerprints;
 mod fitness;
 mod handover;
+mod kept;
 mod part;
 mod reading;
 mod refresh;
@@ -233,11 +234,15 @@ impl<S: Service> Node<S> {
             unix_ms: self.pair_clock.now(host, serves),
             ..host
         };
-        let effects = self.react(now, event);
+        let ends_save = matches!(event, Event::Saved { .. } | Event::SaveFailed { .. });
+        self.leading.must_save &= !matches!(event, Event::Saved { .. });
+        let mut effects = self.react(now, event);
+        effects.extend(self.resume_switchover(now, ends_save));
         if serves && !self.serves() {
             self.replica.step_down();
         }
         if leads && !self.leads() {
+            self.part.is_journalled = serves && self.replica.is_journalled();
             self.leading = Leading::default();
         }
         effects
@@ -319,9 +324,12 @@ impl<S: Service> Node<S> {
             Event::FingerprintDue => Vec::from_iter(self.fingerprint(now)),
             Event::Closed => self.closed(now),
             Event::Lost { fenced } => self.lost(now, fenced),
-            Event::Damaged if self.role == Role::Primary => self.save(now, Urgency::Needed),
+            Event::Damaged if self.role == Role::Primary => {
+                self.leading.must_save = true;
+                self.save(now, Urgency::Needed)
+            }
             Event::Damaged => vec![],
-            Event::SwitchoverAsked => self.hand_over(now),
+            Event::SwitchoverAsked => self.switch_over(now),
             Event::LeaveAsked => self.leave(now),
         }
     }
@@ -380,6 +388,7 @@ impl<S: Service> Node<S> {
             return self.save_first(now, ahead);
         }
         let mut effects = Vec::from_iter(self.replica.sign(self.level()).map(|set| self.append_check(set)));
+        self.leading.must_save = self.replica.has_diverged();
         let is_first = self.replica.initialise(now.unix_ms);
         effects.extend(if self.replica.has_diverged() || self.replica.basis.is_outdated {
             self.save_replayed(now, Urgency::Needed)

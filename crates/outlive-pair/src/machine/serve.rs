@@ -156,6 +156,7 @@ pub(super) fn serve<S: Service>(
     };
     let needs_no_set =
         entries.is_empty() && (!journal || needs_no_time && calls.iter().zip(&answers).any(had_no_effect));
+    replica.is_time_ahead = needs_no_set && (replica.is_time_ahead || replica.at_ms() != before_ms);
     served.effects = match needs_no_set {
         true => vec![Effect::Confirm { answers }],
         false => append(replica, version, budget.format_level, entries, answers),

@@ -3,6 +3,7 @@
 mod deploys;
 mod divergence;
 mod effects;
+mod handovers;
 mod room;
 mod trials;
 

@@ -51,7 +51,7 @@ pub(super) struct Core<S> {
     /// The clients' runtime, if the member serves there while it is primary.
     pub(super) clients: Option<Handle>,
     pub(super) link: Link,
-    /// Increased whenever a link is dropped, so that late events of the old link are ignored.
+    /// Increased whenever a link or its snapshot is dropped, so that their late events are ignored.
     pub(super) epoch: u64,
     pub(super) growth: Grower,
     /// No call is taken before this time, so that the journal lasts until a snapshot has ended.
@@ -77,6 +77,8 @@ pub(super) struct Core<S> {
     pub(super) has_caught_up: bool,
     /// The earliest time for the next fingerprint.
     fingerprint_at: Instant,
+    /// See [`Input::AwaitSnapshot`].
+    snapshot_waiter: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
 /// The connection to the region.
@@ -147,6 +149,7 @@ impl<S: Service> Core<S> {
             waits_for: None,
             has_caught_up: false,
             fingerprint_at: Instant::now(),
+            snapshot_waiter: None,
         })
     }
 
@@ -343,8 +346,16 @@ impl<S: Service> Core<S> {
                 self.feed(event);
             }
             Input::Event { .. } | Input::Outgrown { .. } => {}
+            Input::Verified { epoch } => {
+                if let Some(event) = self.save_postponed(epoch) {
+                    self.feed(event);
+                }
+            }
             Input::Switchover => self.feed(Event::SwitchoverAsked),
             Input::Rehome => self.feed(Event::RehomeAsked),
+            Input::AwaitSnapshot(waiter) => {
+                self.snapshot_waiter = self.node.successor_needs_snapshot().then_some(waiter);
+            }
             Input::Leave => self.feed(Event::LeaveAsked),
             Input::Dropped => self.dropped = true,
         }
@@ -466,7 +477,10 @@ impl<S: Service> Core<S> {
             }
             self.node.format_level = self.format_level.get();
             let fingerprinting = matches!(event, Event::FingerprintDue).then(Instant::now);
+            let has_saved = matches!(event, Event::Saved { .. });
             let effects = self.node.handle(self.clock(), event);
+            self.snapshot_waiter
+                .take_if(|_| has_saved || !self.node.successor_needs_snapshot());
             if let Some(began) = fingerprinting {
                 self.fingerprint_at = began + FINGERPRINT_PAUSE.max(began.elapsed() * FINGERPRINT_SHARE);
             }

@@ -1,6 +1,7 @@
 //! Carries out the node's effects.
 
 mod frozen;
+mod handover;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,12 +37,14 @@ impl<S: Service> Core<S> {
             Effect::AppendDigest { set, answers } => self.append(&set, answers),
             Effect::Confirm { answers } => self.confirm(answers),
             Effect::Save { snapshot } => self.save(snapshot),
+            Effect::SaveFrozen if self.postpone_save() => None,
             Effect::SaveFrozen => self.save_frozen(),
             Effect::Answer(answers) => {
                 self.shared.answer(answers);
                 None
             }
             Effect::Drain => {
+                self.drop_snapshot();
                 if let Link::Primary(_, flights) = &mut self.link {
                     flights.drain();
                 }
@@ -128,6 +131,7 @@ impl<S: Service> Core<S> {
             return self.lost_before(answers);
         };
         if flights.is_lost() {
+            flights.lose(Vec::new());
             return self.lost_before(answers);
         }
         let unchanged = answers.iter().filter(|answer| !answer.journalled).count();
@@ -267,7 +271,7 @@ impl<S: Service> Core<S> {
     fn close(&mut self) -> Event {
         if let Link::Primary(primary, flights) = std::mem::replace(&mut self.link, Link::None) {
             self.epoch += 1;
-            self.has_committed(&primary);
+            self.has_committed(&primary, &flights);
             let closed = primary.close();
             flights.fail();
             if let Err(error) = closed {
@@ -285,14 +289,15 @@ impl<S: Service> Core<S> {
     pub(super) fn abandon(&mut self) {
         self.epoch += 1;
         if let Link::Primary(primary, flights) = std::mem::replace(&mut self.link, Link::None) {
-            self.has_committed(&primary);
+            self.has_committed(&primary, &flights);
             flights.fail();
             drop(primary);
         }
     }
 
     /// Records the last committed set of this tenure.
-    fn has_committed(&mut self, primary: &Primary) {
+    fn has_committed(&mut self, primary: &Primary, flights: &Flights) {
+        self.standing.bookmark = primary.bookmark().filter(|_| !flights.lacks_set());
         self.standing.lineage = primary.lineage();
         let sequence = primary.committed();
         if sequence > self.standing.place.sequence {

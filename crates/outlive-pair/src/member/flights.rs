@@ -37,6 +37,7 @@ pub(super) struct Flights {
     usual: Duration,
     lull: Lull,
     lost: bool,
+    lacks_set: bool,
 }
 
 impl Flights {
@@ -48,6 +49,7 @@ impl Flights {
             usual: LOOK_LONGEST / 2,
             lull: Lull::default(),
             lost: false,
+            lacks_set: false,
         }
     }
 
@@ -77,7 +79,12 @@ impl Flights {
     /// journalled without it.
     pub(super) fn lose(&mut self, answers: Vec<Answer>) {
         self.output.hold_for_commit(u64::MAX, answers);
-        self.lost = true;
+        (self.lost, self.lacks_set) = (true, true);
+    }
+
+    /// Whether the state has a change whose set was never appended.
+    pub(super) fn lacks_set(&self) -> bool {
+        self.lacks_set
     }
 
     fn depart(&mut self, flight: Flight) {

@@ -317,6 +317,9 @@ impl Member {
     /// is no backup, this member resumes after a while. Returns when another member is primary, or
     /// this one again.
     ///
+    /// If the service [needs no final snapshot](Service::replays_alike), a snapshot under way is
+    /// dropped. If the journal is short of room, the member instead serves until that has ended.
+    ///
     /// # Errors
     /// [`CallError::NotPrimary`] on a member that is not primary, [`CallError::Stopped`] if it
     /// ended.
@@ -337,6 +340,18 @@ impl Member {
             Err(self.not_serving(&after))
         } else {
             Ok(after)
+        }
+    }
+
+    /// Waits for a snapshot under way, if a successor would lack the room to repeat it. The member
+    /// serves meanwhile. A server calls this before it turns its clients away and leaves.
+    #[doc(hidden)]
+    pub async fn ready_to_leave(&self) {
+        if self.role().role == Role::Primary {
+            let (waiter, dropped) = oneshot::channel();
+            self.tell(Input::AwaitSnapshot(waiter));
+            // The core answers by dropping the sender.
+            let _ = dropped.await;
         }
     }
 

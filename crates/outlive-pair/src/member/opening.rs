@@ -2,6 +2,7 @@
 //! everything that the member has.
 
 mod advice;
+mod kept;
 
 use std::time::Duration;
 
@@ -62,6 +63,11 @@ impl<S: Service> Core<S> {
         if let Err(event) = self.check_found(&found, &orders) {
             return vec![event];
         }
+        match self.read_behind_own_sets(&mut backup, &orders) {
+            Ok(Some(sets)) => return vec![self.follow_with_state(backup, sets)],
+            Ok(None) => {}
+            Err(error) => return vec![region::open_failed(&error)],
+        }
         let mut events = vec![Event::Following];
         self.standing.read_in(backup.incarnations());
         if self.node.holds().is_some() {
@@ -117,7 +123,7 @@ impl<S: Service> Core<S> {
         if certificate.is_vouched_for && !self.were_committed(lost) {
             return Ok(());
         }
-        let orders = self.orders();
+        let orders = self.orders_once_heard();
         self.check_heard(&orders)?;
         let last = if has_gap {
             stored
@@ -475,6 +481,19 @@ impl<S: Service> Core<S> {
             orders.listening = Some(Duration::ZERO);
         }
         orders
+    }
+
+    /// As [`orders`](Self::orders), but waits until a new manager knows all members.
+    /// A member that gave up its takeover instead would wait as long, and then read everything.
+    fn orders_once_heard(&self) -> MemberOrders {
+        let orders = self.orders();
+        // Zero means that no manager has answered.
+        let listening = orders.listening.filter(|time| !time.is_zero());
+        let Some(left) = listening.and_then(|time| outlive::timing::REPORT_OVERDUE.checked_sub(time)) else {
+            return orders;
+        };
+        std::thread::sleep(left);
+        self.orders()
     }
 
     fn follow_with(&mut self, backup: Backup) {

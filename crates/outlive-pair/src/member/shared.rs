@@ -34,6 +34,10 @@ pub(super) enum Input {
     Outgrown { epoch: u64, bytes: u64 },
     /// An operator or the manager asks for a handover.
     Switchover,
+    /// The predecessor's snapshot is verified, so the link of this epoch can save its own.
+    Verified { epoch: u64 },
+    /// The sender is dropped when no snapshot is under way that a successor needs.
+    AwaitSnapshot(oneshot::Sender<()>),
     /// An operator tells the member to write its state to the region that the unit has now.
     Rehome,
     /// The member is asked to stop.

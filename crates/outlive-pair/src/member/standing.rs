@@ -21,6 +21,8 @@ pub(super) struct Standing {
     pub(super) lineage: Lineage,
     /// The region has lost some of that part, and has nothing instead.
     pub(super) is_ahead: bool,
+    /// Where the last tenure of this member has ended, if all its sets were committed.
+    pub(super) bookmark: Option<outlive::Bookmark>,
     /// The member has opened the region, compared it, and given it up again.
     pub(super) has_declined: bool,
     /// The incarnations of the region's units, and since when the member knows each.
@@ -70,6 +72,7 @@ impl Standing {
         self.region = Some(region);
         self.generation = self.generation.max(generation);
         self.is_volatile = is_volatile;
+        self.bookmark = None;
         self.found = None;
         self.accepted = None;
         (self.is_ahead, self.has_declined) = (false, false);

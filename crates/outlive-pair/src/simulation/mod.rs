@@ -6,6 +6,7 @@
 //! - Members crash, restart, or pause for longer than any timeout.
 //! - The unit loses power, or comes back without its medium or with an older copy of it.
 //! - Clocks disagree and jump.
+//! - From the seed [`HANDOVERS`] to [`EFFECTS`], snapshots are slow, and handovers fall into them.
 //! - From the seed [`EFFECTS`] to [`DEPLOYS`], requests journal long effects, or are undone.
 //! - From the seed [`DEPLOYS`] on, members leave and return with other code, and requests panic.
 //!
@@ -42,6 +43,9 @@ const REPLIES: ReplyBounds = ReplyBounds {
 /// Seeds per test run.
 const SEEDS: u64 = 1500;
 
+/// The first seed with handovers during snapshots.
+const HANDOVERS: u64 = 250_000_000;
+
 /// The first seed with effects.
 const EFFECTS: u64 = 500_000_000;
 
@@ -73,6 +77,8 @@ enum Bug {
     TakeWhatIsThere,
     /// New code serves from its replay of the old journal, without a snapshot or a comparison.
     ReplayUnverified,
+    /// A replaced primary keeps its state although some of its sets were not committed.
+    KeepUncommitted,
 }
 
 /// Events of a run, to verify that faults and recoveries really happen.
@@ -96,6 +102,10 @@ struct Summary {
     refusals: u64,
     rollbacks: u64,
     actions: u64,
+    dropped_snapshots: u64,
+    deferred_switchovers: u64,
+    kept_after_handover: u64,
+    kept_after_fence: u64,
 }
 
 impl Summary {
@@ -118,6 +128,10 @@ impl Summary {
         self.refusals += other.refusals;
         self.rollbacks += other.rollbacks;
         self.actions += other.actions;
+        self.dropped_snapshots += other.dropped_snapshots;
+        self.deferred_switchovers += other.deferred_switchovers;
+        self.kept_after_handover += other.kept_after_handover;
+        self.kept_after_fence += other.kept_after_fence;
     }
 }
 
@@ -220,6 +234,24 @@ fn effects_are_committed_before_their_actions_run() {
     eprintln!("{seeds} seeds: {sum:?}");
     let rarest = sum.unknown_outcomes.min(sum.actions / 100).min(sum.rollbacks);
     assert!(rarest >= seeds / 10, "too few to prove anything: {sum:?}");
+}
+
+#[test]
+fn handovers_during_snapshots_lose_nothing_and_kept_states_are_exact() {
+    let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
+    let (sum, failed) = run_seeds(HANDOVERS..HANDOVERS + seeds, Bug::None);
+    if let Some((seed, violation)) = failed {
+        panic!("seed {seed}: {violation}\nreplay with OUTLIVE_SEED={seed}");
+    }
+    eprintln!("{seeds} seeds: {sum:?}");
+    let kept = sum.kept_after_handover.min(sum.kept_after_fence);
+    let rarest = kept.min(sum.dropped_snapshots).min(sum.deferred_switchovers);
+    assert!(rarest >= seeds / 50, "too few to prove anything: {sum:?}");
+}
+
+#[test]
+fn a_kept_state_with_uncommitted_sets_is_caught() {
+    caught(Bug::KeepUncommitted, "kept a state");
 }
 
 #[test]

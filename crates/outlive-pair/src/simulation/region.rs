@@ -263,7 +263,18 @@ impl Region {
         Reading { fed, ahead: false }
     }
 
-    fn holds(&self, name: Name) -> bool {
+    /// The newest snapshot and the sets after it, up to `last`.
+    pub(super) fn up_to(&self, last: Name) -> (Option<&[u8]>, impl Iterator<Item = &[u8]>) {
+        let sets = self
+            .after(self.covered())
+            .take_while(move |it| it.sequence <= last.sequence);
+        (
+            self.snapshot.as_ref().map(|it| &it.bytes[..]),
+            sets.map(|it| &it.set[..]),
+        )
+    }
+
+    pub(super) fn holds(&self, name: Name) -> bool {
         let covered = self.covered();
         (name.sequence >= covered || self.skips_snapshots)
             && (self

@@ -5,9 +5,12 @@ mod among_clients;
 mod answered_while_saving;
 mod crash_loop;
 mod fenced;
+mod large_handovers;
 mod medium_missing;
 mod order_book;
 mod restart;
+#[cfg(target_os = "linux")]
+mod role_changes_leak_nothing;
 mod roles;
 mod sessions;
 mod snapshots;

@@ -231,6 +231,9 @@ impl Backup {
         let read = self.connection.with(|reader, link| {
             // A read may be repeated, and then begins at the same place.
             let mut cursor = before.clone();
+            if link.view_check.is_none() && link.incarnation != self.cursor_incarnation {
+                cursor.recheck_in(link.incarnation);
+            }
             fresh.sets.clear();
             let is_wanted = |kind| matches!(kind, Stored::Update | Stored::Clear);
             let keep = |header: &SetHeader, payload: &[u8]| {

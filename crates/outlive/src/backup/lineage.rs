@@ -14,7 +14,7 @@ pub(super) struct Trail {
     /// Generation and sequence up to which it is known to be committed.
     committed: (u64, u64),
     /// The owner commits at level *placed*, so a power cut may rightly take its sets.
-    is_placed: bool,
+    pub(super) is_placed: bool,
 }
 
 impl Trail {

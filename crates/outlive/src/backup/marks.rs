@@ -1,7 +1,8 @@
 //! Recent positions of a backup's cursor.
 //!
 //! The region says up to which sequence sets are committed, but not where in the journal that is. A
-//! takeover of a mirrored region compares the mirrors from there on.
+//! takeover of a mirrored region compares the mirrors from there on, and a takeover at a restarted
+//! unit checks the journal from there on.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,6 @@
 //! The reading side of a checkpoint region, and the takeover.
 
+mod bookmark;
 mod connection;
 mod direct;
 mod following;
@@ -13,6 +14,7 @@ mod snapshots;
 mod spare;
 mod takeover;
 
+pub use bookmark::Bookmark;
 pub use direct::DirectRead;
 pub use following::{Fresh, Overrun};
 pub(crate) use marks::Marks;

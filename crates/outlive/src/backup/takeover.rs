@@ -45,6 +45,16 @@ struct Unread {
     ahead: Option<Ahead>,
 }
 
+/// What a region that was just granted holds of the sets that a backup has read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holds {
+    All,
+    /// An earlier state, of which the backup needs no byte.
+    Less,
+    /// Only reading everything can tell.
+    Unknown,
+}
+
 impl Backup {
     /// Takes the region over. The old primary is fenced, the unread sets are read and made
     /// persistent at the region's level, and this process then owns the region.
@@ -109,11 +119,12 @@ impl Backup {
         // Otherwise read everything again.
         let incarnation = granted.link.incarnation;
         let is_vouched_for = granted.link.is_vouched_for;
-        let cursor = self.cursor.clone();
-        cursor.iter().for_each(|cursor| self.marks.note(cursor));
+        self.cursor.iter().for_each(|cursor| self.marks.note(cursor));
         let checked = self.has_what_was_read(&mut granted, expected);
-        let (has_read, mut opened) =
+        let cursor = self.cursor.clone();
+        let (holds, mut opened) =
             checked.map_err(|error| primary::give_up(&self.session, &self.name, (id, generation), error))?;
+        let has_read = holds == Holds::All;
         let start = match &cursor {
             None => Start::Everything,
             Some(cursor) if has_read => Start::Cursor(cursor),
@@ -137,7 +148,7 @@ impl Backup {
             needs_state: true,
             unit_persists: granted.unit_persists,
             brought,
-            marks: Some(&self.marks).filter(|_| has_read),
+            marks: Some(&self.marks).filter(|_| has_read && cursor.is_some()),
             snapshot_seen,
         };
         let recovered = primary::recover(&self.session, granted.link, &open, known);
@@ -151,7 +162,10 @@ impl Backup {
             self.liveness.forget();
             return Err(self.went_back(Relation::Forked));
         }
-        let relation = primary.found(&self.trail.read);
+        let relation = match holds {
+            Holds::Less => Relation::Lost,
+            Holds::All | Holds::Unknown => primary.found(&self.trail.read),
+        };
         let start = match start {
             Start::Cursor(cursor) if recovered.recovery.again => Start::Again(cursor),
             start => start,
@@ -200,10 +214,10 @@ impl Backup {
     ///
     /// A unit loses sets only between two incarnations. But with mirrors, one may have got sets of
     /// the former primary that never reached another.
-    fn has_what_was_read(&self, granted: &mut Granted, former: u64) -> Result<(bool, Option<Reader>)> {
+    fn has_what_was_read(&mut self, granted: &mut Granted, former: u64) -> Result<(Holds, Option<Reader>)> {
         let link = &mut granted.link;
         if link.mirrors.is_none() {
-            return Ok((link.incarnation == self.cursor_incarnation, None));
+            return self.single_unit_has_what_was_read(link);
         }
         let former = former.max(granted.fenced_generation);
         let Some(cursor) = self
@@ -211,12 +225,38 @@ impl Backup {
             .as_ref()
             .filter(|cursor| cursor.generation() == former)
         else {
-            return Ok((false, None));
+            return Ok((Holds::Unknown, None));
         };
         let (id, len) = (link.layout_id(), link.len());
-        let reached = Reader::open(link, id, len)
-            .and_then(|mut reader| Ok((reader.has_reached(link, cursor)?, Some(reader))));
+        let reached =
+            Reader::open(link, id, len).and_then(|mut reader| match reader.has_reached(link, cursor)? {
+                true => Ok((Holds::All, Some(reader))),
+                false => Ok((Holds::Unknown, Some(reader))),
+            });
         reached.map_err(|error| link.read_error(error))
+    }
+
+    fn single_unit_has_what_was_read(&mut self, link: &mut Link) -> Result<(Holds, Option<Reader>)> {
+        let is_same = link.incarnation == self.cursor_incarnation;
+        let Some(cursor) = self.cursor.as_mut().filter(|_| !is_same) else {
+            return Ok((Holds::All, None));
+        };
+        cursor.recheck_in(link.incarnation);
+        let (id, len) = (link.layout_id(), link.len());
+        let checked = Reader::open(link, id, len).and_then(|mut reader| {
+            // An older medium may have other sets with the same numbers.
+            let relation = reader.records().lineage(cursor.order()).relate(&self.trail.read);
+            let has_read = !relation.is_missing()
+                && reader.finish_recheck(link, cursor, |floor| self.marks.committed(floor))?;
+            Ok(if has_read {
+                (Holds::All, Some(reader))
+            } else if reader.lineage(link)?.relate(&self.trail.read) == Relation::Lost {
+                (Holds::Less, Some(reader.without_payloads()))
+            } else {
+                (Holds::Unknown, Some(reader))
+            })
+        });
+        checked.map_err(|error| link.read_error(error))
     }
 
     /// Makes the new connection prefetch what the takeover will read.

@@ -12,6 +12,7 @@ mod expansion;
 mod flush_policy;
 mod future_leader;
 mod growth;
+mod handover;
 mod incarnations;
 mod inspect;
 mod lineage;

@@ -155,3 +155,19 @@ fn damage_that_the_follower_has_found_stops_a_takeover() {
         "{error:?}"
     );
 }
+
+#[test]
+fn another_thread_can_verify_the_inherited_snapshot_so_that_no_save_waits() {
+    let mut followed = Followed::new();
+    let primary = followed.take_over();
+    let verifying = std::thread::spawn(primary.pending_verification().expect("it is unverified"));
+    primary
+        .append(b"meanwhile")
+        .and_then(Commit::wait)
+        .expect("committed");
+    verifying.join().expect("no panic");
+    assert!(primary.pending_verification().is_none());
+    let before = followed.bytes();
+    save(&primary, b"next".to_vec());
+    assert!(followed.bytes() - before < STEP_BYTES);
+}

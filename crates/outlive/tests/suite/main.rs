@@ -20,6 +20,7 @@ mod a_region_keeps_its_content;
 mod a_save_survives_slow_disks;
 mod a_state_is_saved_while_it_is_written;
 mod a_stopped_primary_is_fenced;
+mod a_takeover_after_a_restart_reads_little;
 mod a_takeover_leaves_the_snapshot_alone;
 mod access_is_stored_with_the_region;
 mod an_idle_backup_is_cheap;

@@ -10,6 +10,11 @@
 //! Members of every release load the snapshot before a `BeganAnew`. If the snapshot cannot be
 //! saved, the successor has to verify its replay, as after a crash. If it omits an attribute, it
 //! becomes a [parting snapshot](crate::deploy::parting) behind the first `Ended`.
+//!
+//! A service whose editions [replay alike](Service::replays_alike) ends with the first `Ended`. A
+//! snapshot that is under way is dropped, and the successor begins its own. If the successor would
+//! lack the room for that, a switchover is deferred, and the primary serves until the snapshot has
+//! ended. So no series of switchovers can fill the journal.
 
 use crate::batch::{self, Record};
 use crate::deploy::check;
@@ -17,11 +22,17 @@ use crate::{CallError, Role, Service};
 
 use super::{Clock, Effect, Node, Purpose, Saving, Urgency, serve};
 
+/// A snapshot is dropped only while at most this share is used of the room that the journal has
+/// left when a snapshot becomes due.
+const DROPS_UP_TO: f64 = 1.0 / 3.0;
+
 /// Progress of a handover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Handover {
     #[default]
     None,
+    /// The primary serves until the snapshot under way has ended.
+    Deferred,
     /// It waits for an earlier snapshot, or for a rollback.
     Waiting,
     /// The final snapshot is under way.
@@ -31,6 +42,54 @@ pub(super) enum Handover {
 }
 
 impl<S: Service> Node<S> {
+    pub(super) fn switch_over(&mut self, now: Clock) -> Vec<Effect> {
+        if self.successor_needs_snapshot() && self.leading.handover != Handover::Waiting {
+            self.leading.handover = Handover::Deferred;
+            return vec![];
+        }
+        self.hand_over(now)
+    }
+
+    /// Begins a deferred switchover once its snapshot has ended, even if the next one has begun.
+    pub(super) fn resume_switchover(&mut self, now: Clock, has_save_ended: bool) -> Vec<Effect> {
+        match self.leading.handover {
+            Handover::Deferred if has_save_ended || !self.successor_needs_snapshot() => self.hand_over(now),
+            _ => vec![],
+        }
+    }
+
+    /// Whether this primary should serve until the snapshot under way has ended.
+    pub(crate) fn successor_needs_snapshot(&self) -> bool {
+        let due_at = self.limits.snapshot_at;
+        let is_short = self
+            .room
+            .wants_snapshot(due_at + (1.0 - due_at) * DROPS_UP_TO, false);
+        self.role == Role::Primary
+            && self.replica.replay().is_alike()
+            && self.leading.saving == Saving::UnderWay
+            && (is_short || self.leading.must_save)
+    }
+
+    /// Whether the driver gives up a snapshot under way at [`Effect::Drain`], without an event.
+    pub(crate) fn drops_snapshot(&self) -> bool {
+        self.role == Role::HandingOver && self.replica.replay().is_alike() && !self.leading.must_save
+    }
+
+    /// Whether the driver may put off an [`Effect::SaveFrozen`], and carry it out after
+    /// [`freeze_again`](Self::freeze_again). A close does not wait for such a snapshot.
+    pub(crate) fn may_postpone_save(&self) -> bool {
+        self.role == Role::Primary && !self.leading.must_save
+    }
+
+    /// Freezes the present state for a snapshot that was put off. Returns whether it could.
+    pub(crate) fn freeze_again(&mut self) -> bool {
+        self.leading.frozen = (!self.replica.is_spoilt())
+            .then(|| self.replica.freeze())
+            .flatten();
+        self.leading.must_invalidate_fingerprint = true;
+        self.leading.frozen.is_some()
+    }
+
     pub(super) fn hand_over(&mut self, now: Clock) -> Vec<Effect> {
         if self.role != Role::Primary {
             return vec![];
@@ -56,7 +115,7 @@ impl<S: Service> Node<S> {
     /// Continues a handover, if there is one, after a snapshot has succeeded or failed.
     pub(super) fn continue_handover(&mut self, is_saved: bool) -> Vec<Effect> {
         match self.leading.handover {
-            Handover::None | Handover::Saved => vec![],
+            Handover::None | Handover::Deferred | Handover::Saved => vec![],
             Handover::Waiting => self.save_final(),
             Handover::Saving if !is_saved => vec![self.end_without_snapshot()],
             Handover::Saving => {

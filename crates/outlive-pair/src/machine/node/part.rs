@@ -25,6 +25,8 @@ pub(super) struct Part {
     pub(super) missing: Option<String>,
     /// The region has another history than the state.
     pub(super) is_forked: bool,
+    /// The member has served, and each change of its state was in a set that it had to append.
+    pub(super) is_journalled: bool,
 }
 
 /// A transfer of the whole state between region and memory.

@@ -110,6 +110,10 @@ impl<S: Service> Node<S> {
             return Ok(anew);
         }
         self.replica.apply_set(set)?;
+        if self.replica.has_successor_of(self.generation) {
+            // If the region is closed again, that successor has handed it back.
+            self.yielding_until_ms = 0;
+        }
         // A final snapshot waits until it is clear which member takes over.
         self.following.unread_final = anew.or(self.following.unread_final);
         let has_successor = anew.is_none() && self.replica.would_be_unclean();

@@ -23,6 +23,9 @@ pub(super) struct Leading {
     pub(super) size_is_old_until_ms: Option<u64>,
     pub(super) refresh: Refresh,
     pub(super) handover: Handover,
+    /// Only a new snapshot can give another member this state: the region is damaged, or the
+    /// replay of its journal has diverged.
+    pub(super) must_save: bool,
     /// The next batch makes the journal's last fingerprint useless for other editions.
     pub(super) must_invalidate_fingerprint: bool,
     /// Monotonic time at which this primary began, or took its last fingerprint.

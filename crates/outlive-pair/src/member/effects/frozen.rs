@@ -14,10 +14,13 @@ pub(super) fn write(
     make_room: &dyn Fn(u64) -> bool,
     tell: &dyn Fn(Event),
 ) -> Result<(), u64> {
-    let measured = match frozen.measure() {
+    let measured = match frozen.measure_while(&|| saving.is_under_way()) {
         Ok(measured) => measured,
         Err(error) => {
-            let why = format!("the service cannot write its state: {error}");
+            let why = match saving.is_under_way() {
+                true => format!("the service cannot write its state: {error}"),
+                false => "the save was given up while the state was measured".to_owned(),
+            };
             tell(Event::SaveFailed { why });
             return Ok(());
         }

@@ -165,7 +165,8 @@ impl World {
             Ok(true) => Event::Missing(self.lacks(life)),
             Ok(false) => {
                 self.drop_link(life);
-                let mut reader = Reader::default();
+                let kept = self.keep_state(life);
+                let (is_kept, mut reader) = (kept.is_some(), kept.unwrap_or_default());
                 let fed = if self.holds(life).is_some() {
                     self.region.read(&mut reader).fed
                 } else {
@@ -175,6 +176,9 @@ impl World {
                 self.members[life.0].link = Link::Backup(reader, self.region.generation);
                 self.after((10, 500), Action::Poll(life));
                 self.members[life.0].events.push_front(Event::Fresh(fed));
+                if is_kept {
+                    return self.pump(life);
+                }
                 Event::Following
             }
         };

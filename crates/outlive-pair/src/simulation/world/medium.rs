@@ -23,6 +23,8 @@ pub(super) struct Kept {
     /// The last sequence that the member has assigned, committed or not.
     appended: u64,
     pub(super) reader: Reader,
+    /// The last set of the member's last tenure, if all its sets were committed.
+    pub(super) bookmark: Option<Name>,
 }
 
 impl Kept {
@@ -186,7 +188,7 @@ impl World {
         if kept.region != id {
             kept.generation = 0;
         }
-        (kept.region, kept.accepted) = (id, 0);
+        (kept.region, kept.accepted, kept.bookmark) = (id, 0, None);
         kept.generation = kept.generation.max(generation);
     }
 
@@ -209,6 +211,7 @@ impl World {
             Link::Primary(tenure) => {
                 kept.appended = tenure.next_sequence - 1;
                 kept.reader = tenure.reader.clone();
+                kept.bookmark = tenure.bookmark(self.bug);
                 for op in &tenure.unacknowledged {
                     if let Op::Append { sequence, set } = op {
                         let name = Name {

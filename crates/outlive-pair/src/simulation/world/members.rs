@@ -89,7 +89,9 @@ impl World {
             return;
         };
         let (before, was_outgrown) = (node.role(), node.is_outgrown());
+        let is_asked = matches!(event, Event::SwitchoverAsked);
         let effects = node.handle(now, event);
+        self.summary.deferred_switchovers += u64::from(is_asked && node.successor_needs_snapshot());
         self.summary.outgrown += u64::from(node.is_outgrown() && !was_outgrown);
         let after = node.role();
         let refuses = self.has_deploys && node.stopped().is_some() && node.must_not_serve();
@@ -160,6 +162,7 @@ impl World {
             Effect::SaveFrozen => self.save_frozen(life),
             Effect::Answer(answers) => self.release(life, answers),
             Effect::Drain => {
+                self.drop_snapshot(life);
                 if let Link::Primary(tenure) = &mut self.members[life.0].link {
                     tenure.draining = true;
                 }

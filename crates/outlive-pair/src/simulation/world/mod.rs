@@ -2,6 +2,7 @@
 
 mod clients;
 mod deploys;
+mod handovers;
 mod manager;
 mod medium;
 mod members;
@@ -19,7 +20,7 @@ use super::client::{Client, Doing, Heard};
 use super::random::Random;
 use super::region::{Conn, Fenced, Name, Reader, Region, Snapshot};
 use super::tally::Tally;
-use super::{Bug, DEPLOYS, EFFECTS, MEMBERS, REPLIES, Summary};
+use super::{Bug, DEPLOYS, EFFECTS, HANDOVERS, MEMBERS, REPLIES, Summary};
 use medium::Kept;
 
 const CLIENTS: usize = 5;
@@ -159,6 +160,9 @@ pub(in crate::simulation) struct World {
     trace: bool,
     has_deploys: bool,
     has_effects: bool,
+    has_handovers: bool,
+    /// The snapshots that were dropped before their seal.
+    withdrawn: Vec<Name>,
     /// The edition of each generation.
     editions: BTreeMap<u64, u8>,
     random: Random,
@@ -204,6 +208,8 @@ impl World {
         let mut world = Self {
             has_deploys: seed >= DEPLOYS,
             has_effects: (EFFECTS..DEPLOYS).contains(&seed),
+            has_handovers: (HANDOVERS..EFFECTS).contains(&seed),
+            withdrawn: Vec::new(),
             editions: BTreeMap::new(),
             max_snapshot,
             bug,

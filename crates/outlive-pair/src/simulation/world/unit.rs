@@ -13,6 +13,7 @@ impl World {
         }
         let delay = match op {
             Op::Confirm { .. } => (1, 50),
+            Op::Save { .. } if self.has_handovers => self.plan_handover(),
             // Some flushes are slow, as on a busy disk.
             _ if self.random.chance(50) => (600, 10_000),
             _ => (50, 600),
@@ -31,6 +32,9 @@ impl World {
                     sequence: *sequence,
                     generation,
                 };
+                if self.withdrawn.contains(&name) {
+                    return;
+                }
                 let nothing = Reader::default();
                 let reader = match &self.members[life.0].link {
                     Link::Primary(tenure) if tenure.conn == conn => &tenure.reader,

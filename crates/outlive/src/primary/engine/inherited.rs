@@ -65,6 +65,11 @@ impl Engine {
         self.is_connected() && !self.inherited.is_waiting()
     }
 
+    /// Whether the next save would overwrite a snapshot, while the newest one is not verified.
+    pub(in crate::primary) fn must_verify_before_save(&self) -> bool {
+        self.writer.unverified().is_some() && !self.writer.slots().iter().any(|slot| slot.is_free())
+    }
+
     fn checks(&self) -> Option<&Checks> {
         Some(&self.channel.link.as_ref()?.mirrors.as_ref()?.checks)
     }

@@ -30,6 +30,12 @@ impl Engine {
         }
     }
 
+    /// Withdraws whichever snapshot is under way. Its outcome no longer concerns a close.
+    pub(in crate::primary) fn withdraw_current_snapshot(&mut self, reason: &str) {
+        self.saves.last = Default::default();
+        self.withdraw_snapshot(self.saves.begun, reason);
+    }
+
     /// Withdraws the snapshot `number`. Returns false if that is too late.
     pub(in crate::primary) fn withdraw_snapshot(&mut self, number: u64, reason: &str) -> bool {
         let run = self.stream(number);

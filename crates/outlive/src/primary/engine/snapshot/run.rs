@@ -66,7 +66,7 @@ pub(in crate::primary) struct Saves {
     pub(super) begun: u64,
     pub(super) done: u64,
     /// That of the last save, which makes up for all before it.
-    last: Arc<Ending>,
+    pub(super) last: Arc<Ending>,
     /// What the last save that ended has found out about the device.
     pub(super) pieces: Pieces,
     /// Free bytes of the journal when the last save began.
