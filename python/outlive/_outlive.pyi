@@ -45,7 +45,7 @@ __all__ = [
 
 _T = TypeVar("_T")
 _Level: TypeAlias = Literal["placed", "persistent"]
-_Finder: TypeAlias = Literal["userfaultfd", "touch", "compare"]
+_Finder: TypeAlias = Literal["userfaultfd", "pagemap", "touch", "compare"]
 _Shard: TypeAlias = tuple[str, int, int]
 
 def connect(

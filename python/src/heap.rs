@@ -38,7 +38,7 @@ impl Heap {
         options: &Options,
         timeout: Duration,
     ) -> PyResult<Self> {
-        if let (None, Err(error)) = (options.finder, Finder::probe()) {
+        if let (None, Err(error)) = (options.finder, Finder::fastest()) {
             warn(py, &format!("each commit compares the whole heap: {error}"))?;
         }
         let mut standby = py
@@ -329,13 +329,19 @@ impl<'py> FromPyObject<'_, 'py> for FinderName {
 
     fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         let name = object.extract::<String>()?;
-        let mut finders = [Finder::Userfaultfd, Finder::Touch, Finder::Compare].into_iter();
+        let mut finders = [
+            Finder::Userfaultfd,
+            Finder::Pagemap,
+            Finder::Touch,
+            Finder::Compare,
+        ]
+        .into_iter();
         finders
             .find(|finder| finder.to_string() == name)
             .map(Self)
             .ok_or_else(|| {
                 PyValueError::new_err(format!(
-                    "{name:?} is no finder: \"userfaultfd\", \"touch\" or \"compare\""
+                    "{name:?} is no finder: \"userfaultfd\", \"pagemap\", \"touch\" or \"compare\""
                 ))
             })
     }

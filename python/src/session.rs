@@ -278,8 +278,8 @@ impl Session {
     /// until it fails or closes the heap, or raises `Owned` after `timeout` seconds.
     ///
     /// `size` makes a missing heap, in a region 2.5 times as large, or grows a smaller one. A heap
-    /// with another `layout` number is refused. `finder` is "userfaultfd", "touch" or "compare"; by
-    /// default the first where it is allowed, else the last. `check=True` compares everything at
+    /// with another `layout` number is refused. `finder` is "userfaultfd", "pagemap", "compare" or
+    /// "touch"; by default the first of them that works. `check=True` compares everything at
     /// each commit, and raises if the finder has missed a change. An owner that has been silent for
     /// `suspect_after` seconds within one call is replaced, so a standby needs a longer `timeout`.
     /// The heap grows for new arrays, up to `max_size`. Without that, it grows only for an array

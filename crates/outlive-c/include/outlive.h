@@ -149,11 +149,12 @@ int outlive_backup_close(outlive_backup *backup);
  *   up to four times during a commit.
  */
 
-/* Finders. The default is userfaultfd where it is allowed, else comparing, with a warning. */
+/* Finders. The default is userfaultfd, else the page map, else comparing, with a warning. */
 enum {
     OUTLIVE_BY_USERFAULTFD = 1, /* Linux 6.7 (arm64: 6.10); open the heap before setuid() */
     OUTLIVE_BY_TOUCH = 2,       /* the program names each change; new blocks count as touched */
-    OUTLIVE_BY_COMPARING = 3    /* each commit reads the whole heap */
+    OUTLIVE_BY_COMPARING = 3,   /* each commit reads the whole heap */
+    OUTLIVE_BY_PAGEMAP = 4      /* each commit reads the pages written since the last trim */
 };
 
 enum {
@@ -229,7 +230,7 @@ int outlive_heap_root(outlive_heap *heap, const char *name, size_t size, void **
 int outlive_heap_typed_root(outlive_heap *heap, const outlive_root *wanted, void **root,
                             bool *is_new);
 /* NULL after a failure. An alignment of 0 is malloc's. The block is not zeroed. If it does not fit,
- * the call waits while the heap grows. No block moves, and the next commit is a snapshot. */
+ * the call waits while the heap grows. No block moves. */
 void *outlive_heap_alloc(outlive_heap *heap, size_t size, size_t alignment);
 int outlive_heap_free(outlive_heap *heap, void *block);
 /* Memory at a fixed address that is never saved, and is zero for each new owner. The heap may point

@@ -344,7 +344,12 @@ impl Options {
         options.finder = choice(
             "finder",
             self.finder,
-            &[Finder::Userfaultfd, Finder::Touch, Finder::Compare],
+            &[
+                Finder::Userfaultfd,
+                Finder::Touch,
+                Finder::Compare,
+                Finder::Pagemap,
+            ],
         )?;
         options.checks |= self.flags & CHECKS != 0;
         options.starts_keeper = self.flags & NO_KEEPER == 0;

@@ -19,7 +19,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let (folder, server) = (TempDir::new().unwrap(), Server::in_memory("32MiB"));
+        let (folder, server) = (TempDir::new().unwrap(), Server::in_memory("96MiB"));
         server
             .context()
             .save(&folder.path().join("context.json"))
@@ -112,7 +112,7 @@ fn mistakes_get_their_codes() {
     let log = bench.run("./program 2>&1");
     eprint!("{log}");
     assert!(
-        log.contains("compares the whole heap") || log.contains("SKIPPED"),
+        log.contains("compares the whole heap") == outlive_heap::Finder::fastest().is_err(),
         "{log}"
     );
 }

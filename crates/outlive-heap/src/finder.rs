@@ -1,17 +1,26 @@
 //! Finds the pages of the view that may differ from the image. These pages are *open*.
 
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use crate::format::PAGE_BYTES;
+use crate::pagemap::Pagemap;
 use crate::sys::{Mapping, Tracker, page_faults};
-use crate::{Error, Result};
+use crate::{Error, Result, writers};
 
 /// A write to a closed page faults, which costs as much as comparing this many pages.
 const FAULT_COST_PAGES: usize = 4;
 /// The same for the scan that closes pages.
 const SCAN_COST_PAGES: usize = 64;
+/// The same for freeing a page's copy, and making it again at the next write.
+const COPY_COST_PAGES: usize = 8;
+/// So many copies are always kept. Comparing them takes about a millisecond.
+const KEPT_COPIES: usize = 2048;
+/// The log suggests a trim once a commit compares so many copies in vain.
+const WARNS_FROM_COPIES: usize = 16 * KEPT_COPIES;
+/// Adjacent copies are compared and freed in runs of up to this size.
+const FREES_BYTES: usize = 256 << 10;
 
 /// How a commit finds changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,9 +34,21 @@ pub enum Finder {
     Touch,
     /// Each commit compares all that was ever allocated. This misses nothing, but is slow.
     Compare,
+    /// Each commit compares the pages that were written since the last [`trim`](crate::Heap::trim),
+    /// as `/proc/self/pagemap` shows them. This misses nothing, and needs no privileges. Commits
+    /// trim by themselves if the program has one thread and uses no device.
+    Pagemap,
 }
 
 impl Finder {
+    /// The finder that a heap of this process gets by default.
+    ///
+    /// # Errors
+    /// [`Error::System`] with the reason, if only [`Finder::Compare`] is left.
+    pub fn fastest() -> Result<Self> {
+        Method::fastest().map(|method| method.finder())
+    }
+
     /// Checks whether this process could use [`Finder::Userfaultfd`].
     ///
     /// # Errors
@@ -43,6 +64,7 @@ impl fmt::Display for Finder {
             Self::Userfaultfd => "userfaultfd",
             Self::Touch => "touch",
             Self::Compare => "compare",
+            Self::Pagemap => "pagemap",
         })
     }
 }
@@ -51,6 +73,7 @@ impl fmt::Display for Finder {
 #[derive(Clone)]
 pub(crate) enum Method {
     Userfaultfd(Arc<Tracker>),
+    Pagemap(Arc<Pagemap>),
     Touch,
     Compare,
 }
@@ -66,15 +89,24 @@ impl Method {
                     Tracker::new().map_err(Error::system(action))?.into(),
                 ))
             }
-            None => Self::choose(Some(Finder::Userfaultfd)).or_else(|error| {
+            Some(Finder::Pagemap) => {
+                let pagemap = Pagemap::open().map_err(Error::system("use /proc/self/pagemap"))?;
+                Ok(Self::Pagemap(pagemap.into()))
+            }
+            None => Self::fastest().or_else(|error| {
                 tracing::warn!("each commit compares the whole heap: {error}");
                 Ok(Self::Compare)
             }),
         }
     }
 
+    fn fastest() -> Result<Self> {
+        Self::choose(Some(Finder::Userfaultfd)).or_else(|_| Self::choose(Some(Finder::Pagemap)))
+    }
+
     pub(crate) fn finder(&self) -> Finder {
         match self {
+            Self::Pagemap(_) => Finder::Pagemap,
             Self::Userfaultfd(_) => Finder::Userfaultfd,
             Self::Touch => Finder::Touch,
             Self::Compare => Finder::Compare,
@@ -85,7 +117,8 @@ impl Method {
 /// The open pages of one view.
 ///
 /// With userfaultfd a page stays open after a commit, so a page that is written often never faults.
-/// All pages are closed once comparing unchanged ones has cost more than closing does.
+/// All pages are closed once comparing unchanged ones has cost more than closing does. With the
+/// page map, a page is open for as long as it has a private copy.
 pub(crate) struct OpenPages {
     method: Method,
     pages: PageSet,
@@ -95,6 +128,9 @@ pub(crate) struct OpenPages {
     wasted: usize,
     /// The count of page faults, and the top, at the last scan.
     scanned: Option<(i64, usize)>,
+    /// If freeing the copies is due: how many of them the last commit has compared in vain.
+    idle_copies: Option<usize>,
+    has_warned: bool,
 }
 
 impl OpenPages {
@@ -106,6 +142,8 @@ impl OpenPages {
             changed: 0,
             wasted: 0,
             scanned: None,
+            idle_copies: None,
+            has_warned: false,
         };
         open.extend(view)?;
         Ok(open)
@@ -155,6 +193,13 @@ impl OpenPages {
         match &self.method {
             Method::Touch => {}
             Method::Compare => self.pages.insert(0..top),
+            Method::Pagemap(pagemap) => {
+                if let Err(error) = pagemap.scan(view, top, |copied| self.pages.insert(copied)) {
+                    tracing::warn!(%error, "the page map has failed, so each commit compares the whole heap");
+                    self.method = Method::Compare;
+                    self.pages.insert(0..top);
+                }
+            }
             Method::Userfaultfd(tracker) => {
                 // A page opens only by a fault. Pages are protected before they are compared, so
                 // the next commit finds a write in between.
@@ -177,12 +222,45 @@ impl OpenPages {
 
     /// The pages that were just found equal the image now. `changed` of them did not before.
     pub(crate) fn committed(&mut self, changed: usize) {
-        if self.closes() {
+        if self.finder() == Finder::Pagemap {
+            let copies = self.pages.list.len();
+            self.wasted += copies - changed;
+            // A large commit frees its own copies, unless the one before it was large too.
+            let cost = COPY_COST_PAGES * changed.min(self.changed);
+            let is_due = copies > KEPT_COPIES && self.wasted + changed > cost;
+            self.idle_copies = is_due.then_some(copies - changed);
+            self.pages.clear();
+        } else if self.closes() {
             self.forget();
         } else {
             self.wasted += self.pages.list.len() - changed;
         }
         self.changed = changed;
+    }
+
+    /// Whether the last commit has found that [freeing](Self::free_copies) them is worth its cost.
+    pub(crate) fn has_idle_copies(&self) -> bool {
+        self.idle_copies.is_some()
+    }
+
+    /// Frees the copies below `top` that equal the image, unless that could lose a write.
+    pub(crate) fn free_copies(&mut self, view: &mut Mapping, image: &[u8], top: usize) {
+        let (Some(idle), Method::Pagemap(pagemap)) = (self.idle_copies.take(), &self.method) else {
+            return;
+        };
+        match writers::ensure_none().and_then(|()| free_equal_copies(pagemap, view, &image[..top])) {
+            Ok(()) => self.wasted = 0,
+            Err(error) if idle >= WARNS_FROM_COPIES && !self.has_warned => {
+                self.has_warned = true;
+                tracing::warn!(
+                    "each commit compares {} MiB that were written earlier, and cannot safely free them \
+                     ({error}): call `trim` after large changes unless a device writes to the heap, or \
+                     allow userfaultfd",
+                    (idle * PAGE_BYTES) >> 20
+                );
+            }
+            Err(_) => {}
+        }
     }
 
     /// Whether the next commit closes all pages.
@@ -195,6 +273,22 @@ impl OpenPages {
         self.pages.clear();
         self.wasted = 0;
     }
+}
+
+fn free_equal_copies(pagemap: &Pagemap, view: &mut Mapping, image: &[u8]) -> io::Result<()> {
+    let mut runs = Vec::<Range<usize>>::new();
+    pagemap.scan(view, image.len(), |page| match runs.last_mut() {
+        Some(run) if run.end == page.start && run.len() < FREES_BYTES => run.end = page.end,
+        _ => runs.push(page),
+    })?;
+    let mut outcome = Ok(());
+    for run in runs {
+        // A thread that has ended by now may have written since the commit's comparison.
+        if view.bytes()[run.clone()] == image[run.clone()] {
+            outcome = outcome.and(view.drop_unlocked_copies(run));
+        }
+    }
+    outcome.map_err(|error| io::Error::other(format!("they may be locked in memory: {error}")))
 }
 
 /// A set whose operations take no longer in a larger heap.
@@ -218,4 +312,21 @@ impl PageSet {
             self.is_listed[page] = false;
         }
     }
+}
+
+#[test]
+fn a_copy_that_differs_from_the_image_is_not_freed() {
+    let Ok(pagemap) = Pagemap::open() else {
+        return eprintln!("SKIPPED: no page map");
+    };
+    let (image, mut view) = Mapping::twins(4 * FREES_BYTES, 0).unwrap();
+    view.allow_writes().unwrap();
+    view.bytes_mut().fill(0);
+    view.bytes_mut()[FREES_BYTES] = 1;
+    free_equal_copies(&pagemap, &mut view, image.bytes()).unwrap();
+    let mut kept = 0;
+    pagemap
+        .scan(&view, view.len(), |page| kept += page.len())
+        .unwrap();
+    assert_eq!((kept, view.bytes()[FREES_BYTES]), (FREES_BYTES, 1));
 }

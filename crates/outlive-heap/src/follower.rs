@@ -37,6 +37,8 @@ pub(crate) struct Follower {
     /// `None` while the region is empty.
     memory: Option<Memory>,
     position: Position,
+    /// The size that the next mapping needs, because the last one could not grow to it in place.
+    least_size: usize,
     /// Generation of the last set that was applied.
     generation: u64,
     /// Sequence of the last snapshot that was loaded.
@@ -65,6 +67,7 @@ impl Follower {
             method,
             memory: None,
             position: Position::Stale,
+            least_size: 0,
             generation: 0,
             loaded: 0,
             last_gap: None,
@@ -243,7 +246,7 @@ impl Follower {
 
     /// Hands the memory to its owner. A new heap has the commit number 0.
     pub(crate) fn take_memory(&mut self) -> Result<Memory> {
-        self.position = Position::Stale;
+        (self.position, self.fresh) = (Position::Stale, Fresh::default());
         if let Some(memory) = self.memory.take() {
             return Ok(memory);
         }
@@ -262,20 +265,27 @@ impl Follower {
 
     fn apply_update(&mut self, set: &Set, before: Position) -> Result<Position> {
         let is_given_up = matches!(before, Position::GivenUp(_));
-        let applied =
-            Header::decode(&set.bytes).and_then(|(kind, header, runs)| match (kind, &mut self.memory) {
-                (Kind::Announcement, _) if before == Position::Current => {
-                    Ok(Position::Announced(set.sequence))
-                }
-                // The first one counts: its snapshot may exist although this one's never does.
-                (Kind::Announcement, _) => Ok(before),
-                (Kind::Changes, Some(memory)) if before == Position::Current => {
-                    memory.image.apply(header, runs).map(|()| before)
-                }
-                (Kind::Changes, _) if is_given_up => Ok(before),
-                (Kind::Changes, _) => Err(Fault::Gap),
-                (Kind::Snapshot, _) => Err(Fault::Malformed),
-            });
+        let decoded = Header::decode(&set.bytes);
+        if let (Ok((Kind::Changes, header, _)), Some(memory)) = (decoded, &mut self.memory)
+            && before == Position::Current
+            && header.follows(&memory.image.header)
+            && let Err(error) = memory.grow_to(header.shape.size, &self.options)
+        {
+            tracing::info!(heap = self.rescue.name, %error, "this standby loads the grown heap again");
+            (self.memory, self.least_size) = (None, header.shape.size);
+            return Ok(Position::Stale);
+        }
+        let applied = decoded.and_then(|(kind, header, runs)| match (kind, &mut self.memory) {
+            (Kind::Announcement, _) if before == Position::Current => Ok(Position::Announced(set.sequence)),
+            // The first one counts: its snapshot may exist although this one's never does.
+            (Kind::Announcement, _) => Ok(before),
+            (Kind::Changes, Some(memory)) if before == Position::Current => {
+                memory.image.apply(header, runs).map(|()| before)
+            }
+            (Kind::Changes, _) if is_given_up => Ok(before),
+            (Kind::Changes, _) => Err(Fault::Gap),
+            (Kind::Snapshot, _) => Err(Fault::Malformed),
+        });
         let place = (set.generation, set.sequence);
         match applied {
             // A snapshot should close the gap. If the same gap comes again, there is none.
@@ -317,11 +327,13 @@ impl Follower {
         // Faulting new pages in takes longer than filling them. Bytes above the top must be zero.
         let fits =
             |old: &Memory| old.image.header.shape == header.shape && old.image.header.top <= header.top;
+        let mut roomy = header;
+        roomy.shape.size = header.shape.size.max(std::mem::take(&mut self.least_size));
         let mut memory = self
             .memory
             .take()
             .filter(fits)
-            .map_or_else(|| self.map(header), Ok)?;
+            .map_or_else(|| self.map(roomy), Ok)?;
         (memory.image.header, self.loaded) = (header, sequence);
         self.reached = self.reached.max(header.commit);
         Ok(memory)

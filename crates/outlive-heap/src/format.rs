@@ -18,6 +18,9 @@ pub(crate) const MAX_HEAP_BYTES: usize = 1 << 44;
 /// The unit of finding and folding. Sets do not depend on it.
 pub(crate) const PAGE_BYTES: usize = 4096;
 const VERSION: u8 = 1;
+/// The version of changes that raise the size. Earlier releases then ask for an upgrade, where they
+/// would otherwise report missing commits.
+const VERSION_OF_GROWTH: u8 = 2;
 
 type Usize = zerocopy::Usize<zerocopy::LittleEndian>;
 
@@ -32,7 +35,8 @@ pub enum Kind {
     Announcement = 3,
 }
 
-/// The properties that only a snapshot changes.
+/// The properties that only a snapshot changes. From format level 3 on, a set of changes may also
+/// raise the size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Shape {
@@ -42,6 +46,13 @@ pub struct Shape {
     pub size: usize,
     /// The program's layout number.
     pub layout: u64,
+}
+
+impl Shape {
+    /// Whether it differs from `previous` in nothing but a larger size, if at all.
+    pub(crate) fn extends(&self, previous: &Self) -> bool {
+        self.size >= previous.size && (self.address, self.layout) == (previous.address, previous.layout)
+    }
 }
 
 /// Describes one commit.
@@ -109,9 +120,13 @@ impl Header {
 
     /// The first bytes of a set of this kind.
     pub fn encode(&self, kind: Kind) -> [u8; HEADER_BYTES] {
+        self.encode_as(kind, VERSION)
+    }
+
+    fn encode_as(&self, kind: Kind, version: u8) -> [u8; HEADER_BYTES] {
         let mut stored = Stored {
             magic: MAGIC,
-            version: VERSION,
+            version,
             kind: kind as u8,
             commit: self.commit.into(),
             top: self.top.into(),
@@ -131,7 +146,8 @@ impl Header {
             return Err(Fault::Foreign);
         }
         let (stored, rest) = Stored::read_from_prefix(payload).map_err(|_| Fault::Malformed)?;
-        if stored.version != VERSION {
+        let is_growth = (stored.version, stored.kind) == (VERSION_OF_GROWTH, Kind::Changes as u8);
+        if stored.version != VERSION && !is_growth {
             return Err(Fault::Version(stored.version));
         }
         let (address, size, top) = (stored.address.get(), stored.size.get(), stored.top.get());
@@ -166,7 +182,7 @@ impl Header {
     /// Whether changes with this header apply to the commit `previous`.
     pub(crate) fn follows(&self, previous: &Self) -> bool {
         self.commit == previous.commit.wrapping_add(1)
-            && self.shape == previous.shape
+            && self.shape.extends(&previous.shape)
             && self.top >= previous.top
     }
 }
@@ -212,6 +228,11 @@ impl Changes {
     pub(crate) fn extend(&mut self, later: &Self) {
         let push = |offset, bytes: &[u8]| self.add(offset, bytes);
         each_run(&later.payload[HEADER_BYTES..], MAX_HEAP_BYTES, push).expect("`push` made these runs");
+    }
+
+    /// Records that the set's `header` has a larger size than the commit before it.
+    pub(crate) fn mark_growth(&mut self, header: &Header) {
+        self.payload[..HEADER_BYTES].copy_from_slice(&header.encode_as(Kind::Changes, VERSION_OF_GROWTH));
     }
 
     /// The set so far.

@@ -1,17 +1,20 @@
 //! Grows a heap when an allocation does not fit.
 //!
-//! The region grows first, and then the mappings. The next commit is a snapshot with the new size,
-//! so standbys, backups and release 0.1.0 follow it as they follow an owner with a larger size.
+//! The region grows first, and then the mappings. The next commit has the new size. Below format
+//! level 3 it is a snapshot, because earlier releases take a new size from no other set.
 
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use outlive::Obstacle;
 
+use crate::extension::Extension;
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAX_HEAP_BYTES};
 use crate::image::Image;
 use crate::member::Board;
 use crate::memory::View;
-use crate::recorder::Recorder;
+use crate::owner::Owner;
+use crate::recorder::{Recorder, lock};
 use crate::rescue::Rescue;
 use crate::{Options, region};
 
@@ -36,6 +39,7 @@ pub(crate) struct Grower {
     limit: usize,
     /// When the region last failed to grow, for which size of the heap, and why.
     failure: Option<(Instant, usize, String)>,
+    pub(crate) extension: Extension,
 }
 
 impl Grower {
@@ -48,6 +52,7 @@ impl Grower {
                 .min(MAX_HEAP_BYTES)
                 .next_multiple_of(GRAIN_BYTES),
             failure: None,
+            extension: Extension::default(),
         }
     }
 
@@ -66,7 +71,9 @@ impl Grower {
         {
             return Err(why.clone());
         }
-        while let Some(plan) = Plan::new(recorder, least)
+        // A smaller plan would give the rest of the prepared space to the journal.
+        let planned = least.max(self.extension.finish().unwrap_or(0));
+        while let Some(plan) = Plan::new(recorder, planned)
             && let Err(obstacle) = plan.carry_out(recorder)
         {
             let is_outage = matches!(obstacle, Obstacle::Failed(outlive::Error::Unreachable { .. }));
@@ -80,9 +87,17 @@ impl Grower {
         let size = self.limit.min((room - HEADER_BYTES) / GRAIN_BYTES * GRAIN_BYTES);
         view.extend(&mut recorder.image(), size, &self.options)
             .map_err(|error| error.to_string())?;
-        view.shape.size = size;
         tracing::info!(heap = recorder.rescue.name, size, "the heap has grown");
         Ok(())
+    }
+
+    /// Prepares the next growth if it is near, after an allocation has raised the top by `rise`.
+    pub(crate) fn prepare(&mut self, view: &View, rise: usize, owner: &Mutex<Owner>) {
+        if !self.options.has_first_defaults
+            && let Some(size) = self.extension.due(view, rise, self.limit)
+        {
+            self.extension.begin(&lock(owner).recorder, size);
+        }
     }
 
     /// Grows a rank's heap. Its group finds room at the next commit.
@@ -96,9 +111,7 @@ impl Grower {
             .least_size(view, shortage)?
             .max(self.limit.min(2 * view.shape.size));
         view.extend(image, size, &self.options)
-            .map_err(|error| error.to_string())?;
-        view.shape.size = size;
-        Ok(())
+            .map_err(|error| error.to_string())
     }
 
     /// The size that the heap needs, if the options allow it.
@@ -128,7 +141,7 @@ impl Grower {
 /// A growth of the region.
 pub(crate) struct Plan {
     heap_bytes: usize,
-    region_bytes: u64,
+    pub(crate) region_bytes: u64,
     rescue: Rescue,
 }
 
@@ -147,7 +160,10 @@ impl Plan {
         // This waits for an absent unit, which would seem to have no room.
         recorder.primary.confirm()?.wait()?;
         self.check_room()?;
-        recorder.end_fold();
+        recorder.level.refresh(&self.rescue.session)?;
+        if !recorder.level.grows_in_place() {
+            recorder.end_fold();
+        }
         let found = self.rescue.session.describe(&self.rescue.name)?;
         Ok(region::make_room(&recorder.primary, &found, self.heap_bytes)?)
     }

@@ -71,6 +71,8 @@ struct Trail {
     announcer: u64,
     /// Sequence of the last snapshot that was compared.
     compared: u64,
+    /// A successor has raised the size, which only a snapshot can lower again.
+    has_grown: bool,
 }
 
 impl Trail {
@@ -86,6 +88,7 @@ impl Trail {
             announced: 0,
             announcer: 0,
             compared: 0,
+            has_grown: false,
         })
     }
 
@@ -102,7 +105,8 @@ impl Trail {
         // Only behind the fence is the trail complete.
         let is_kept = primary.found(&recorder.primary.lineage()) == Relation::Contained;
         if is_kept && self.is_unchanged(recorder).unwrap_or(false) {
-            recorder.resume(primary, self.commit, self.announced > self.own.commit);
+            let owes_snapshot = self.has_grown || self.announced > self.own.commit;
+            recorder.resume(primary, self.commit, owes_snapshot);
         } else {
             // The heap has lost its owner, and `status` must say so.
             primary.stay_open();
@@ -126,7 +130,10 @@ impl Trail {
                     Ok((Kind::Announcement, header, _)) => {
                         (self.announced, self.announcer) = (header.commit, set.generation);
                     }
-                    Ok((Kind::Changes, header, [])) => self.commit = self.commit.max(header.commit),
+                    Ok((Kind::Changes, header, [])) => {
+                        self.commit = self.commit.max(header.commit);
+                        self.has_grown |= header.shape.size > self.own.shape.size;
+                    }
                     _ => return Ok(false),
                 }
             }
@@ -137,7 +144,7 @@ impl Trail {
         }
     }
 
-    /// A successor with a larger size saves the heap before its program begins.
+    /// Below format level 3, a successor with a larger size first saves the heap.
     fn changes_nothing(&mut self, snapshot: &SnapshotInfo, recorder: &Recorder) -> Result<bool> {
         let mut bytes = vec![0; 16 * GRAIN_BYTES];
         self.backup

@@ -216,6 +216,7 @@ impl Heap {
         self.seat.board.notes().mistake = match &committed {
             Ok(_) => {
                 (self.new_root, self.types.is_committed) = (None, has_types);
+                self.grower.extension.is_in_use = true;
                 None
             }
             Err(error) if error.ends_heap() => {
@@ -262,6 +263,7 @@ impl Heap {
 
     /// Frees the second copy that the owner holds of each page that it has written. Reads the whole
     /// heap. Later writes to pinned pages would be lost, and Linux does not report a GPU's pins.
+    /// With [`Finder::Pagemap`], later commits no longer compare those pages.
     ///
     /// # Errors
     /// [`outlive::Error::Invalid`] if there are uncommitted changes, or if the process has pinned
@@ -501,12 +503,18 @@ impl Heap {
 
     /// Repeats an allocation while the heap grows for it.
     fn with_room<T>(&mut self, allocate: impl Fn(&mut Arena<'_>) -> Result<T>) -> Result<T> {
+        let old_top = self.view.top;
         loop {
             let mut arena = Arena(&mut self.view);
             let (allocated, used) = (allocate(&mut arena), arena.used());
             let board = &self.seat.board;
             board.post_used(used);
             let Err(Error::Full { size, wanted }) = allocated else {
+                if self.view.top > old_top
+                    && let Home::Region(owner) = &self.home
+                {
+                    self.grower.prepare(&self.view, self.view.top - old_top, owner);
+                }
                 return allocated;
             };
             let least_size = arena.end()?.saturating_add(wanted).max(size + 1);

@@ -67,7 +67,7 @@ impl Image {
 
     /// Advances to the next commit. After [`Fault::Malformed`] the image is not valid.
     pub(crate) fn apply(&mut self, header: Header, runs: &[u8]) -> Result<(), Fault> {
-        if !header.follows(&self.header) {
+        if !header.follows(&self.header) || header.shape.size > self.mapping.len() {
             return Err(Fault::Gap);
         }
         self.header = header;

@@ -62,7 +62,9 @@ impl View {
             .and_then(|()| image.extend(size));
         extended.map_err(Error::system(action))?;
         start_keeper_for(size, options);
-        self.open.extend(&self.mapping)
+        self.open.extend(&self.mapping)?;
+        self.shape.size = size;
+        Ok(())
     }
 }
 
@@ -108,6 +110,14 @@ impl Memory {
                 top,
             },
         })
+    }
+
+    /// Makes room for a commit of this size. After an error, the memory must be mapped again.
+    pub(crate) fn grow_to(&mut self, size: usize, options: &Options) -> Result<()> {
+        if size > self.view.shape.size {
+            self.view.extend(&mut self.image, size, options)?;
+        }
+        Ok(())
     }
 
     /// Makes the view the program's.

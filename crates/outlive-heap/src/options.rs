@@ -30,7 +30,8 @@ pub struct Options {
     pub roots: Vec<(Option<String>, RootType)>,
     /// Where the heap is mapped.
     pub address: Address,
-    /// `None`: [`Finder::Userfaultfd`] where it is allowed, else [`Finder::Compare`].
+    /// `None`: the first that works of [`Finder::Userfaultfd`], [`Finder::Pagemap`] and
+    /// [`Finder::Compare`].
     pub finder: Option<Finder>,
     /// Runs [`Heap::check`](crate::Heap::check) at each commit, which is slow. A missed change is
     /// an error, and a pointer that leads outside is logged. `OUTLIVE_HEAP_CHECK=1` sets this.

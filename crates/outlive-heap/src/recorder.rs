@@ -11,6 +11,7 @@ use outlive::{Commit, Primary, Relation, bugs};
 
 use crate::comparison::Comparison;
 use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
+use crate::format_level::FormatLevel;
 use crate::guard::Guard;
 use crate::image::Image;
 use crate::memory::View;
@@ -28,6 +29,7 @@ const ASKS_AT_CLOSE: Duration = Duration::from_secs(1);
 pub(crate) struct Recorder {
     pub(crate) primary: Primary,
     pub(crate) rescue: Rescue,
+    pub(crate) level: FormatLevel,
     pub(crate) guard: Option<Guard>,
     image: Arc<Mutex<Image>>,
     fold: Option<JoinHandle<Result<Commit>>>,
@@ -40,11 +42,18 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new(primary: Primary, image: Image, owes_snapshot: bool, rescue: Rescue) -> Self {
+    pub(crate) fn new(
+        primary: Primary,
+        image: Image,
+        owes_snapshot: bool,
+        rescue: Rescue,
+        level: FormatLevel,
+    ) -> Self {
         let recorder = Self {
             primary,
             rescue,
             image: Arc::new(Mutex::new(image)),
+            level,
             guard: None,
             fold: None,
             owes_snapshot,
@@ -72,7 +81,8 @@ impl Recorder {
     /// Records the view as the next commit. After an error, image and region may differ.
     pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
         let (header, last) = (self.next_header(view), self.image().header);
-        self.owes_snapshot |= header.shape != last.shape;
+        let may_follow = self.level.grows_in_place() && header.shape.extends(&last.shape);
+        self.owes_snapshot |= header.shape != last.shape && !may_follow;
         let pages = view.open.find(&view.mapping, view.top)?;
         let update = self.changes(&header, view.mapping.bytes(), pages);
         match (&mut self.guard, &update) {
@@ -92,6 +102,10 @@ impl Recorder {
         };
         (self.owes_snapshot, self.is_committing, self.is_staged) = (false, false, false);
         view.open.committed(changed);
+        if view.open.has_idle_copies() {
+            view.open
+                .free_copies(&mut view.mapping, self.image().bytes(), view.top);
+        }
         Ok(commit)
     }
 
@@ -199,7 +213,11 @@ impl Recorder {
             new: view,
             limit: self.primary.max_update(),
         };
-        comparison.of(pages)
+        let (mut changes, changed) = comparison.of(pages)?;
+        if header.shape != image.header.shape {
+            changes.mark_growth(header);
+        }
+        Some((changes, changed))
     }
 
     fn commit_changes(&mut self, header: Header, changes: &Changes) -> Result<Commit> {
@@ -315,6 +333,7 @@ pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
     use crate::finder::Method;
+    use crate::growth::{Grower, Shortage};
     use crate::memory::Memory;
     use crate::{Options, region};
 
@@ -337,7 +356,10 @@ mod tests {
             name: "h".to_owned(),
             open: Default::default(),
         };
-        (Recorder::new(primary, image, false, rescue), view)
+        (
+            Recorder::new(primary, image, false, rescue, FormatLevel::default()),
+            view,
+        )
     }
 
     #[test]
@@ -358,6 +380,33 @@ mod tests {
         assert!(recorder.is_folding());
         go.send(()).unwrap();
         recorder.close().unwrap();
+    }
+
+    #[test]
+    #[ignore = "needs a region that grows during a save"]
+    fn a_growth_and_its_commit_do_not_wait_for_a_fold() {
+        let server = outlive_testing::Server::in_memory("32MiB");
+        let (mut recorder, mut view) = recorder(&server);
+        let (fold, (go, told)) = (recorder.begin_snapshot().unwrap(), std::sync::mpsc::channel());
+        recorder.fold = Some(thread::spawn(move || told.recv().map(|()| fold()).unwrap()));
+        let shortage = Shortage {
+            wanted: 1 << 20,
+            least_size: 2 << 20,
+        };
+        let mut grower = Grower::new(&Options::new(0), true);
+        grower.grow(&mut view, &mut recorder, false, &shortage).unwrap();
+        view.top = shortage.least_size;
+        view.mapping.bytes_mut()[view.top - 1] = 1;
+        recorder.commit(&mut view).unwrap().wait().unwrap();
+        assert!(recorder.is_folding());
+        go.send(()).unwrap();
+        recorder.close().unwrap();
+        let stored = server.session().backup("h").unwrap().read_all().unwrap();
+        assert_eq!(stored.snapshot.unwrap().bytes.len(), HEADER_BYTES + (1 << 20));
+        assert_eq!(
+            Header::decode(&stored.updates[0].bytes).unwrap().1.shape,
+            view.shape
+        );
     }
 
     #[test]

@@ -11,6 +11,7 @@ use outlive::{
 use crate::arena::{Arena, EDITION, used_in};
 use crate::finder::Method;
 use crate::follower::Follower;
+use crate::format_level::FormatLevel;
 use crate::member::{Board, Order, Seat};
 use crate::recorder::Recorder;
 use crate::rescue::Rescue;
@@ -33,6 +34,7 @@ const OWNER_COMES_FIRST: Duration = Duration::from_secs(2);
 pub struct Standby {
     follower: Follower,
     takeover: TakeoverOptions,
+    level: FormatLevel,
     /// A generation that had no living owner when the heap was opened. A backup would give that
     /// owner some seconds to connect.
     vacant: Option<u64>,
@@ -73,6 +75,8 @@ impl Standby {
         let method = Method::choose(options.finder)?;
         let region = region::provide(session, name, options.shape()?.size, options.copies)?;
         region::check_may_own(session, &region)?;
+        let level = FormatLevel::default();
+        level.refresh(session)?;
         let mut takeover = TakeoverOptions::owner(label(&options.owner, method.finder()));
         takeover.open.level = options.level;
         takeover.open.retry_for = options.retry_for;
@@ -102,6 +106,7 @@ impl Standby {
         let mut standby = Self {
             follower,
             takeover,
+            level,
             vacant: (!region.owner_alive).then_some(region.generation),
             types_checked: None,
             is_failing: false,
@@ -278,6 +283,8 @@ impl Standby {
         let taken = follower.backup.takeover_from(generation, &self.takeover)?;
         follower.note_loss(taken.diverged);
         follower.apply(&taken.unread)?;
+        // These sets may include a whole snapshot.
+        drop(taken.unread);
         if !follower.is_current() {
             // Only now can the former owner no longer seal the snapshot that it has announced.
             while !follower.step()? {
@@ -309,19 +316,20 @@ impl Standby {
             }
             grown => grown?,
         }
-        let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
+        let must_save = stored.commit == 0 || differs;
         let mut recorder = Recorder::new(
             taken.primary,
             image,
             owes_snapshot || must_save,
             follower.rescue.clone(),
+            self.level.clone(),
         );
         let doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
         doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
         if stored.commit == 0 && !follower.options.has_first_defaults {
             Arena(&mut view).write(EDITION, 1)?;
         }
-        if must_save {
+        if must_save || stored.shape != view.shape {
             recorder
                 .commit(&mut view)
                 .inspect_err(|_| recorder.primary.fail())?

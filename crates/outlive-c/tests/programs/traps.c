@@ -104,9 +104,46 @@ static void one_write(const char *name, uint32_t finder) {
     assert(!outlive_heap_close(heap));
 }
 
+/* Enough pages that a commit would free their copies, if no other thread could write. */
+enum { MANY_PAGES = 4096 };
+static long rounds;
+
+static void *count_in_every_page(void *unused) {
+    for (; !is_over; rounds++)
+        for (int page = 0; page < MANY_PAGES; page++) ++*(volatile long *)(pages + page * PAGE);
+    return unused;
+}
+
+static void the_page_map_loses_no_write_during_commits(void) {
+    outlive_heap_options options = {.struct_size = sizeof options, .size = 17 << 20};
+    options.finder = OUTLIVE_BY_PAGEMAP;
+    if (access("/proc/self/pagemap", R_OK)) {
+        perror("SKIPPED in part: pagemap");
+        return;
+    }
+    assert(!outlive_heap_open(session, "copies", &options, &heap));
+    assert(!outlive_heap_own(heap, OUTLIVE_FOREVER));
+    assert((pages = outlive_heap_alloc(heap, MANY_PAGES * PAGE, PAGE)));
+    memset(pages, 0, MANY_PAGES * PAGE);
+    for (int turn = 0; turn < 5; turn++) {
+        pthread_t writer;
+        is_over = false;
+        assert(!pthread_create(&writer, NULL, count_in_every_page, NULL));
+        for (int commit = 0; commit < 4; commit++) assert(!outlive_heap_commit(heap, NULL));
+        is_over = true;
+        assert(!pthread_join(writer, NULL));
+        for (int commit = 0; commit < 2; commit++) assert(!outlive_heap_commit(heap, NULL));
+    }
+    /* A trim is refused if the heap differs from what was committed. */
+    assert(!outlive_heap_trim(heap));
+    for (int page = 0; page < MANY_PAGES; page++) assert(*(long *)(pages + page * PAGE) == rounds);
+    assert(!outlive_heap_close(heap));
+}
+
 int main(void) {
     uint32_t best = has_userfaultfd() ? OUTLIVE_BY_USERFAULTFD : OUTLIVE_BY_COMPARING;
     assert(!outlive_connect(NULL, &session));
+    the_page_map_loses_no_write_during_commits();
     begin("h", best);
     writes_during_commits_are_in_the_next_one();
     a_direct_read_is_found();

@@ -40,7 +40,7 @@ struct Findings {
     /// Bytes that a process may lock in memory; `None` without a limit.
     pinned: Option<u64>,
     descriptors: Option<u64>,
-    userfaultfd: outlive_heap::Result<()>,
+    finder: outlive_heap::Result<Finder>,
     places: Vec<Place>,
 }
 
@@ -70,7 +70,7 @@ impl Doctor {
             memory: persistent_memory(),
             pinned: getrlimit(Resource::Memlock).maximum,
             descriptors: getrlimit(Resource::Nofile).maximum,
-            userfaultfd: Finder::probe(),
+            finder: Finder::fastest(),
             places: self.places(),
         };
         invocation.output.result(&findings.json(), || findings.text())
@@ -213,8 +213,8 @@ impl Findings {
             .descriptors
             .map_or_else(|| "no limit".to_owned(), |most| most.to_string());
         parts.push(format!("open files    {most}"));
-        parts.push(match &self.userfaultfd {
-            Ok(()) => "heaps         commits find changes by userfaultfd".to_owned(),
+        parts.push(match &self.finder {
+            Ok(finder) => format!("heaps         commits find changes by {finder}"),
             Err(error) => format!("heaps         commits compare the whole heap: {error}"),
         });
         if self.memory.is_empty() {
@@ -248,7 +248,7 @@ impl Findings {
             "build_has_rdma": HAS_RDMA,
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
-            "heap_finder": self.userfaultfd.as_ref().map_or(Finder::Compare, |()| Finder::Userfaultfd).to_string(),
+            "heap_finder": self.finder.as_ref().unwrap_or(&Finder::Compare).to_string(),
             "persistent_memory": self.memory.iter().map(|found| json!({
                 "path": found.path,
                 "bytes": found.len,
@@ -305,7 +305,7 @@ mod tests {
             }],
             pinned,
             descriptors: Some(1024),
-            userfaultfd: Ok(()),
+            finder: Ok(Finder::Userfaultfd),
             places: Vec::new(),
         }
     }
@@ -333,9 +333,9 @@ mod tests {
     }
 
     #[test]
-    fn without_userfaultfd_it_says_that_heaps_are_compared() {
+    fn without_a_faster_finder_it_says_that_heaps_are_compared() {
         let forbidden = Findings {
-            userfaultfd: Err(outlive::Error::Invalid {
+            finder: Err(outlive::Error::Invalid {
                 reason: "forbidden".into(),
             }
             .into()),

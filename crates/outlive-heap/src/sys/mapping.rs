@@ -15,6 +15,7 @@
 #![allow(unsafe_code)]
 
 use std::ffi::c_void;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -202,6 +203,15 @@ impl Mapping {
         let advise = |advice| unsafe { madvise(self.0.start, self.len(), advice) };
         // Only the first takes locked memory, and only the second is older than Linux 5.18.
         Ok(advise(Advice::LinuxDontneedLocked).or_else(|_| advise(Advice::LinuxDontNeed))?)
+    }
+
+    /// The same for some whole pages. Fails for locked ones, whose program wants no page faults.
+    pub(crate) fn drop_unlocked_copies(&mut self, pages: Range<usize>) -> io::Result<()> {
+        let pages = &mut self.bytes_mut()[pages];
+        // The kernel would round the length up.
+        assert!(pages.len().is_multiple_of(rustix::param::page_size()));
+        // SAFETY: the range stays mapped, and the exclusive borrow allows its bytes to change.
+        Ok(unsafe { madvise(pages.as_mut_ptr().cast(), pages.len(), Advice::LinuxDontNeed) }?)
     }
 
     /// Lets forked children have it, once no commit changes it any more.

@@ -9,8 +9,16 @@ use crate::*;
 
 #[test]
 fn writes_of_the_kernel_and_of_other_threads_are_found() {
-    let server = Server::in_memory("16MiB");
-    let mut heap = own(&server.session(), &options("a"));
+    find_writes(None);
+    if Finder::fastest().is_ok() {
+        find_writes(Some(Finder::Pagemap));
+    }
+}
+
+fn find_writes(finder: Option<Finder>) {
+    let (server, mut options) = (Server::in_memory("16MiB"), options("a"));
+    options.finder = finder;
+    let mut heap = own(&server.session(), &options);
     data(&mut heap);
     commit(&mut heap);
     let (mut reader, mut writer) = std::io::pipe().unwrap();

@@ -2,6 +2,7 @@
 
 use outlive_testing::Server;
 
+use crate::orders::eventually;
 use crate::*;
 
 fn part(heap: &mut Heap, number: u8) -> &mut [u8] {
@@ -10,8 +11,9 @@ fn part(heap: &mut Heap, number: u8) -> &mut [u8] {
 
 #[test]
 fn nothing_moves_and_the_standby_follows() {
-    for options in each_finder() {
-        let server = Server::in_memory("64MiB");
+    let starts = [Server::in_memory, not_upgraded];
+    for (options, start) in each_finder().flat_map(|it| starts.map(|start| (it.clone(), start))) {
+        let server = start("64MiB");
         let (session, process) = (server.session(), server.process());
         let mut heap = own(&process.session(), &options);
         let mut standby = open(&session, "b");
@@ -101,4 +103,105 @@ fn a_first_block_may_be_larger_than_the_heap_but_not_by_far() {
     assert!(matches!(heap.allocate(3 << 20, 8), Err(Error::Full { .. })));
     heap.allocate(2 << 20, 8).unwrap();
     commit(&mut heap);
+}
+
+fn newest_snapshot(session: &Session) -> u64 {
+    session
+        .backup("h")
+        .unwrap()
+        .newest_snapshot()
+        .unwrap()
+        .unwrap()
+        .sequence
+}
+
+/// Grows the heap with a root whose last byte is 7. Returns the bytes of the commit.
+fn outgrow(heap: &mut Heap, root: &str, bytes: usize) -> u64 {
+    let size = heap.status().unwrap().size;
+    heap.slice::<u8>(root, bytes).unwrap()[bytes - 1] = 7;
+    assert!(heap.status().unwrap().size > size);
+    heap.commit().unwrap().wait().unwrap().bytes
+}
+
+#[test]
+fn a_growth_costs_what_changed_once_the_upgrade_is_finished() {
+    let server = not_upgraded("96MiB");
+    let session = server.session();
+    let mut heap = own(&session, &options("a"));
+    assert!(outgrow(&mut heap, "before", 1 << 20) > 1 << 20);
+    let (mut standby, snapshot) = (open(&session, "b"), newest_snapshot(&session));
+    session.finish_upgrade().unwrap();
+    assert!(outgrow(&mut heap, "after", 2 << 20) < 1000);
+    commit(&mut heap);
+    let updates = session.backup("h").unwrap().read_all().unwrap().updates;
+    assert_eq!(
+        Vec::from_iter(updates.iter().map(|set| set.bytes[6])),
+        [2, 1],
+        "versions"
+    );
+    follow(&mut standby);
+    let size = heap.status().unwrap().size;
+    heap.close().unwrap();
+    for standby in [standby, open(&session, "c")] {
+        let mut heap = standby.own().unwrap();
+        assert_eq!(heap.slice::<u8>("after", 2 << 20).unwrap().last(), Some(&7));
+        assert_eq!(heap.status().unwrap().size, size);
+        // The successor must find its own writes to the new part.
+        heap.slice::<u8>("after", 2 << 20).unwrap()[(2 << 20) - 2] += 1;
+        assert!(heap.has_changes().unwrap());
+    }
+    assert_eq!(newest_snapshot(&session), snapshot);
+}
+
+#[test]
+fn an_owner_with_a_larger_size_saves_no_snapshot() {
+    let (server, mut larger) = (Server::in_memory("32MiB"), options("b"));
+    let session = server.session();
+    own(&session, &options("a")).close().unwrap();
+    let snapshot = newest_snapshot(&session);
+    larger.size = 2 << 20;
+    own(&session, &larger).close().unwrap();
+    assert_eq!(own(&session, &options("c")).status().unwrap().size, larger.size);
+    assert_eq!(newest_snapshot(&session), snapshot);
+}
+
+#[test]
+fn a_standby_that_cannot_grow_in_place_moves() {
+    let server = Server::in_memory("32MiB");
+    let (session, mut options) = (server.session(), options("a"));
+    let open = |name, options: &Options| Heap::open(&session, name, options).unwrap();
+    let first = open("hemmed", &options).own().unwrap();
+    let (place, next) = (first.local().addr().get(), open("hemmed", &options));
+    first.close().unwrap();
+    let mut heap = next.own().unwrap();
+    // This one gets the first place, which is free again.
+    let standby = open("hemmed", &options);
+    options.address = outlive_heap::Address::At(place + (768 << 10));
+    let _above = open("above", &options).own().unwrap();
+    outgrow(&mut heap, "more", 1 << 20);
+    heap.close().unwrap();
+    let mut heap = standby.own().unwrap();
+    assert_ne!(heap.local().addr().get(), place);
+    assert_eq!(heap.slice::<u8>("more", 1 << 20).unwrap().last(), Some(&7));
+}
+
+#[test]
+fn a_filling_heap_has_its_space_before_it_needs_it() {
+    let (server, mut options) = (Server::in_memory("96MiB"), options("a"));
+    let session = server.session();
+    let region_bytes = || session.describe("h").unwrap().size;
+    options.size = 8 << 20;
+    let mut heap = own(&session, &options);
+    let first = region_bytes();
+    for _ in 0..19 {
+        heap.allocate(DATA, 8).unwrap();
+    }
+    commit(&mut heap);
+    assert_eq!(region_bytes(), first, "a start-up reserves nothing");
+    heap.allocate(DATA, 8).unwrap();
+    eventually(|| region_bytes() > first);
+    let extended = region_bytes();
+    assert_eq!(heap.status().unwrap().size, options.size);
+    outgrow(&mut heap, "more", DATA);
+    assert_eq!(region_bytes(), extended);
 }

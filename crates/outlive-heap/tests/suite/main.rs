@@ -6,6 +6,7 @@ mod finders;
 mod growth;
 mod older_media;
 mod orders;
+mod own_process;
 mod power_cuts;
 mod random_writes;
 mod ranks;
@@ -31,6 +32,18 @@ fn options(owner: &str) -> Options {
 fn create(session: &Session) {
     let spec = outlive::RegionSpec::checkpoint(1400 << 10).max_snapshot(516 << 10);
     session.create("h", &spec).unwrap();
+}
+
+/// A server at the first format level. A site keeps that if it has had a manager before.
+fn not_upgraded(size: &str) -> outlive_testing::Server {
+    let media = format!("memory:size={size}").parse().unwrap();
+    let server = outlive_testing::Server::with(move |options| {
+        let unit = outlive_unit::Unit::open(&media, options).unwrap();
+        unit.volume().raise_manager_generation().unwrap();
+        unit
+    });
+    assert_eq!(server.session().format_level().unwrap(), 1);
+    server
 }
 
 fn open(session: &Session, owner: &str) -> Standby {
@@ -63,7 +76,8 @@ fn each_finder() -> impl Iterator<Item = Options> {
     let kernel = Finder::probe().inspect_err(|error| eprintln!("SKIPPED in part: {error}"));
     let finders = [Finder::Touch, Finder::Compare]
         .into_iter()
-        .chain(kernel.map(|()| Finder::Userfaultfd));
+        .chain(kernel.map(|()| Finder::Userfaultfd))
+        .chain(Finder::fastest().map(|_| Finder::Pagemap));
     finders.map(|finder| {
         let mut options = options("first");
         options.finder = Some(finder);

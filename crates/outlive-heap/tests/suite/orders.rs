@@ -10,7 +10,7 @@ use crate::*;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn eventually(mut holds: impl FnMut() -> bool) {
+pub(crate) fn eventually(mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
         assert!(began.elapsed() < PATIENCE);
@@ -193,8 +193,13 @@ fn deploy_badly(server: &Server, newer: &Options, work: impl FnOnce(&mut Heap)) 
 
 #[test]
 fn the_former_owner_comes_back_after_commits_that_changed_nothing() {
-    for size in [512 << 10, 1 << 20] {
-        let (server, mut newer) = (Server::in_memory("32MiB"), options("new"));
+    for (size, is_upgraded) in [(512 << 10, false), (1 << 20, false), (1 << 20, true)] {
+        let start = if is_upgraded {
+            Server::in_memory
+        } else {
+            not_upgraded
+        };
+        let (server, mut newer) = (start("32MiB"), options("new"));
         newer.size = size;
         let mut heap = deploy_badly(&server, &newer, commit);
         let standby = open(&server.session(), "next");

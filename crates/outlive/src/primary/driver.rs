@@ -18,10 +18,7 @@ use crate::{Error, Result};
 pub(super) fn start(shared: &Arc<PrimaryShared>) -> Result<JoinHandle<()>> {
     let driven = Arc::clone(shared);
     thread::Builder::new()
-        .name(format!(
-            "outlive-{}",
-            shared.name.chars().take(7).collect::<String>()
-        ))
+        .name("outlive-primary".to_owned())
         .spawn(move || drive(&driven))
         .map_err(|error| Error::Limit {
             reason: format!("cannot start the primary's thread: {error}"),

@@ -16,7 +16,13 @@ const HEADER: Header = Header::EMPTY;
 
 fn run(input: &[u8]) {
     if let Ok((kind, header, _)) = Header::decode(input) {
-        assert!(input.starts_with(&header.encode(kind)));
+        // Changes that raise the size have version 2, and so another checksum.
+        let same = if input[6..8] == [2, 2] {
+            7..HEADER_BYTES - 4
+        } else {
+            0..HEADER_BYTES
+        };
+        assert_eq!(input[same.clone()], header.encode(kind)[same]);
     }
     // Whatever the header says, because few mutations keep its checksum valid.
     if let Some(heap) = applied(input) {

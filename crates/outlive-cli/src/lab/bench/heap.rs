@@ -26,7 +26,7 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
     if let Err(error) = Finder::probe() {
-        rig.tell(&format!("heap: commits compare the whole heap: {error}"));
+        rig.tell(&format!("heap: commits take longer in a large heap: {error}"));
     }
     let bytes = rig.effort.pick(1 << 30, 64 << 20, 1 << 20);
     if rig.has_memory(7 * bytes as u64, GROUP) {
@@ -41,7 +41,11 @@ fn hot_pages(rig: &Rig<'_>, bytes: usize) -> Result<Vec<Row>, Failure> {
     let unit = rig.unit_on_memory(spec(bytes).size)?;
     let region = unit.region(&spec(bytes))?;
     let mut heap = Heap::open(&unit.session, region.name(), &options(bytes))?.own()?;
-    let commits = if heap.finder() == Finder::Compare { 2 } else { 200 };
+    let commits = if heap.finder() == Finder::Userfaultfd {
+        200
+    } else {
+        2
+    };
     let round = Box::new(|samples: &mut Samples| {
         for _ in 0..commits {
             let began = Instant::now();

@@ -1,0 +1,81 @@
+//! Extends the region of a filling heap in the background, so that its growth finds the space.
+
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crate::format::GRAIN_BYTES;
+use crate::growth::Plan;
+use crate::memory::View;
+use crate::recorder::Recorder;
+
+/// The units prepare the space for a smaller heap quickly enough when it is needed.
+const FROM_BYTES: usize = 4 << 20;
+/// Pause after the start of an attempt that has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Extension {
+    /// The program has committed, or the heap has grown. Allocations before that are the program's
+    /// start-up, and many programs fill a heap of the right size then.
+    pub(crate) is_in_use: bool,
+    /// By how many bytes an allocation has last raised the top.
+    last_rise: usize,
+    /// Its result is the next value of `prepared`.
+    thread: Option<JoinHandle<Option<usize>>>,
+    began: Option<Instant>,
+    /// The size of a heap for which the region has space.
+    prepared: Option<usize>,
+}
+
+impl Extension {
+    /// Notes that the top has risen. Returns the size to prepare for, if that is due.
+    pub(crate) fn due(&mut self, view: &View, rise: usize, limit: usize) -> Option<usize> {
+        // One large block does not predict another, but two do.
+        let next_rise = rise.min(std::mem::replace(&mut self.last_rise, rise));
+        let expected = view.top + next_rise.max(view.top / 5);
+        let size = limit.min(expected.next_multiple_of(GRAIN_BYTES));
+        if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.join();
+        }
+        let is_idle = self.thread.is_none()
+            && self.prepared.is_none()
+            && self.began.is_none_or(|at| at.elapsed() >= RETRY_AFTER);
+        let is_filling = self.is_in_use && next_rise > 0 && (FROM_BYTES..size).contains(&view.shape.size);
+        (is_idle && is_filling).then_some(size)
+    }
+
+    /// A failure is not reported here. The growth itself tries again, and names the obstacle.
+    pub(crate) fn begin(&mut self, recorder: &Recorder, heap_bytes: usize) {
+        self.began = Some(Instant::now());
+        let (session, extender) = (recorder.rescue.session.clone(), recorder.primary.extender());
+        let (level, Some(plan)) = (recorder.level.clone(), Plan::new(recorder, heap_bytes)) else {
+            return;
+        };
+        let extend = move || {
+            level.refresh(&session).ok()?;
+            if !level.grows_in_place() {
+                return None;
+            }
+            plan.check_room().ok()?;
+            extender.extend(plan.region_bytes).ok().map(|()| heap_bytes)
+        };
+        self.thread = thread::Builder::new()
+            .name("outlive-extend".into())
+            .spawn(extend)
+            .ok();
+    }
+
+    /// Waits for an attempt in progress, and returns the size for which there is space.
+    pub(crate) fn finish(&mut self) -> Option<usize> {
+        self.join();
+        (self.began, self.is_in_use) = (None, true);
+        self.prepared.take()
+    }
+
+    fn join(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            self.prepared = thread.join().ok().flatten();
+        }
+    }
+}
