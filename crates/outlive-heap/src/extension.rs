@@ -48,18 +48,10 @@ impl Extension {
     /// A failure is not reported here. The growth itself tries again, and names the obstacle.
     pub(crate) fn begin(&mut self, recorder: &Recorder, heap_bytes: usize) {
         self.began = Some(Instant::now());
-        let (session, extender) = (recorder.rescue.session.clone(), recorder.primary.extender());
-        let (level, Some(plan)) = (recorder.level.clone(), Plan::new(recorder, heap_bytes)) else {
+        let Some(plan) = Plan::new(recorder, heap_bytes) else {
             return;
         };
-        let extend = move || {
-            level.refresh(&session).ok()?;
-            if !level.grows_in_place() {
-                return None;
-            }
-            plan.check_room().ok()?;
-            extender.extend(plan.region_bytes).ok().map(|()| heap_bytes)
-        };
+        let extend = move || plan.prepare().ok()?.then_some(heap_bytes);
         self.thread = thread::Builder::new()
             .name("outlive-extend".into())
             .spawn(extend)

@@ -6,7 +6,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use outlive::Obstacle;
+use outlive::{Extender, Obstacle};
 
 use crate::extension::Extension;
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAX_HEAP_BYTES};
@@ -141,17 +141,16 @@ impl Grower {
 /// A growth of the region.
 pub(crate) struct Plan {
     heap_bytes: usize,
-    pub(crate) region_bytes: u64,
+    extender: Extender,
     rescue: Rescue,
 }
 
 impl Plan {
     /// `None` if the region has room for a heap of this size.
     pub(crate) fn new(Recorder { primary, rescue, .. }: &Recorder, heap_bytes: usize) -> Option<Self> {
-        let growth = region::room_for(primary, heap_bytes);
-        (growth != primary.room()).then(|| Self {
+        (!region::has_room(primary, heap_bytes)).then(|| Self {
             heap_bytes,
-            region_bytes: growth.size,
+            extender: primary.extender(),
             rescue: rescue.clone(),
         })
     }
@@ -161,18 +160,29 @@ impl Plan {
         recorder.primary.confirm()?.wait()?;
         self.check_room()?;
         recorder.level.refresh(&self.rescue.session)?;
-        if !recorder.level.grows_in_place() {
+        if !self.extender.can_expand()? {
             recorder.end_fold();
         }
         let found = self.rescue.session.describe(&self.rescue.name)?;
         Ok(region::make_room(&recorder.primary, &found, self.heap_bytes)?)
     }
 
-    pub(crate) fn check_room(&self) -> Result<(), Obstacle> {
+    /// Has the units prepare the space of an expansion. Returns false if the region allows none.
+    pub(crate) fn prepare(&self) -> Result<bool, Obstacle> {
+        let expands = self.extender.can_expand()?;
+        if expands {
+            self.extender.extend(self.check_room()?)?;
+        }
+        Ok(expands)
+    }
+
+    /// Returns the region's next size, if its units have room for that.
+    pub(crate) fn check_room(&self) -> Result<u64, Obstacle> {
+        let size = region::room_for(&self.extender, self.heap_bytes, self.extender.can_expand()?).size;
         let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX)?;
-        match self.region_bytes > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
+        match size > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
             true => Err(ceiling.obstacle),
-            false => Ok(()),
+            false => Ok(size),
         }
     }
 }

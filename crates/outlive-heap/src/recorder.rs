@@ -20,6 +20,8 @@ use crate::{Error, Result};
 
 /// Pages that a fold copies while it has the image's lock. A commit may wait that long.
 const FOLD_STEP_PAGES: usize = 64;
+/// The primary's [pace](Primary::pace) bounds each wait, so a commit gets one for so many bytes.
+const PACED_BYTES: u64 = 256 << 10;
 /// Attempts at a snapshot for which a commit waits. A restart of the unit can end one.
 const SAVE_ATTEMPTS: u32 = 3;
 /// How long a close waits for the manager's word on damage.
@@ -221,12 +223,29 @@ impl Recorder {
     }
 
     fn commit_changes(&mut self, header: Header, changes: &Changes) -> Result<Commit> {
+        let used_before = self.is_folding().then(|| self.primary.usage().used);
         let commit = self.append(changes.payload())?;
         // From the update, not from the view: a racing write must not reach only one of the two.
         let applied = self.image().apply(header, &changes.payload()[HEADER_BYTES..]);
         applied.expect("the changes were made for this image");
+        if let Some(before) = used_before {
+            let taken = self.primary.usage().used.saturating_sub(before);
+            self.waits_after(taken).for_each(thread::sleep);
+        }
         self.fold_if_due()?;
         Ok(commit)
+    }
+
+    /// The waits with which the journal lasts until the fold ends, after a commit has `taken` so
+    /// many of its bytes. With a full journal, one commit would wait for the rest of the fold.
+    fn waits_after(&self, taken: u64) -> impl Iterator<Item = Duration> {
+        let usage = self.primary.usage();
+        // The next set may be as large, and must fit in one piece.
+        let free = usage.capacity.saturating_sub(usage.used + taken);
+        let parts = taken.div_ceil(PACED_BYTES);
+        (0..parts)
+            .rev()
+            .map(move |left| self.primary.pace(taken / parts, free + left * (taken / parts)))
     }
 
     /// Tells followers not to skip the next snapshot, before that can exist.
@@ -309,6 +328,7 @@ impl Recorder {
     fn begin_snapshot(&self) -> Result<impl FnOnce() -> Result<Commit> + use<>> {
         let mut saving = self.primary.begin_save()?;
         let (header, image) = (self.image().freeze(), Arc::clone(&self.image));
+        saving.expect_bytes((HEADER_BYTES + header.top) as u64);
         Ok(move || {
             let mut chunk = Vec::with_capacity(FOLD_STEP_PAGES * PAGE_BYTES);
             chunk.extend(header.encode(Kind::Snapshot));
@@ -383,7 +403,22 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs a region that grows during a save"]
+    fn commits_are_slowed_only_beside_a_fold() {
+        let server = outlive_testing::Server::in_memory("16MiB");
+        let (recorder, _view) = recorder(&server);
+        let waits = || {
+            recorder
+                .waits_after(4 * PACED_BYTES)
+                .filter(|wait| !wait.is_zero())
+                .count()
+        };
+        assert_eq!(waits(), 0);
+        let fold = recorder.begin_snapshot().unwrap();
+        assert!(waits() > 0);
+        drop(fold().unwrap());
+    }
+
+    #[test]
     fn a_growth_and_its_commit_do_not_wait_for_a_fold() {
         let server = outlive_testing::Server::in_memory("32MiB");
         let (mut recorder, mut view) = recorder(&server);

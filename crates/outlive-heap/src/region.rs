@@ -1,11 +1,13 @@
 //! The checkpoint region that holds a heap.
 
-use outlive::{Content, Error, Growth, Primary, RegionSpec, RegionView, Result, Session};
+use outlive::{Content, Error, Extender, Growth, Primary, RegionSpec, RegionView, Result, Session};
 
 use crate::format::HEADER_BYTES;
 
 /// A smaller journal would be folded many times a second.
 const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
+/// Smaller slots double, because a region allows only some tens of expansions.
+const SMALL_STEPS_FROM_BYTES: u64 = 64 << 20;
 
 /// Describes the region. Creates it first if it is missing and `heap_bytes` is not 0.
 pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: u32) -> Result<RegionView> {
@@ -42,25 +44,49 @@ pub(crate) fn check_may_own(session: &Session, region: &RegionView) -> Result<()
     })
 }
 
-/// The room with which a snapshot of the full heap fits. A journal that moves gets half of that.
-pub(crate) fn room_for(primary: &Primary, heap_bytes: usize) -> Growth {
-    let now = primary.room();
-    let mut growth = now.for_snapshot((HEADER_BYTES + heap_bytes) as u64, primary.slots());
+/// Whether a snapshot of the full heap fits.
+pub(crate) fn has_room(primary: &Primary, heap_bytes: usize) -> bool {
+    (HEADER_BYTES + heap_bytes) as u64 <= primary.max_snapshot()
+}
+
+/// The next room with which such a snapshot fits, if the region `expands` or else moves its
+/// contents. The journal gets half as much as a snapshot.
+pub(crate) fn room_for(extender: &Extender, heap_bytes: usize, expands: bool) -> Growth {
+    let (now, snapshot) = (extender.room(), (HEADER_BYTES + heap_bytes) as u64);
+    if expands {
+        let step = if now.max_snapshot < SMALL_STEPS_FROM_BYTES {
+            now.max_snapshot
+        } else {
+            now.max_snapshot / 4
+        };
+        let snapshot = snapshot.max(now.max_snapshot + step);
+        return now.expanded_to(snapshot, snapshot / 2, extender.slots());
+    }
+    let mut growth = now.for_snapshot(snapshot, extender.slots());
     if growth.size > now.size {
         growth.size += (growth.max_snapshot / 2).saturating_sub(now.journal);
     }
     growth
 }
 
-/// Grows the region until a snapshot of the full heap fits.
+/// Grows the region until a snapshot of the full heap fits. It does not wait for an absent manager.
 pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usize) -> Result<()> {
-    let mut growth = room_for(primary, heap_bytes);
-    if growth == primary.room() {
+    if has_room(primary, heap_bytes) {
         return Ok(());
     }
-    // An interrupted attempt may have extended the region further.
+    let extender = primary.extender();
+    // This adds no space. It fails soon without a manager, for which the next call would wait.
+    extender.try_extend(region.size.max(primary.room().size))?;
+    let expands = extender.can_expand()?;
+    let mut growth = room_for(&extender, heap_bytes, expands);
+    // An earlier attempt may have extended the region further.
     growth.size = growth.size.max(region.size);
-    primary.try_grow(&growth)
+    match expands {
+        true => extender
+            .try_extend(growth.size)
+            .and_then(|()| extender.expand(&growth)),
+        false => primary.try_grow(&growth),
+    }
 }
 
 /// Refuses a heap. Every open for another content does that by itself.

@@ -75,7 +75,7 @@ impl Standby {
         let method = Method::choose(options.finder)?;
         let region = region::provide(session, name, options.shape()?.size, options.copies)?;
         region::check_may_own(session, &region)?;
-        let level = FormatLevel::default();
+        let mut level = FormatLevel::default();
         level.refresh(session)?;
         let mut takeover = TakeoverOptions::owner(label(&options.owner, method.finder()));
         takeover.open.level = options.level;
@@ -322,7 +322,7 @@ impl Standby {
             image,
             owes_snapshot || must_save,
             follower.rescue.clone(),
-            self.level.clone(),
+            self.level,
         );
         let doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
         doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));

@@ -205,3 +205,13 @@ fn a_filling_heap_has_its_space_before_it_needs_it() {
     outgrow(&mut heap, "more", DATA);
     assert_eq!(region_bytes(), extended);
 }
+
+#[test]
+fn a_large_heap_grows_by_a_quarter() {
+    let (server, mut options) = (Server::on_file("224MiB"), options("a"));
+    options.size = 64 << 20;
+    let mut heap = own(&server.session(), &options);
+    heap.allocate(options.size, 8).unwrap();
+    assert_eq!(heap.status().unwrap().size, 80 << 20);
+    assert_eq!(server.session().describe("h").unwrap().size >> 20, 200);
+}

@@ -286,7 +286,10 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
 #[test]
 fn a_standby_whose_growth_finds_damage_saves_the_heap_again() {
     use std::os::unix::fs::FileExt;
-    let server = Server::on_file("32MiB");
+    // Only below format level 3 does a growth read the region. The first server lends its folder.
+    let lender = Server::on_file("16MiB");
+    let path = lender.medium().with_file_name("older.media");
+    let server = not_upgraded_on(&format!("file:{},size=32MiB", path.display()));
     let (session, mut larger) = (server.session(), options("b"));
     let mut heap = own(&session, &options("a"));
     data(&mut heap)[..9].copy_from_slice(b"the first");
@@ -296,8 +299,8 @@ fn a_standby_whose_growth_finds_damage_saves_the_heap_again() {
     larger.size = 4 << 20;
     let standby = Heap::open(&session, "h", &larger).unwrap();
     heap.close().unwrap();
-    let bytes = std::fs::read(server.medium()).unwrap();
-    let medium = std::fs::File::options().write(true).open(server.medium());
+    let bytes = std::fs::read(&path).unwrap();
+    let medium = std::fs::File::options().write(true).open(&path);
     for (at, _) in (0..).zip(bytes.windows(9)).filter(|(_, it)| *it == b"the first") {
         medium.as_ref().unwrap().write_all_at(&[0], at).unwrap();
     }

@@ -138,6 +138,14 @@ impl Extender {
         self.extend_within(size, self.0.session.options().retry_for)
     }
 
+    /// Like [`extend`](Self::extend), but does not wait for a manager or a unit to come back.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn try_extend(&self, size: u64) -> Result<()> {
+        self.extend_within(size, BRIEFLY)
+    }
+
     /// See [`Primary::slots`].
     pub fn slots(&self) -> u32 {
         self.0.lock().writer.geometry().slots
