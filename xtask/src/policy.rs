@@ -65,6 +65,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-heap/src/sys/peek.rs",
     "crates/outlive-heap/src/sys/placeholders.rs",
     "crates/outlive-heap/src/sys/userfaultfd.rs",
+    "crates/outlive-kv/src/memory/allocator.rs",
     "crates/outlive-layout/src/checksum/x86_64.rs",
     "crates/outlive-media/src/dax/guarded.rs",
     "crates/outlive-media/src/file/extents.rs",

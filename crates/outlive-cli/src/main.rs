@@ -67,6 +67,10 @@ const _: () = assert!(
     "the feature `deliberate-bugs` is for the simulation alone: build the command by itself (`--package outlive-cli`)"
 );
 
+/// Only the state of `outlive kv` uses it. It passes all other allocations on to the system.
+#[global_allocator]
+static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator;
+
 /// The release's number, and in an optimised build also the commit.
 const VERSION: &str = env!("OUTLIVE_VERSION");
 

@@ -377,7 +377,7 @@ pub(crate) fn counted_keys(args: Args<'_>) -> Vec<&[u8]> {
 /// Replaces a key by a collection with `len` items, or removes the key if there are none.
 fn put_result(store: &mut Store, key: &[u8], len: usize, result: impl Kind) -> Reply {
     match len {
-        0 => drop(store.remove(key)),
+        0 => _ = store.delete(key),
         _ => store.put(key, Entry::lasting(result)),
     }
     Reply::count(len)

@@ -8,6 +8,7 @@ use outlive_pair::Weight;
 use crate::commands::{Call, DATABASES, Handler, Manner, Outcome};
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
+use crate::memory::in_slabs;
 use crate::number::count;
 use crate::reply::Reply;
 use crate::stats::Stats;
@@ -33,7 +34,7 @@ impl Databases {
     pub(crate) fn apply(&mut self, call: Call<'_>) -> Outcome {
         let watched = self.watched_by(&call);
         let outcome = self.change(call);
-        self.report_changes(&watched);
+        self.report_changes(watched);
         outcome
     }
 
@@ -44,14 +45,16 @@ impl Databases {
             .add(self.stores.iter_mut().map(Store::take_expired).sum());
         self.stats
             .set_used(self.stores.iter().map(Store::heap_bytes).sum());
+        let deadline_ms = self.stores.iter().filter_map(Store::first_deadline_ms).min();
+        self.stats.set_times(self.stores[0].now_ms(), deadline_ms);
     }
 
     fn change(&mut self, call: Call<'_>) -> Outcome {
         let (name, args) = (call.command.name, call.args());
         match call.command.handler {
-            Handler::Write(write) | Handler::Shrink(write) => self
-                .stats
-                .run(name, 1, || write(&mut self.stores[call.database], args)),
+            Handler::Write(write) | Handler::Shrink(write) => self.stats.run(name, 1, || {
+                in_slabs(|| write(&mut self.stores[call.database], args))
+            }),
             Handler::ShrinkAll(write) => self.stats.run(name, 1, || write(&mut self.stores, args)),
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
@@ -197,11 +200,11 @@ impl Databases {
         }
     }
 
-    fn report_changes(&self, watched: &Watched) {
-        let changed = watched
-            .iter()
-            .filter(|(name, before)| self.entry(name) != before.as_ref());
-        self.watches.report(changed.map(|(name, _)| name));
+    fn report_changes(&self, mut watched: Watched) {
+        watched.retain(|(name, before)| self.entry(name) != before.as_ref());
+        self.watches.report(watched.iter().map(|(name, _)| name));
+        let replaced = watched.into_iter().filter_map(|(_, before)| before);
+        replaced.for_each(|entry| entry.value.discard());
     }
 
     fn entry(&self, name: &Name) -> Option<&Entry> {

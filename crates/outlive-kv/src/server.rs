@@ -27,6 +27,7 @@ mod command;
 mod connection;
 mod door;
 mod events;
+mod expiry;
 mod failure;
 mod info;
 mod local;
@@ -234,6 +235,7 @@ impl Server {
         let (pair, advertise) = (options.pair.pair.clone(), options.pair.advertise.clone());
         let others = Others::new(session.clone(), pair.clone(), advertise.clone());
         let max_request_bytes = options.pair.flow.batch_bytes.max(options.pair.long_request_bytes);
+        crate::memory::start_reclaimer();
         let kv = Kv::default();
         let (watches, local) = (kv.watches(), kv.local().clone());
         let stats = kv.stats();
@@ -286,6 +288,7 @@ impl Server {
         let sentinel = sentinel.zip(sentinel_address);
         doors.extend(sentinel.map(|(listener, address)| open(listener, address, Face::Sentinel)));
         following.spawn(door::watch(doors, shared.clone()));
+        following.spawn(expiry::sweep(shared.member.clone(), shared.stats.clone()));
         tracing::info!(%address, pair = shared.pair, "listening");
         Ok(Self {
             address,

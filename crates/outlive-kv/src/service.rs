@@ -9,6 +9,7 @@ use crate::commands::{Call, Handler, LEVEL_OF_NEWEST, NEWEST, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
+use crate::memory::in_slabs;
 use crate::reply::Reply;
 use crate::request::{encode, words};
 use crate::series;
@@ -225,13 +226,15 @@ impl Service for Kv {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.databases.stores = snapshot::read(snapshot)?;
+        self.databases.stores = in_slabs(|| snapshot::read(snapshot))?;
         self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())
     }
 }
 
+#[cfg(test)]
+mod discard_tests;
 #[cfg(test)]
 mod read_tests;
 

@@ -26,6 +26,10 @@ pub(crate) struct Stats {
     pub output_bytes: Counter,
     pub used_bytes: Counter,
     pub peak_bytes: Counter,
+    /// The time of the last journal entry.
+    pub store_ms: Counter,
+    /// The earliest deadline of a key that takes memory, or 0 if there is none.
+    deadline_ms: Counter,
     errors: Mutex<BTreeMap<String, u64>>,
     commands: Mutex<HashTable<Calls>>,
 }
@@ -105,6 +109,16 @@ impl Stats {
     pub(crate) fn set_used(&self, bytes: usize) {
         self.peak_bytes.set(self.peak_bytes.get().max(bytes as u64));
         self.used_bytes.set(bytes as u64);
+    }
+
+    pub(crate) fn set_times(&self, store_ms: u64, deadline_ms: Option<u64>) {
+        self.store_ms.set(store_ms);
+        self.deadline_ms.set(deadline_ms.map_or(0, |ms| ms.max(1)));
+    }
+
+    /// Whether a key that is expired at this time still takes memory.
+    pub(crate) fn has_expired_by(&self, unix_ms: u64) -> bool {
+        (1..=unix_ms).contains(&self.deadline_ms.get())
     }
 
     /// `CONFIG RESETSTAT`.

@@ -7,7 +7,9 @@
 //!
 //! [`Store::freeze`] returns the current state for a snapshot. It costs only some reference counts.
 
+mod chunked;
 mod deadlines;
+mod index;
 mod keys;
 mod names;
 mod observed;
@@ -22,6 +24,7 @@ pub(crate) use view::{View, next_places};
 
 use crate::error::CommandError;
 use crate::items::each_entry;
+use crate::memory::{discard, in_slabs};
 use crate::value::{Kind, Value};
 
 /// Most expired keys that one request removes, besides the key that it names. This keeps up even if
@@ -69,7 +72,7 @@ impl Store {
         self.now_ms = self.now_ms.max(now_ms);
         for _ in 0..REAP_PER_REQUEST {
             match self.keys.deadlines().first() {
-                Some((deadline_ms, place)) if deadline_ms <= self.now_ms => self.expire(place),
+                Some((deadline_ms, place)) if deadline_ms <= self.now_ms => in_slabs(|| self.expire(place)),
                 _ => break,
             }
         }
@@ -78,12 +81,17 @@ impl Store {
     /// Advances the store's time and removes all expired keys.
     pub(crate) fn tidy(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
-        self.expired += self.keys.remove_expired(self.now_ms);
+        self.expired += in_slabs(|| self.keys.remove_expired(self.now_ms));
     }
 
     /// The time of the request that is being applied, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// The earliest deadline of a key that uses memory.
+    pub(crate) fn first_deadline_ms(&self) -> Option<u64> {
+        self.keys.deadlines().first().map(|(deadline_ms, _)| deadline_ms)
     }
 
     /// Whether the key uses memory, even if it has expired.
@@ -158,7 +166,7 @@ impl Store {
                 return;
             }
         };
-        *self.keys.value_mut(place) = entry.value;
+        std::mem::replace(self.keys.value_mut(place), entry.value).discard();
         let old_ms = self.keys.set_deadline(place, entry.deadline_ms);
         self.expired += usize::from(old_ms.is_some_and(|old_ms| old_ms <= self.now_ms));
     }
@@ -167,6 +175,11 @@ impl Store {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
         let place = self.find_live(key).ok()?;
         self.keys.swap_remove(place)
+    }
+
+    /// Removes a key and frees its value. Returns whether it existed and had not expired.
+    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
+        self.find_live(key).is_ok_and(|place| self.keys.delete(place))
     }
 
     /// Removes the key if its value is an empty container.
@@ -185,7 +198,7 @@ impl Store {
             return;
         };
         if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.now_ms) {
-            self.keys.swap_remove(place);
+            self.keys.delete(place);
         } else {
             self.keys.set_deadline(place, deadline_ms);
         }
@@ -193,7 +206,8 @@ impl Store {
 
     /// Removes every key.
     pub(crate) fn clear(&mut self) {
-        self.keys = Keys::default();
+        let bytes = self.heap_bytes();
+        discard(std::mem::take(&mut self.keys), bytes);
     }
 
     /// As [`Keys::find`], but an expired key is removed first.
@@ -207,7 +221,7 @@ impl Store {
     }
 
     fn expire(&mut self, place: usize) {
-        self.keys.swap_remove(place);
+        self.keys.delete(place);
         self.expired += 1;
     }
 }

@@ -69,6 +69,14 @@ impl Value {
         }
     }
 
+    /// Drops it, in the background if it is a large collection. A string has few parts.
+    pub(crate) fn discard(self) {
+        if !matches!(self, Self::Text(_)) {
+            let bytes = self.heap_bytes();
+            crate::memory::discard(self, bytes);
+        }
+    }
+
     /// Whether it is an empty container. Redis does not keep those.
     pub(crate) fn is_empty_container(&self) -> bool {
         match self {

@@ -104,6 +104,24 @@ fn one_request_copies_little_of_a_state_that_is_being_saved() {
 }
 
 #[test]
+fn no_request_rebuilds_an_index_while_keys_come_and_go() {
+    let _alone = ALONE.lock();
+    let mut kv = Kv::default();
+    for line in ["SET {} 1 EX 1000", "DEL {}"] {
+        for key in 0..MEMBERS {
+            let line = line.replace("{}", &key.to_string());
+            let region = Region::new(ALLOCATOR);
+            ask(&mut kv, &Vec::from_iter(line.split(' ')));
+            let bytes = region
+                .change()
+                .bytes_allocated
+                .max(region.change().bytes_deallocated);
+            assert!(bytes < MOST_BYTES, "{line} allocates or frees {bytes} bytes");
+        }
+    }
+}
+
+#[test]
 fn a_long_series_of_gets_allocates_as_often_as_a_short_one() {
     let _alone = ALONE.lock();
     let mut kv = Kv::default();

@@ -49,9 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn del(store: &mut Store, args: Args<'_>) -> Outcome {
-    Ok(Reply::count(
-        args.iter().filter(|key| store.remove(key).is_some()).count(),
-    ))
+    Ok(Reply::count(args.iter().filter(|key| store.delete(key)).count()))
 }
 
 /// A key that is named twice counts twice, as in Redis.

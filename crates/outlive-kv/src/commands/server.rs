@@ -81,7 +81,7 @@ fn memory(view: View<'_>, args: Args<'_>) -> Outcome {
     Ok(view.usage(args[1]).map_or(Reply::Nil, Reply::count))
 }
 
-/// `ASYNC` and `SYNC` are accepted but have no effect.
+/// `ASYNC` and `SYNC` are alike: the keys are gone at once, and are freed in the background.
 fn flush(stores: &mut [Store], args: Args<'_>) -> Outcome {
     match args {
         [] => {}

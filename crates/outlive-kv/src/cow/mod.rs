@@ -29,14 +29,7 @@ pub(crate) use strings::Strings;
 pub(crate) use table::{Packable, Table};
 pub(crate) use text::Text;
 
-/// The memory that an allocation of so many bytes takes: a header, and padding to 16 bytes.
-pub(crate) fn allocated(bytes: usize) -> usize {
-    if bytes == 0 {
-        0
-    } else {
-        (bytes + 8).next_multiple_of(16)
-    }
-}
+pub(crate) use crate::memory::block_bytes as allocated;
 
 /// As [`allocated`], for the contents of an `Arc`.
 pub(crate) fn shared(bytes: usize) -> usize {

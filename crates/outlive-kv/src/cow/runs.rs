@@ -7,8 +7,12 @@ use std::sync::Arc;
 use super::sums::Sums;
 use super::{allocated, shared};
 
-/// Longest run. A change copies the whole run, and moves items within it.
+/// Longest run at first. A change copies the whole run, and moves items within it.
 const RUN: usize = 256;
+/// Adding a run visits all others. So runs get longer once there are this many for each item of a
+/// run, which is from about a million items on.
+const RUNS_PER_ITEM: usize = 16;
+const LONGEST_RUN: usize = 8 * RUN;
 /// Items that a full run passes to a new neighbour when it grows at an end.
 const MARGIN: usize = 16;
 /// Up to this many runs, adding their lengths is faster than keeping their sums.
@@ -21,6 +25,7 @@ pub(crate) struct Runs<T, M = Single> {
     /// The lengths of the runs. Empty while there are few.
     sums: Sums,
     len: usize,
+    items: usize,
     measure: PhantomData<M>,
 }
 
@@ -58,6 +63,7 @@ impl<T, M> Default for Runs<T, M> {
             runs: Vec::new(),
             sums: Sums::default(),
             len: 0,
+            items: 0,
             measure: PhantomData,
         }
     }
@@ -70,6 +76,12 @@ impl<T, M: Measure<T>> Runs<T, M> {
             [] => 0,
             [only] => only.items.capacity(),
             [first, inner @ .., last] => first.items.capacity() + inner.len() * RUN + last.items.capacity(),
+        };
+        // Runs that have become longer are about four fifths full.
+        let slots = if slots < self.items {
+            self.items / 4 * 5
+        } else {
+            slots
         };
         let handles = allocated(self.runs.capacity() * size_of::<Run<T>>());
         handles + self.runs.len() * shared(size_of::<Vec<T>>()) + slots * size_of::<T>()
@@ -199,15 +211,19 @@ impl<T: Clone, M: Measure<T>> Runs<T, M> {
         if self.runs.is_empty() {
             self.runs = vec![Run::with_capacity(1)];
         }
-        if self.runs[place.run].items.len() == RUN {
+        let longest = (self.runs.len() / RUNS_PER_ITEM)
+            .next_power_of_two()
+            .clamp(RUN, LONGEST_RUN);
+        let len = self.runs[place.run].items.len();
+        if len >= longest {
             // A sequence that grows at an end gets nearly full runs. Both parts keep some items and
             // some room, so that the next changes neither add nor remove a run.
             let kept = match place.at {
                 0 => MARGIN,
-                RUN => RUN - MARGIN,
-                _ => RUN / 2,
+                at if at == len => len - MARGIN,
+                _ => len / 2,
             };
-            self.runs.insert(place.run + 1, Run::with_capacity(RUN));
+            self.runs.insert(place.run + 1, Run::with_capacity(longest));
             self.pass(place.run, kept, place.run + 1);
             self.recount();
             if place.at > kept {
@@ -215,6 +231,7 @@ impl<T: Clone, M: Measure<T>> Runs<T, M> {
                 place.at -= kept;
             }
         }
+        self.items += 1;
         self.resize(place.run, 0, M::len(&item)).insert(place.at, item);
     }
 
@@ -226,7 +243,12 @@ impl<T: Clone, M: Measure<T>> Runs<T, M> {
 
     pub(crate) fn remove(&mut self, place: Position) -> Option<T> {
         let len = M::len(self.get(place)?);
-        let item = self.resize(place.run, len, 0).remove(place.at);
+        self.items -= 1;
+        let items = self.resize(place.run, len, 0);
+        let item = items.remove(place.at);
+        if items.capacity() > RUN.max(4 * items.len()) {
+            items.shrink_to(RUN.max(2 * items.len()));
+        }
         self.tidy(place.run);
         Some(item)
     }
@@ -352,5 +374,27 @@ mod tests {
             prop_assert_eq!(found, items.range(wanted..).next());
             prop_assert!(runs.iter().eq(&items));
         }
+    }
+
+    #[test]
+    fn a_huge_sequence_gets_longer_runs_and_still_splits_them_after_it_has_shrunk() {
+        let (mut runs, many) = (Runs::<usize>::default(), 2 * RUN * RUNS_PER_ITEM);
+        let single = |item| Run {
+            items: Arc::new(vec![item]),
+            len: 1,
+        };
+        (runs.runs, runs.len, runs.items) = ((0..many).map(single).collect(), many, many);
+        runs.recount();
+        (many..many + 7 * RUN).for_each(|item| runs.push_back(item));
+        assert_eq!(runs.runs.len(), many + 3);
+        runs.runs.drain(..many - 1);
+        runs.len -= many - 1;
+        runs.recount();
+        let mut model = Vec::from_iter(runs.iter().copied());
+        for index in [RUN, 0, 6 * RUN] {
+            runs.insert(runs.place(index), index);
+            model.insert(index, index);
+        }
+        assert!(runs.runs.len() > 4 && runs.iter().eq(&model));
     }
 }

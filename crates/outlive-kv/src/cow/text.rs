@@ -13,6 +13,8 @@ use crate::items::collect_seq;
 const SHORT: usize = 4 << 10;
 /// Bytes per piece of a longer string.
 const PIECE: usize = 64 << 10;
+/// Longest string whose pieces a snapshot joins in a buffer.
+const JOINED: usize = 16 << 20;
 
 /// A piece that all gaps share, so they use no memory until something is written there.
 static ZEROS: LazyLock<Arc<Vec<u8>>> = LazyLock::new(|| Arc::new(vec![0; PIECE]));
@@ -174,12 +176,14 @@ impl Long {
     }
 }
 
-/// Serialized as a byte string in either form. A long one is written byte by byte, which gives the
-/// same encoding and needs no second copy.
+/// Serialized as a byte string in either form. A very long one is written byte by byte, which is
+/// slow, but gives the same encoding and needs no second copy.
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Short(blob) => blob.serialize(serializer),
+            Self::Long(long) if long.pieces.len() == 1 => serializer.serialize_bytes(&long.pieces[0]),
+            Self::Long(long) if long.len <= JOINED => serializer.serialize_bytes(&self.bytes()),
             Self::Long(long) => collect_seq(serializer, long.len, self.parts().flatten()),
         }
     }

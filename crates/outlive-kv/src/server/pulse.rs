@@ -23,7 +23,7 @@ impl Pulse {
             let (member, began) = (member.clone(), Arc::clone(&self.0));
             tokio::spawn(async move {
                 // After a failure, the member's role says enough.
-                drop(member.call(Request::plain(encode(&["dbsize"]))).await);
+                drop(member.call(Request::plain(encode(&["ping"]))).await);
                 *began.lock().unwrap_or_else(PoisonError::into_inner) = None;
             });
             Instant::now()

@@ -1,31 +1,27 @@
 //! The keys and their entries in the order of their history, with a hash index.
 //!
-//! A snapshot shares only the keys and entries. The index and the deadlines are therefore a plain
-//! hash table and a plain heap, with the speed of those.
+//! A snapshot shares only the keys and entries. The index and the deadlines are therefore plain
+//! hash tables and a plain heap, with the speed of those.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
 
-use hashbrown::hash_table::{HashTable, OccupiedEntry};
 use serde::{Serialize, Serializer};
 
 use super::Entry;
 use super::deadlines::Deadlines;
+use super::index::Index;
 use super::names::Names;
 use crate::cow::{Blob, Item, Pages};
 use crate::items::collect_seq;
 use crate::value::{Text, Value};
-
-/// The index shrinks when it has room for this many times its keys, and for more than `FEW` keys.
-const SPARSE: usize = 8;
-const FEW: usize = 1024;
 
 /// The keys, their entries and the indices.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     names: Names,
     entries: Pages<Entry>,
-    index: HashTable<Slot>,
+    index: Index,
     /// It affects only the search for a key, never the visible order.
     hasher: RandomState,
     deadlines: Deadlines,
@@ -33,21 +29,6 @@ pub(super) struct Keys {
     value_bytes: usize,
     /// The place of the value that was last lent for a change. The next change counts it again.
     lent: Option<usize>,
-}
-
-/// The place of a key. The hash is stored so that a growing table need not read the keys again.
-#[derive(Clone, Copy, Debug)]
-struct Slot {
-    hash: u32,
-    place: u32,
-}
-
-impl Slot {
-    /// Spreads the hash over 64 bits: the table selects a slot by the lowest bits, and
-    /// distinguishes entries by the highest.
-    fn spread(hash: u32) -> u64 {
-        u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-    }
 }
 
 /// The state in a snapshot: the time, and the keys in their order.
@@ -97,9 +78,7 @@ impl Keys {
             self.prefetch(place);
             self.names.has_at(place, key)
         };
-        let is_it = |slot: &Slot| slot.hash == hash && is_at(slot.place as usize);
-        let slot = self.index.find(Slot::spread(hash), is_it).ok_or(hash)?;
-        Ok(slot.place as usize)
+        self.index.find(hash, is_at).ok_or(hash)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
@@ -115,8 +94,7 @@ impl Keys {
     pub(super) fn get_each<'a>(&'a self, keys: &[&[u8]]) -> impl Iterator<Item = Option<&'a Entry>> {
         let hashes: Vec<u32> = keys.iter().map(|key| self.hash(key)).collect();
         let candidate = |hash: u32| {
-            let slot = self.index.find(Slot::spread(hash), |slot| slot.hash == hash)?;
-            let place = slot.place as usize;
+            let place = self.index.find(hash, |_| true)?;
             self.prefetch(place);
             Some((place, self.entries.get(place)?))
         };
@@ -179,7 +157,7 @@ impl Keys {
     pub(super) fn push(&mut self, key: &[u8], hash: u32, entry: Entry) -> usize {
         let place = self.len();
         self.names.push(place, key);
-        self.add_slot(hash, place);
+        self.index.insert(hash, place);
         if let Some(deadline_ms) = entry.deadline_ms {
             self.deadlines.insert(place, deadline_ms, &self.names);
         }
@@ -191,7 +169,7 @@ impl Keys {
     /// Removes the key at a place and moves the last one there.
     pub(super) fn swap_remove(&mut self, place: usize) -> Option<Entry> {
         self.count_lent();
-        let (slot, _) = self.slot(place, place)?.remove();
+        self.index.remove(self.hash(&self.names.get(place)?), place)?;
         let removed = self.entries.swap_remove(place)?;
         self.value_bytes -= removed.value.heap_bytes();
         if removed.deadline_ms.is_some() {
@@ -203,13 +181,18 @@ impl Keys {
             if moved.deadline_ms.is_some() {
                 self.deadlines.relocate(last, place);
             }
-            self.slot(place, last)?.get_mut().place = slot.place;
+            self.index
+                .relocate(self.hash(&self.names.get(place)?), last, place)?;
         }
-        if self.index.num_buckets() > FEW.max(SPARSE * last) {
-            self.index.shrink_to_fit(|slot| Slot::spread(slot.hash));
-            self.deadlines.shrink_to(last);
-        }
+        self.deadlines.shrink_to(last);
         Some(removed)
+    }
+
+    /// As [`swap_remove`](Self::swap_remove), but frees the value. Returns whether there was one.
+    pub(super) fn delete(&mut self, place: usize) -> bool {
+        self.swap_remove(place)
+            .map(|entry| entry.value.discard())
+            .is_some()
     }
 
     /// Removes all keys that are due at this time, by deadline and bytes. Returns their number.
@@ -220,8 +203,8 @@ impl Keys {
         });
         let mut due = Vec::from_iter(due);
         due.sort_unstable();
-        let remove = |(_, key): (u64, Blob)| self.swap_remove(self.find(&key).ok()?);
-        due.into_iter().filter_map(remove).count()
+        let delete = |(_, key): &(u64, Blob)| self.find(key).is_ok_and(|place| self.delete(place));
+        due.into_iter().filter(delete).count()
     }
 
     /// The current state for a snapshot.
@@ -234,7 +217,7 @@ impl Keys {
     }
 
     fn table_bytes(&self) -> usize {
-        self.index.allocation_size() + self.deadlines.heap_bytes() + self.entries.heap_bytes()
+        self.index.heap_bytes() + self.deadlines.heap_bytes() + self.entries.heap_bytes()
     }
 
     fn lent_bytes(&self) -> usize {
@@ -245,20 +228,6 @@ impl Keys {
     fn count_lent(&mut self) {
         self.value_bytes += self.lent_bytes();
         self.lent = None;
-    }
-
-    fn add_slot(&mut self, hash: u32, place: usize) {
-        let place = u32::try_from(place).expect("the keys alone would take hundreds of gigabytes");
-        let rehash = |slot: &Slot| Slot::spread(slot.hash);
-        self.index
-            .insert_unique(Slot::spread(hash), Slot { hash, place }, rehash);
-    }
-
-    /// The slot of the key at `place`, which the index knows at `indexed`.
-    fn slot(&mut self, place: usize, indexed: usize) -> Option<OccupiedEntry<'_, Slot>> {
-        let hash = Slot::spread(self.hash(&self.names.get(place)?));
-        let is_it = |slot: &Slot| slot.place as usize == indexed;
-        self.index.find_entry(hash, is_it).ok()
     }
 
     fn hash(&self, key: &[u8]) -> u32 {
@@ -298,7 +267,7 @@ mod tests {
         keys.push(b"first", keys.hash(b"first"), first.clone());
         // As if both had the hash of the first key.
         for hash in [keys.hash(b"second"), keys.hash(b"missing")] {
-            keys.add_slot(hash, 0);
+            keys.index.insert(hash, 0);
         }
         keys.push(b"second", keys.hash(b"second"), second.clone());
         let asked: [&[u8]; 3] = [b"second", b"missing", b"first"];

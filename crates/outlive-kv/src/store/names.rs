@@ -2,7 +2,7 @@
 
 use crate::cow::{Item, Pack, Pages, shared};
 
-/// Keys in a pack. An allocation costs about 48 bytes, which is as much as the rest of a counter.
+/// Keys in a pack. An allocation costs about 40 bytes, which is as much as the rest of a counter.
 /// With more keys, a lookup would read more cache lines.
 const GROUP: usize = 8;
 
