@@ -19,6 +19,7 @@ use crate::error::{PeerError, Result};
 use crate::groups::{Group, name};
 use crate::stage::Stage;
 use crate::zones::resync::Selection;
+use crate::zones::size::Amounts;
 use crate::zones::{self, Zones};
 use outlive_chaos::packages::Programs;
 
@@ -33,7 +34,8 @@ const INTERRUPTED: u8 = 130;
 ///
 /// With --zones, which takes root, the systems run one after the other on three hosts with distance
 /// and cloud disks. The groups are then redis (against Redis with a replica, and etcd), failover
-/// (also with a silent host), pgbench (against a synchronous standby), patroni-gap and resync.
+/// (also with a silent host), pgbench (against a synchronous standby), patroni-gap, resync and
+/// size.
 ///
 /// Exit codes: 0 measured, 1 something could not be, 2 wrong usage, 3 a peer is neither installed
 /// nor to be had, or this machine cannot have zones, 130 interrupted.
@@ -57,8 +59,8 @@ struct Arguments {
     program: Option<PathBuf>,
     #[command(flatten)]
     conditions: ZoneFlags,
-    /// With --zones: how often each case is measured, except in resync; default: 5, or 3 for
-    /// patroni-gap
+    /// With --zones: how often each case is measured, except in resync and size; default: 5, or 3
+    /// for patroni-gap
     #[arg(long, value_name = "N", requires = "zones")]
     rounds: Option<NonZeroUsize>,
     /// With --zones: keep the servers' logs in a new folder below this one
@@ -66,6 +68,8 @@ struct Arguments {
     logs: Option<PathBuf>,
     #[command(flatten)]
     resync: Selection,
+    #[command(flatten)]
+    size: Amounts,
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -189,7 +193,12 @@ impl Bench {
                         zone: None,
                     };
                     match rig {
-                        Some(rig) => group.measure_in(&Zones { stage, rig }, &arguments.resync, &mut rows),
+                        Some(rig) => group.measure_in(
+                            &Zones { stage, rig },
+                            &arguments.resync,
+                            &arguments.size,
+                            &mut rows,
+                        ),
                         None => group.measure(&stage).map(|measured| rows.extend(measured)),
                     }
                 });

@@ -1,7 +1,7 @@
 //! A server process that runs during a measurement.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -93,6 +93,39 @@ impl Server {
         Ok(bytes.map_err(std::io::Error::other)?)
     }
 
+    /// An absolute path as the server sees it, with its own mounts.
+    pub(crate) fn view_of(&self, path: &Path) -> PathBuf {
+        format!("/proc/{}/root{}", self.process.id(), path.display()).into()
+    }
+
+    pub(crate) fn resident_bytes(&self) -> Result<u64> {
+        self.memory("VmRSS:")
+    }
+
+    /// The peak of its resident memory since the last call, without that of its children.
+    pub(crate) fn take_peak_bytes(&self) -> Result<u64> {
+        let bytes = self.memory("VmHWM:")?;
+        std::fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5")?;
+        Ok(bytes)
+    }
+
+    fn memory(&self, field: &str) -> Result<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
+        let kib = status.split_whitespace().skip_while(|word| *word != field).nth(1);
+        let ended = || std::io::Error::other(format!("{} has ended", self.name));
+        Ok(kib.and_then(|kib| kib.parse::<u64>().ok()).ok_or_else(ended)? << 10)
+    }
+
+    pub(crate) fn has_thread(&self, name: &str) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.id()));
+        let mut files = threads
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|thread| thread.path().join("comm"));
+        files.any(|file| std::fs::read_to_string(file).is_ok_and(|its| its.trim_end() == name))
+    }
+
     /// Sends SIGKILL to the server and its children, without waiting for their end.
     pub(crate) fn kill(&self) {
         // An error means that it has just ended.
@@ -147,8 +180,6 @@ pub(crate) fn free_address() -> Result<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use super::*;
 
     fn shell(script: &str) -> Command {

@@ -6,6 +6,7 @@ use outlive_harness::Row;
 use crate::error::Result;
 use crate::stage::Stage;
 use crate::zones::resync::Selection;
+use crate::zones::size::Amounts;
 use crate::zones::{self, Zones};
 use crate::{etcd, postgres, redis_server};
 use outlive_chaos::packages::Wanted;
@@ -59,6 +60,8 @@ pub(crate) enum Group {
     Heap,
     /// Only with --zones: the time until a returning mirror is in sync, and what the disks read
     Resync,
+    /// Only with --zones: waits, memory and disk space while a state grows and switches over
+    Size,
 }
 
 impl Group {
@@ -71,17 +74,21 @@ impl Group {
                 Self::Pgbench,
                 Self::PatroniGap,
                 Self::Resync,
+                Self::Size,
             ];
         }
         let all = Self::value_variants().iter().copied();
-        all.filter(|group| *group != Self::Resync).collect()
+        all.filter(|group| !matches!(group, Self::Resync | Self::Size))
+            .collect()
     }
 
     /// The programs of other systems that this group needs.
     pub(crate) fn programs(self, in_zones: bool) -> Vec<Wanted> {
         let of = match self {
             Self::Redis if in_zones => [redis_server::PROGRAMS, etcd::PROGRAMS],
-            Self::Redis | Self::Bullmq | Self::Waits | Self::Memory => [redis_server::PROGRAMS, &[]],
+            Self::Redis | Self::Bullmq | Self::Waits | Self::Memory | Self::Size => {
+                [redis_server::PROGRAMS, &[]]
+            }
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
@@ -112,18 +119,25 @@ impl Group {
             Self::State => state::measure(stage),
             Self::Memory => memory::measure(stage),
             Self::Waits => waits::measure(stage),
-            Self::Resync => unreachable!("the command line refuses it without zones"),
+            Self::Resync | Self::Size => unreachable!("the command line refuses it without zones"),
         }
     }
 
     /// The same in zones. Trials take long there, so `rows` keeps those before an error.
-    pub(crate) fn measure_in(self, zones: &Zones<'_>, resync: &Selection, rows: &mut Vec<Row>) -> Result<()> {
+    pub(crate) fn measure_in(
+        self,
+        zones: &Zones<'_>,
+        resync: &Selection,
+        size: &Amounts,
+        rows: &mut Vec<Row>,
+    ) -> Result<()> {
         match self {
             Self::Redis => zones::measure_commits(zones, rows),
             Self::Failover => zones::measure_gap(zones, rows),
             Self::Pgbench => zones::measure_pgbench(zones, rows),
             Self::PatroniGap => zones::measure_database_gap(zones, rows),
             Self::Resync => zones::resync::measure(zones, resync, rows),
+            Self::Size => zones::size::measure(zones, size, rows),
             _ => unreachable!("the command line refuses it in zones"),
         }
     }

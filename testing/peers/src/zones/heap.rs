@@ -14,12 +14,18 @@ use crate::unit::PAIR;
 /// The variable that makes this program a member: its address, and the heap's size and use.
 pub(crate) const MEMBER: &str = "OUTLIVE_PEERS_HEAP_MEMBER";
 pub(super) const SERVES: &str = "serves the heap";
+/// The line that adds a megabyte to the heap.
+pub(super) const ADD: &str = "ADD";
+pub(super) const DONE: &[u8] = b"+OK\r\n";
+/// Added megabytes that share an allocation.
+const ROOT_MB: usize = 16;
 /// The member serves one client at a time, so it must notice one that has left during a blip.
 const CLIENT_SILENCE: Duration = Duration::from_millis(200);
 /// Distance between two changed values. It is prime, so nearly each change is in another page.
 const STRIDE: usize = 1_000_003;
 
 type Value = [usize; 8];
+type Megabyte = [u8; 1_000_000];
 
 pub(super) fn command(address: SocketAddr, region_mib: usize, used_mb: usize) -> Result<Command> {
     // A heap's region is 2.5 times as large as the heap.
@@ -47,16 +53,25 @@ pub(crate) fn serve(settings: &str) -> Result<()> {
     loop {
         let client = &listener.accept()?.0;
         client.set_read_timeout(Some(CLIENT_SILENCE))?;
-        for _ in BufReader::new(client)
-            .lines()
-            .map_while(std::io::Result::ok)
-            .filter(|line| line == "SET")
-        {
-            change(&mut heap, count)?;
+        for line in BufReader::new(client).lines().map_while(std::io::Result::ok) {
+            match line.as_str() {
+                "SET" => change(&mut heap, count)?,
+                ADD => add(&mut heap)?,
+                _ => continue,
+            }
             // If the client has left, the next read fails too.
-            let _ = { client }.write_all(b"+OK\r\n");
+            let _ = { client }.write_all(DONE);
         }
     }
+}
+
+fn add(heap: &mut Heap) -> Result<()> {
+    let added = heap.value::<usize>("added")?;
+    let number = std::mem::replace(added, *added + 1);
+    let root = heap.slice::<Megabyte>(&format!("added {}", number / ROOT_MB), ROOT_MB)?;
+    root[number % ROOT_MB].fill(u8::MAX);
+    heap.commit()?.wait()?;
+    Ok(())
 }
 
 fn change(heap: &mut Heap, count: usize) -> Result<()> {

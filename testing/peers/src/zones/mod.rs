@@ -10,6 +10,7 @@ mod gap;
 pub(crate) mod heap;
 pub(crate) mod resync;
 mod service;
+pub(crate) mod size;
 mod writer;
 mod zeroing;
 

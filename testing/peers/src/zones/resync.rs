@@ -243,7 +243,7 @@ fn postgres(zones: &Zones<'_>, faults: &[Fault], used_mb: usize) -> Result<BTree
     Ok(costs)
 }
 
-fn or_all<T: ValueEnum>(chosen: &[T]) -> &[T] {
+pub(super) fn or_all<T: ValueEnum>(chosen: &[T]) -> &[T] {
     if chosen.is_empty() {
         T::value_variants()
     } else {

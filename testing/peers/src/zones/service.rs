@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use outlive::{Context, CopyState, RegionView, Session, SessionOptions};
 use outlive_chaos::rig::Site;
 
 use super::client::{Request, TABLE};
-use super::{SERVERS, Zones};
+use super::{PATIENCE, SERVERS, Zones};
 use crate::error::{PeerError, Result};
 use crate::postgres::Database;
 use crate::server::Server;
@@ -29,6 +30,8 @@ pub(super) enum Kind {
     Pair,
     /// PostgreSQL under `outlive run`.
     Program,
+    /// `outlive run` with a program that does nothing. The driver writes its files.
+    Directory,
     Heap,
 }
 
@@ -91,7 +94,28 @@ impl<'a> Service<'a> {
         match self.kind {
             Kind::Pair | Kind::Heap => Request::Set,
             Kind::Program => Request::Insert,
+            Kind::Directory => unreachable!("a directory has no clients"),
         }
+    }
+
+    pub(super) fn member(&self, host: usize) -> &Server {
+        &self.members[&host]
+    }
+
+    pub(super) fn directory(&self, host: usize) -> PathBuf {
+        self.zones.host(host).folder().join("directory")
+    }
+
+    /// It rises by one with each new owner.
+    pub(super) fn generation(&self) -> Result<u64> {
+        let region = self.zones.wait_for("an answer of the manager", || {
+            Ok(self.session.describe(PAIR).ok())
+        })?;
+        Ok(region.generation)
+    }
+
+    pub(super) fn switch_over(&self) -> Result<()> {
+        Ok(self.session.switchover(PAIR, PATIENCE).map(drop)?)
     }
 
     /// Sends SIGKILL to a member.
@@ -152,6 +176,13 @@ impl<'a> Service<'a> {
                     .arg("--insecure");
             }
             Kind::Heap => command = super::heap::command(address, region_mib, used_mb)?,
+            Kind::Directory => {
+                command
+                    .args(["run", "--name", PAIR, "--size", &size])
+                    .args(["--advertise", &address.to_string(), "--dir"])
+                    .arg(self.directory(host))
+                    .args(["--", "sleep", "infinity"]);
+            }
             Kind::Program => {
                 let make = if host == 0 {
                     Database::create
@@ -185,6 +216,7 @@ impl<'a> Service<'a> {
         let ready = match self.kind {
             Kind::Pair => "primary",
             Kind::Program => "ready to accept connections",
+            Kind::Directory => "runs the program",
             Kind::Heap => super::heap::SERVES,
         };
         self.members
