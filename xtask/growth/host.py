@@ -64,10 +64,24 @@ class Service:
                         message = f"{request}: {answer!r}"
                         raise SystemExit(message)
 
-    def megabytes(self) -> float:
-        """Return the peak of its resident memory so far."""
+    def info(self, field: str) -> int:
+        """Return a number from its reply to `INFO`."""
+        host, port = self.address.rsplit(":", 1)
+        with socket.create_connection((host, int(port))) as line, line.makefile("rb") as answers:
+            line.sendall(b"INFO\r\n")
+            text = answers.read(int(answers.readline()[1:])).decode()
+        return int(text.split(f"\n{field}:")[1].split()[0])
+
+    def megabytes(self, field: str = "VmHWM") -> float:
+        """Return a figure of its memory, by default the peak of the resident part."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(status.split("VmHWM:")[1].split()[0]) * 1024 / 1e6
+        return int(status.split(f"{field}:")[1].split()[0]) * 1024 / 1e6
+
+    def take_peak(self) -> float:
+        """Return the peak of its resident megabytes since the last call."""
+        peak = self.megabytes()
+        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
+        return peak
 
     def stop(self) -> None:
         """End it in good order, unless it has ended."""
@@ -99,12 +113,12 @@ class Host:
         """Stop all services, the last one first, and remove the folder."""
         self.cleanup.close()
 
-    def serve(self, size: int) -> None:
+    def serve(self, size: int, options: str = "") -> None:
         """Start a server, whose medium is a file of this size if it is new."""
         self.size = size
         addresses = "--control 127.0.0.1:0 --data 127.0.0.1:0"
         self.server = self.start(
-            f"serve --media file:medium,size={size} {addresses}", until="ready"
+            f"serve --media file:medium,size={size} {addresses} {options}", until="ready"
         )
 
     def restart(self) -> None:
