@@ -69,7 +69,7 @@ const _: () = assert!(
 
 /// Only the state of `outlive kv` uses it. It passes all other allocations on to the system.
 #[global_allocator]
-static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator;
+static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator::new();
 
 /// The release's number, and in an optimised build also the commit.
 const VERSION: &str = env!("OUTLIVE_VERSION");

@@ -8,7 +8,7 @@ use outlive_kv::{Allocator, Kv, KvOptions, Server, request};
 use outlive_pair::{Moment, PairConfig, Request, Service};
 
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+static ALLOCATOR: Allocator = Allocator::new();
 
 /// The kernel counts for the whole process, so one test runs at a time.
 static ALONE: Mutex<()> = Mutex::new(());

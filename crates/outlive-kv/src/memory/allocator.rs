@@ -36,11 +36,19 @@ thread_local!(static USES_SLABS: Cell<bool> = const { Cell::new(false) });
 ///
 /// ```
 /// #[global_allocator]
-/// static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator;
+/// static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator::new();
 /// # fn main() {}
 /// ```
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct Allocator;
+
+impl Allocator {
+    /// The allocator. It reserves nothing until a state needs memory.
+    pub const fn new() -> Self {
+        Self
+    }
+}
 
 /// Runs `work`, and puts its allocations into the slabs. Any thread may free them later.
 #[inline]
