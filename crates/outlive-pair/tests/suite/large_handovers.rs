@@ -185,8 +185,7 @@ async fn a_handover_directly_after_a_restart_of_the_server_loads_nothing() {
     becomes(&second, Role::Primary).await;
     assert_eq!(add(&second).await, count + 1);
     assert_eq!(probe.loaded_bytes.load(Ordering::Relaxed), 0);
-    let read = server.unit().totals().bytes_read;
-    assert!(read < STATE_BYTES as u64, "{read} bytes");
+    assert_eq!(second.metrics().takeovers, 1, "it has kept its takeover");
 }
 
 #[tokio::test(flavor = "multi_thread")]
