@@ -1,6 +1,7 @@
 //! The store as a service of a process pair. The pair journals a plain command as the client sent
 //! it, and the effects of a [`Step`] in place of its request.
 
+use std::io::BufRead;
 use std::sync::Arc;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
@@ -226,7 +227,11 @@ impl Service for Kv {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.databases.stores = in_slabs(|| snapshot::read(snapshot))?;
+        self.restore_from(&mut &*snapshot, snapshot.len() as u64)
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
+        self.databases.stores = in_slabs(|| snapshot::read(snapshot, bytes))?;
         self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())

@@ -4,11 +4,15 @@
 //! earlier builds cannot read it: a list of databases, each with its number. Version 3 has the
 //! same form, and is written only if a key holds a stream.
 
-use std::io::{self, BufWriter, Write};
+mod window;
+
+use std::io::{self, BufWriter, Read, Write};
 
 use outlive_pair::RestoreError;
-use serde::Deserialize;
+use postcard::de_flavors::Flavor;
+use serde::de::DeserializeOwned;
 
+use self::window::Window;
 use crate::commands::DATABASES;
 use crate::store::{Frozen, Store};
 
@@ -45,13 +49,16 @@ impl Snapshot {
     }
 }
 
-/// Reads a snapshot. Empty input stands for the state before the first request.
-pub(crate) fn read(snapshot: &[u8]) -> Result<[Store; DATABASES], RestoreError> {
-    let saved = match snapshot {
-        [] => return Ok(Default::default()),
-        [ONE, rest @ ..] => vec![(0, decode::<Store>(rest)?)],
-        [SEVERAL | WITH_STREAMS, rest @ ..] => decode::<Vec<(u8, Store)>>(rest)?,
-        [version, ..] => {
+/// Reads a snapshot of so many bytes. An empty one stands for the state before the first request.
+pub(crate) fn read(snapshot: &mut dyn Read, bytes: u64) -> Result<[Store; DATABASES], RestoreError> {
+    if bytes == 0 {
+        return Ok(Default::default());
+    }
+    let mut window = Window::over(snapshot, usize::try_from(bytes).map_err(RestoreError::new)?);
+    let saved = match window.pop().map_err(RestoreError::new)? {
+        ONE => vec![(0, decode::<Store>(window)?)],
+        SEVERAL | WITH_STREAMS => decode::<Vec<(u8, Store)>>(window)?,
+        version => {
             return Err(RestoreError::new(format!(
                 "version {version} was written by a newer release, or by another service; this is {WITH_STREAMS}"
             )));
@@ -66,10 +73,11 @@ pub(crate) fn read(snapshot: &[u8]) -> Result<[Store; DATABASES], RestoreError> 
     Ok(databases)
 }
 
-fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, RestoreError> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((decoded, [])) => Ok(decoded),
-        Ok((_, more)) => Err(RestoreError::new(format!("{} bytes too many", more.len()))),
-        Err(error) => Err(RestoreError::new(error)),
+fn decode<T: DeserializeOwned>(window: Window<'_>) -> Result<T, RestoreError> {
+    let mut from = postcard::Deserializer::from_flavor(window);
+    let decoded = T::deserialize(&mut from).map_err(RestoreError::new)?;
+    match from.finalize().map_err(RestoreError::new)? {
+        0 => Ok(decoded),
+        more => Err(RestoreError::new(format!("{more} bytes too many"))),
     }
 }

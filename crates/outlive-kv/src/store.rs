@@ -22,6 +22,7 @@ use keys::Keys;
 use observed::ObservedTime;
 pub(crate) use view::{View, next_places};
 
+use crate::cow::Blob;
 use crate::error::CommandError;
 use crate::items::each_entry;
 use crate::memory::{discard, in_slabs};
@@ -247,7 +248,7 @@ impl<'de> Deserialize<'de> for Store {
         impl<'de> Deserialize<'de> for Filled {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 let mut store = Store::default();
-                each_entry(deserializer, |key: &[u8], entry| store.put(key, entry))?;
+                each_entry(deserializer, |key: Blob, entry| store.put(&key, entry))?;
                 Ok(Self(store))
             }
         }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use crate::cow::Text;
-use crate::cow::{Blob, Item, Strings, Table};
-use crate::items::collect_seq;
+use crate::cow::{Blob, Strings, Table};
+use crate::items::{collect_seq, from_items};
 use crate::stream::Stream;
 use crate::zset::ZSet;
 
@@ -135,21 +135,32 @@ impl Serialize for List {
 
 impl<'de> Deserialize<'de> for List {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self(Strings::from_iter(Vec::<&[u8]>::deserialize(deserializer)?)))
+        from_items::<_, Blob, _>(deserializer, |items| Self(Strings::from_iter(items)))
     }
 }
 
 impl<'de> Deserialize<'de> for Hash {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let fields = Vec::<(&[u8], &[u8])>::deserialize(deserializer)?.into_iter();
-        Ok(Self(Table::of(
-            fields.map(|(name, value)| (name, Item::from(value))),
-        )))
+        /// Fields are added in batches of this size, because each change rewrites a small hash.
+        const BATCH_BYTES: usize = 64 << 10;
+        from_items::<_, (Blob, Blob), _>(deserializer, |fields| {
+            let (mut fields, mut hash) = (fields.peekable(), Self::default());
+            while fields.peek().is_some() {
+                let (mut batch, mut bytes) = (Vec::new(), 0);
+                while let Some(field) = fields.next_if(|_| bytes < BATCH_BYTES) {
+                    bytes += size_of_val(&field) + field.0.len() + field.1.len();
+                    batch.push(field);
+                }
+                hash.0
+                    .extend(batch.iter().map(|(name, value)| (name, value.item())));
+            }
+            hash
+        })
     }
 }
 
 impl<'de> Deserialize<'de> for Set {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self(Table::of(Vec::<(&[u8], ())>::deserialize(deserializer)?)))
+        from_items::<_, (Blob, ()), _>(deserializer, |members| Self(Table::of(members)))
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cow::{Blob, Inline, Item, Packable, Position, Runs, Table};
+use crate::items::from_items;
 
 /// A sorted set. Scores are never NaN or -0. A packed one has no index by score, and is sorted when
 /// a range is read.
@@ -156,11 +157,12 @@ impl<M: AsRef<[u8]>> FromIterator<(M, f64)> for ZSet {
 
 impl<'de> Deserialize<'de> for ZSet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let members = Vec::<(&[u8], f64)>::deserialize(deserializer)?;
-        if members.iter().any(|(_, score)| score.is_nan()) {
-            return Err(serde::de::Error::custom("a score is not a number"));
-        }
-        Ok(Self::from_iter(members))
+        let zset = from_items::<_, (Blob, f64), _>(deserializer, |members| {
+            members
+                .map(|member| (!member.1.is_nan()).then_some(member))
+                .collect::<Option<Self>>()
+        });
+        zset?.ok_or_else(|| serde::de::Error::custom("a score is not a number"))
     }
 }
 

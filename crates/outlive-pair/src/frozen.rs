@@ -1,7 +1,7 @@
 //! A replica frozen at one moment. It is written as a snapshot while later requests are carried
 //! out.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Take, Write};
 
 use serde::Deserialize;
 
@@ -88,18 +88,35 @@ impl FrozenReplica {
     }
 }
 
-/// The encoded form of a [`FrozenReplica`].
+/// The encoded form of a [`FrozenReplica`], with the service's snapshot or only its length.
 #[derive(Deserialize)]
-pub(crate) struct Saved<'a> {
+pub(crate) struct Saved<T> {
     pub(crate) at_ms: u64,
     pub(crate) tenure: Tenure,
     pub(crate) bounds: Bounds,
     pub(crate) sessions: Vec<SavedSession>,
-    #[serde(borrow)]
-    pub(crate) service: Body<'a>,
+    pub(crate) service: T,
 }
 
-impl<'a> Saved<'a> {
+impl Saved<u64> {
+    /// Reads up to the service's snapshot, and limits the stream to that.
+    pub(crate) fn read(snapshot: &mut Take<impl Read>) -> Result<Self, BatchError> {
+        let mut version = [0];
+        snapshot.read_exact(&mut version).map_err(|_| BatchError::Empty)?;
+        if version != [VERSION] {
+            return Err(BatchError::Version(version[0]));
+        }
+        let (saved, _): (Self, _) =
+            postcard::from_io((&mut *snapshot, &mut [])).map_err(BatchError::Malformed)?;
+        if saved.service > snapshot.limit() {
+            return Err(BatchError::Malformed(postcard::Error::DeserializeUnexpectedEnd));
+        }
+        snapshot.set_limit(saved.service);
+        Ok(saved)
+    }
+}
+
+impl<'a> Saved<Body<'a>> {
     pub(crate) fn decode(snapshot: &'a [u8]) -> Result<Self, BatchError> {
         let (&version, rest) = snapshot.split_first().ok_or(BatchError::Empty)?;
         if version != VERSION {

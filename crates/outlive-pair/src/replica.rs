@@ -6,7 +6,7 @@
 
 mod checks;
 
-use std::io;
+use std::io::{self, BufRead, Read};
 
 use outlive::bugs;
 use thiserror::Error;
@@ -20,7 +20,7 @@ use crate::deploy::trial::{self, Spare, Urgency};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
 use crate::replies::{FrozenReplies, Look, Replies};
-use crate::service::Frozen;
+use crate::service::{Frozen, read_whole};
 use crate::tenure::{Stamp, Tenure};
 use crate::{
     CallError, Journalled, Led, Moment, ReplyBounds, RestoreError, Service, SessionId, Turn, Weight,
@@ -484,11 +484,49 @@ impl<S: Service> Replica<S> {
         };
         let mut saved = Saved::decode(snapshot)?;
         let stamp = saved.tenure.take_stamp();
-        self.restore_service(saved.service.0)?;
-        self.basis = Basis::loaded(saved.service.0, stamp.is_some_and(|it| it.is_strict));
-        if !self.replay.is_alike() && stamp.is_none_or(|it| it.edition != self.replay.edition()) {
-            self.basis.examine(&self.service, saved.service.0, &self.declared);
+        self.restore_checked(saved.service.0, stamp)?;
+        self.restore_head(saved)
+    }
+
+    /// As [`restore`](Self::restore), from a stream of so many `bytes`. The service gets that
+    /// stream if it `may_stream`, and no check needs the bytes.
+    pub(crate) fn restore_from(
+        &mut self,
+        snapshot: &mut dyn BufRead,
+        bytes: u64,
+        may_stream: bool,
+    ) -> Result<(), ReplicaError> {
+        self.trust();
+        let mut snapshot = snapshot.take(bytes);
+        let mut saved = Saved::read(&mut snapshot)?;
+        let (stamp, bytes) = (saved.tenure.take_stamp(), saved.service);
+        self.basis = Basis::streamed(bytes, stamp.is_some_and(|it| it.is_strict));
+        if !may_stream || self.basis.wants_sample() || self.is_of_other_code(stamp) {
+            self.restore_checked(&read_whole(&mut snapshot, bytes)?, stamp)?;
+        } else {
+            (self.service_bytes, self.lacks_fingerprint) =
+                (usize::try_from(bytes).unwrap_or(usize::MAX), false);
+            guard(|| self.service.restore_from(&mut snapshot, bytes)).map_err(RestoreError)??;
         }
+        self.restore_head(saved)
+    }
+
+    /// Restores the service, and learns from its snapshot what the checks of a deploy need.
+    fn restore_checked(&mut self, snapshot: &[u8], stamp: Option<Stamp>) -> Result<(), RestoreError> {
+        self.restore_service(snapshot)?;
+        self.basis = Basis::loaded(snapshot, stamp.is_some_and(|it| it.is_strict));
+        if self.is_of_other_code(stamp) {
+            self.basis.examine(&self.service, snapshot, &self.declared);
+        }
+        Ok(())
+    }
+
+    fn is_of_other_code(&self, stamp: Option<Stamp>) -> bool {
+        !self.replay.is_alike() && stamp.is_none_or(|it| it.edition != self.replay.edition())
+    }
+
+    /// Restores the rest of the replica, after its service.
+    fn restore_head<T>(&mut self, saved: Saved<T>) -> Result<(), ReplicaError> {
         if self.basis.is_strict && saved.tenure.generation() == 0 {
             // The first primary began with the initial state itself, not with a restored one.
             self.restore_service(&[])?;
@@ -679,6 +717,23 @@ mod tests {
             replica.apply_set(&set).expect("a set");
             assert_eq!(replica.service().value, value);
             assert!(matches!(replica.carry_out(&numbered(3)), Outcome::Applied(_)));
+        }
+    }
+
+    #[test]
+    fn a_stream_restores_the_same_replica_and_no_part_of_it_does() {
+        let mut replica = Replica::new(Counter::default(), BOUNDS);
+        replica.begin(10, 1, BOUNDS);
+        replica.carry_out(&Entry::Open(SessionId(9)));
+        replica.carry_out(&numbered(1));
+        let snapshot = replica.snapshot();
+        for may_stream in [true, false] {
+            let mut other = Replica::new(Counter::default(), BOUNDS);
+            for len in 0..=snapshot.len() {
+                let restored = other.restore_from(&mut &snapshot[..len], len as u64, may_stream);
+                assert_eq!(restored.is_ok(), len == snapshot.len(), "{len} bytes");
+            }
+            assert_eq!(other.snapshot(), snapshot);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The interface that a service implements.
 
 use std::fmt;
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 
 use thiserror::Error;
 
@@ -259,6 +259,30 @@ pub trait Service: Send + 'static {
     /// # Errors
     /// [`RestoreError`] if the bytes are not such a snapshot.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
+
+    /// As [`restore`](Self::restore), from a stream of `bytes` bytes. Implement it so that a member
+    /// need not hold a large snapshot beside its state. The default reads all bytes, and calls
+    /// `restore`. Small snapshots, and those that the checks of a deploy need, go to `restore` in
+    /// any case.
+    ///
+    /// The service is in its initial state. Each byte has passed its checksum, but the stream can
+    /// fail halfway, for example if the snapshot is overwritten. Return any error then. The member
+    /// restores the initial state, and tries again.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if the bytes are not a snapshot, or the stream fails.
+    fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
+        self.restore(&read_whole(snapshot, bytes)?)
+    }
+}
+
+/// Collects a stream of so many bytes.
+pub(crate) fn read_whole(snapshot: &mut dyn BufRead, bytes: u64) -> Result<Vec<u8>, RestoreError> {
+    let mut whole = Vec::new();
+    let len = usize::try_from(bytes).map_err(RestoreError::new)?;
+    whole.try_reserve_exact(len).map_err(RestoreError::new)?;
+    snapshot.read_to_end(&mut whole).map_err(RestoreError::new)?;
+    Ok(whole)
 }
 
 /// The state at one moment, from [`Service::freeze`]. The thread that writes its snapshot drops it

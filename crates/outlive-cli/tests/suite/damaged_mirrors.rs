@@ -701,3 +701,26 @@ fn a_mirror_that_returns_during_a_save_gets_what_was_written_before() {
     let found = region.session.backup("orders").unwrap().read_all().unwrap();
     assert!(found.snapshot.unwrap().bytes == state);
 }
+
+#[test]
+fn a_streamed_snapshot_is_whole_although_each_mirror_is_damaged() {
+    let create = ["--size", "20MiB", "--max-snapshot", "9MiB", "--copies", "2"];
+    let mirrored = Mirrored::of(Site::new(3), &create);
+    let marks = ["rots on the first mirror", "rots on the second one"];
+    let state = [&" ".repeat(7 << 20), marks[0], &" ".repeat(1 << 20), marks[1]].concat();
+    let primary = mirrored.open(&OpenOptions::default());
+    // With a label, even a snapshot of this size has sections.
+    let options = outlive::SaveOptions::default().label("sectioned");
+    primary
+        .save_with([state.clone().into()], &options)
+        .unwrap()
+        .wait()
+        .unwrap();
+    for (mirror, mark) in marks.into_iter().enumerate() {
+        mirrored.rot(mirror, mark);
+    }
+    let mut backup = mirrored.session.backup("orders").unwrap();
+    let snapshot = backup.rewind().unwrap().unwrap();
+    let read = backup.stream_snapshot(&snapshot, |bytes| std::io::read_to_string(bytes));
+    assert!(read.unwrap().unwrap() == state);
+}

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer};
 
 use super::{Inline, Item, shared};
+use crate::items::from_bytes;
 
 /// Immutable bytes that are cheap to clone. Serialized as one byte string, not element by element.
 #[derive(Clone, Debug)]
@@ -59,6 +60,6 @@ impl From<Item<'_>> for Blob {
 
 impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <&[u8]>::deserialize(deserializer).map(Self::from)
+        from_bytes(deserializer)
     }
 }

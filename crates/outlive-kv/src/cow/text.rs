@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Blob, shared};
-use crate::items::collect_seq;
+use crate::items::{collect_seq, from_bytes};
 
 /// Longest string that is stored as a single piece. Each change copies such a string.
 const SHORT: usize = 4 << 10;
@@ -191,7 +191,7 @@ impl Serialize for Text {
 
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <&[u8]>::deserialize(deserializer).map(Self::from)
+        from_bytes(deserializer)
     }
 }
 

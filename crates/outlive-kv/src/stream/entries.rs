@@ -212,14 +212,23 @@ impl Serialize for Entries {
 
 impl<'de> Deserialize<'de> for Entries {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (mut entries, mut last, mut is_valid) = (Self::default(), Record::default(), true);
-        each_entry(deserializer, |record: Record<'de>, ()| {
-            let record = record.complete(last.id.ms, last.names);
-            is_valid = is_valid && record.id > last.id && record.is_valid();
+        let (mut entries, mut is_valid) = (Self::default(), true);
+        let (mut last_id, mut last_names) = (Id::default(), Blob::from(&[][..]));
+        each_entry(deserializer, |id, (names, values): (Blob, Blob)| {
+            let record = Record {
+                id,
+                names: &names,
+                values: &values,
+            };
+            let record = record.complete(last_id.ms, &last_names);
+            is_valid = is_valid && record.id > last_id && record.is_valid();
             if is_valid {
                 entries.push(record);
             }
-            last = record;
+            last_id = record.id;
+            if !names.is_empty() {
+                last_names = names;
+            }
         })?;
         is_valid
             .then_some(entries)

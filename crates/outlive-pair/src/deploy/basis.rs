@@ -41,14 +41,25 @@ pub(crate) struct Dropped {
 
 impl Basis {
     pub(crate) fn loaded(snapshot: &[u8], is_strict: bool) -> Self {
-        let bytes = snapshot.len() as u64;
+        let basis = Self::streamed(snapshot.len() as u64, is_strict);
+        Self {
+            sample: basis.wants_sample().then(|| snapshot.to_vec()),
+            ..basis
+        }
+    }
+
+    /// For a snapshot whose bytes are not kept.
+    pub(crate) fn streamed(bytes: u64, is_strict: bool) -> Self {
         Self {
             is_strict,
             bytes,
-            sample: (is_strict && snapshot.len() <= COPIED_BYTES).then(|| snapshot.to_vec()),
             is_sample_typical: Some(true),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn wants_sample(&self) -> bool {
+        self.is_strict && self.bytes <= COPIED_BYTES as u64
     }
 
     pub(crate) fn saved(&mut self, bytes: u64) {

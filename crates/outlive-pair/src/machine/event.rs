@@ -175,6 +175,19 @@ pub enum Event {
         /// How full the journal is.
         journal: Journal,
     },
+    /// Comes in place of [`Opened`](Self::Opened) or [`Reloaded`](Self::Reloaded) for a large
+    /// state, which the driver has streamed into the node.
+    Loaded {
+        /// The owner's generation.
+        generation: u64,
+        /// How full the journal is.
+        journal: Journal,
+    },
+    /// The replica has refused a state that the driver streamed into it.
+    LoadRefused {
+        /// The error.
+        why: String,
+    },
     /// The primary has time for a fingerprint of its state.
     FingerprintDue,
     /// The primary is asked to hand over to its backup.

@@ -31,6 +31,6 @@ pub mod standing;
 mod tests;
 
 pub use event::{Ask, Call, Cause, Clock, Effect, Event, Fed, Journal};
-pub(crate) use node::{Aside, longest_request};
+pub(crate) use node::{Aside, Reading, longest_request};
 pub use node::{Limits, Node};
 pub use standing::{Found, Holds, Missing, Others, Place};

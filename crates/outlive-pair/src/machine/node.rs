@@ -19,7 +19,6 @@ use super::standing::Holds;
 use fitness::Entrance;
 use handover::Handover;
 use part::{Part, Transfer};
-use reading::Reading;
 use refresh::Refresh;
 use roles::{Following, Leading};
 use room::{Purpose, Room};
@@ -37,6 +36,7 @@ mod rollback;
 mod room;
 mod work;
 
+pub(crate) use reading::Reading;
 pub(crate) use room::longest_request;
 
 /// First and longest wait before a retry; the wait doubles in between. The first is short because
@@ -279,7 +279,10 @@ impl<S: Service> Node<S> {
             return match event {
                 Event::Calls { calls, .. } => vec![self.refuse(calls)],
                 // The region was granted after the request to stop: give it back.
-                Event::Opened { .. } | Event::OpenedBehind { .. } | Event::TookOver { .. } => {
+                Event::Opened { .. }
+                | Event::OpenedBehind { .. }
+                | Event::Loaded { .. }
+                | Event::TookOver { .. } => {
                     vec![Effect::Abandon]
                 }
                 _ => vec![],
@@ -317,9 +320,8 @@ impl<S: Service> Node<S> {
             Event::Drained if self.role == Role::HandingOver => vec![Effect::Close],
             Event::Drained if self.role == Role::Primary && self.replica.is_spoilt() => vec![Effect::Reload],
             Event::Drained => vec![],
-            Event::Reloaded { sets, journal } if self.role == Role::Primary => {
-                self.roll_back(now, &sets, journal)
-            }
+            Event::Loaded { generation, journal } => self.loaded(now, generation, journal),
+            Event::LoadRefused { why } => self.stop(why, vec![Effect::Close]),
             Event::Reloaded { sets, journal } => self.opened(now, self.generation, &sets, journal),
             Event::FingerprintDue => Vec::from_iter(self.fingerprint(now)),
             Event::Closed => self.closed(now),

@@ -9,13 +9,13 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive::membership::Reporter;
-use outlive::{Backup, Certificate, Primary, Relation, Session, Suspicion};
+use outlive::{Backup, Certificate, Fresh, Primary, Relation, Session, SetKind, Suspicion};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::machine::{Call, Cause, Clock, Effect, Event, Journal, Limits, Missing, Node};
+use crate::machine::{Call, Cause, Clock, Effect, Event, Fed, Journal, Limits, Missing, Node};
 use crate::output::CallId;
 use crate::{CallError, PairConfig, Role, Service};
 
@@ -23,6 +23,7 @@ use super::belonging::Belonging;
 use super::flights::Flights;
 use super::format_level::FormatLevel;
 use super::growth::Grower;
+use super::loading::LoadError;
 use super::region::{fed, is_fatal, journal};
 use super::set_aside::SetAside;
 use super::shared::{Input, Queued, Shared, lock};
@@ -31,6 +32,9 @@ use super::standing::Standing;
 /// A backup has caught up once it applies all that is new within this time. A takeover then has
 /// about as much left.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
+/// A backup that has not read for so long reads on before it takes over, because a takeover holds
+/// all unread sets in memory.
+const FAR_BEHIND: Duration = Duration::from_millis(250);
 /// Shortest pause between two fingerprints of the state.
 const FINGERPRINT_PAUSE: Duration = Duration::from_millis(100);
 /// Fingerprints take at most one part in this many of the primary's time.
@@ -75,6 +79,8 @@ pub(super) struct Core<S> {
     waits_for: Option<String>,
     /// It has applied the journal since it opened the region as backup.
     pub(super) has_caught_up: bool,
+    /// When this backup last found the end of the journal.
+    read_to_end: Instant,
     /// The earliest time for the next fingerprint.
     fingerprint_at: Instant,
     /// See [`Input::AwaitSnapshot`].
@@ -90,6 +96,16 @@ pub(super) enum Link {
     None,
     Primary(Primary, Flights),
     Backup(Box<Backup>),
+}
+
+impl Link {
+    /// For a caller that knows that the member follows.
+    pub(super) fn backup(&mut self) -> &mut Backup {
+        match self {
+            Self::Backup(backup) => backup,
+            Self::None | Self::Primary(..) => unreachable!("the member follows"),
+        }
+    }
 }
 
 /// Why the task stops serving: work that only the member's own thread can do.
@@ -148,6 +164,7 @@ impl<S: Service> Core<S> {
             suspects_since: None,
             waits_for: None,
             has_caught_up: false,
+            read_to_end: Instant::now(),
             fingerprint_at: Instant::now(),
             snapshot_waiter: None,
         })
@@ -222,8 +239,11 @@ impl<S: Service> Core<S> {
         if self.node.must_not_serve() {
             // The primary may have announced a final snapshot since the last read.
             self.read_new();
+        } else if !self.has_caught_up || self.read_to_end.elapsed() >= FAR_BEHIND {
+            self.look();
         }
-        if epoch == self.epoch {
+        let has_loaded = matches!(&self.link, Link::Backup(backup) if backup.position().is_some());
+        if epoch == self.epoch && has_loaded && self.shared.keeps_loading() {
             self.feed(Event::Suspected(cause));
         }
     }
@@ -252,6 +272,7 @@ impl<S: Service> Core<S> {
         }
         match backup.needs_read() {
             Ok(false) => {
+                self.read_to_end = Instant::now();
                 self.shared.membership.has_followed();
                 self.feed(Event::Fresh(Vec::new()));
             }
@@ -261,41 +282,64 @@ impl<S: Service> Core<S> {
     }
 
     fn read_new(&mut self) {
-        loop {
-            let Link::Backup(backup) = &mut self.link else {
-                return;
+        while matches!(self.link, Link::Backup(_)) && self.shared.keeps_loading() {
+            let (sets, more) = match self.read_batch() {
+                Ok(batch) => batch,
+                Err(LoadError::Region(error)) => return self.follow_failed(&error),
+                Err(error @ LoadError::Refused(_)) => return self.feed(error.into()),
+                Err(error) => return info!(pair = self.config.pair, "{error}"),
             };
-            match backup.read_new() {
-                Ok(fresh) => {
-                    if let Some(gap) = fresh.overrun {
-                        info!(
-                            from = gap.from,
-                            to = gap.to,
-                            "sets were overwritten before they were read; went on from a snapshot"
-                        );
-                    }
-                    let sequence = backup.sequence();
-                    self.backup_max_snapshot = backup.max_snapshot().unwrap_or(self.backup_max_snapshot);
-                    self.standing.read_in(backup.incarnations());
-                    self.standing.lineage = backup.lineage();
-                    self.shared
-                        .counters
-                        .applied
-                        .fetch_add(fresh.sets.len() as u64, Ordering::Relaxed);
-                    self.has_read(&fresh.sets);
-                    let began = Instant::now();
-                    self.feed(Event::Fresh(fresh.sets.into_iter().filter_map(fed).collect()));
-                    self.shared.counters.sequence.store(sequence, Ordering::Relaxed);
-                    self.shared.membership.has_followed();
-                    if !fresh.more {
-                        self.has_caught_up |= began.elapsed() < CAUGHT_UP;
-                        self.feed(Event::Fresh(Vec::new()));
-                        return;
-                    }
-                }
-                Err(error) => return self.follow_failed(&error),
+            let backup = self.link.backup();
+            let sequence = backup.sequence();
+            self.backup_max_snapshot = backup.max_snapshot().unwrap_or(self.backup_max_snapshot);
+            self.standing.read_in(backup.incarnations());
+            self.standing.lineage = backup.lineage();
+            self.shared
+                .counters
+                .applied
+                .fetch_add(sets.len() as u64, Ordering::Relaxed);
+            let began = Instant::now();
+            // To the node, no sets mean that it is up to date.
+            if !(more && sets.is_empty()) {
+                self.feed(Event::Fresh(sets));
+            }
+            self.shared.counters.sequence.store(sequence, Ordering::Relaxed);
+            self.shared.membership.has_followed();
+            if !more {
+                self.read_to_end = began;
+                self.has_caught_up |= began.elapsed() < CAUGHT_UP;
+                return self.feed(Event::Fresh(Vec::new()));
             }
         }
+    }
+
+    /// The next sets for a backup to apply, and whether more may follow immediately.
+    fn read_batch(&mut self) -> Result<(Vec<Fed>, bool), LoadError> {
+        let (backup, mut fresh) = (self.link.backup(), Fresh::default());
+        let is_first = backup.position().is_none();
+        if !is_first {
+            backup.read_updates_into(&mut fresh)?;
+        }
+        if let Some(gap) = fresh.overrun {
+            info!(
+                from = gap.from,
+                to = gap.to,
+                "sets were overwritten before they were read; went on from a snapshot"
+            );
+        }
+        let mut clear = None;
+        if is_first || fresh.overrun.or(fresh.diverged).is_some() {
+            let read = self.read_from_snapshot();
+            let Some(sets) = read.inspect_err(|_| self.has_caught_up = false)? else {
+                return Ok((Vec::new(), true));
+            };
+            let has_snapshot = sets.first().is_some_and(|set| set.kind == SetKind::Snapshot);
+            clear = (!is_first && !has_snapshot).then_some(Fed::Clear);
+            fresh.sets = sets;
+        }
+        self.has_read(&fresh.sets);
+        let sets = clear.into_iter().chain(fresh.sets.into_iter().filter_map(fed));
+        Ok((sets.collect(), fresh.more))
     }
 
     fn follow_failed(&mut self, error: &outlive::Error) {

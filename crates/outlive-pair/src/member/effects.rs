@@ -103,29 +103,6 @@ impl<S: Service> Core<S> {
         Some(event)
     }
 
-    fn reload(&mut self) -> Option<Event> {
-        let Link::Primary(primary, _) = &self.link else {
-            return None;
-        };
-        Some(match primary.read_all() {
-            Ok(sets) => Event::Reloaded {
-                sets: sets
-                    .snapshot
-                    .into_iter()
-                    .chain(sets.updates)
-                    .filter_map(fed)
-                    .collect(),
-                journal: journal(primary),
-            },
-            Err(error) => {
-                warn!(%error, "the region could not be read again");
-                Event::Lost {
-                    fenced: error.is_fenced(),
-                }
-            }
-        })
-    }
-
     fn append(&mut self, set: &[u8], answers: Vec<Answer>) -> Option<Event> {
         let Link::Primary(primary, flights) = &mut self.link else {
             return self.lost_before(answers);
@@ -231,7 +208,9 @@ impl<S: Service> Core<S> {
         let (shared, epoch) = (Arc::clone(&self.shared), self.epoch);
         let begun = primary.begin_save().map_err(|error| error.to_string());
         let begun = begun.and_then(|saving| {
+            let frozen = Arc::clone(&shared.frozen);
             let write = move || {
+                let _frozen = frozen;
                 // The receiver is gone only when the member has ended.
                 let tell = |event| drop(shared.inputs.send(Input::Event { epoch, event }));
                 if let Err(bytes) = frozen::write(state, saving, &make_room, &tell) {

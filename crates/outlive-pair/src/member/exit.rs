@@ -49,8 +49,7 @@ impl Member {
 
 fn leave(members: &[Arc<Shared>]) {
     for member in members {
-        // The receiver is gone only when the member has stopped.
-        let _ = member.inputs.send(Input::Leave);
+        member.tell(Input::Leave);
     }
     let patience = |member: &Arc<Shared>| match member.view.borrow().role {
         Role::Stopped => Duration::ZERO,

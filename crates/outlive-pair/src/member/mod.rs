@@ -13,6 +13,7 @@ mod exit;
 mod flights;
 mod format_level;
 mod growth;
+mod loading;
 mod lull;
 mod opening;
 mod region;
@@ -21,6 +22,7 @@ mod serve;
 mod set_aside;
 mod shared;
 mod standing;
+mod survey;
 mod turns;
 
 use std::future::Future;
@@ -115,6 +117,9 @@ impl Member {
             advertise: config.advertise.clone(),
             view,
             inputs: input_sender,
+            is_ending: false.into(),
+            saves_final: !service.replays_alike(),
+            frozen: Arc::default(),
             callers: shared::Callers::default(),
             counters: Counters::default(),
             state: Mutex::default(),
@@ -127,7 +132,7 @@ impl Member {
         let memory = Memory::load(config.remember_in.clone(), &config.pair);
         let belonging = memory.known().cloned();
         let reporter = report::start(&shared, &session, &config, memory).map_err(StartError::Thread)?;
-        if !service.replays_alike() {
+        if shared.saves_final {
             exit::register(&shared).map_err(StartError::Thread)?;
         }
         let batch_bytes = config.flow.batch_bytes;
@@ -414,15 +419,13 @@ impl Member {
     }
 
     fn tell(&self, input: Input) {
-        // The receiver is gone only when the member has stopped.
-        let _ = self.inner.shared.inputs.send(input);
+        self.inner.shared.tell(input);
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // The receiver is gone only when the member has stopped.
-        let _ = self.shared.inputs.send(Input::Dropped);
+        self.shared.tell(Input::Dropped);
     }
 }
 

@@ -4,6 +4,8 @@
 mod advice;
 mod kept;
 
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::thread;
 use std::time::Duration;
 
 use outlive::{
@@ -16,13 +18,18 @@ use crate::machine::standing::{Facts, Opening, yields_to_reports};
 use crate::machine::{Event, Found, Holds, Others, Place};
 
 use super::core::{Core, Link};
+use super::loading::{Load, LoadError};
 use super::region::{self, fed, journal, open_options};
 use super::standing::age;
+use super::survey::{Contents, Need, place};
 use advice::or_unknown;
 
 /// Sets that may be in flight beside those of the configured batches, because one event can append
 /// several sets.
 const MORE_IN_FLIGHT: u64 = 8;
+
+/// How long a member that is asked to end still waits for its region to open.
+const OPEN_PATIENCE: Duration = Duration::from_secs(1);
 
 impl<S: Service> Core<S> {
     /// Opens the region as primary, if this member belongs to it and no other member has a newer
@@ -42,7 +49,7 @@ impl<S: Service> Core<S> {
     /// Opens any region of the pair's name as primary, or creates it.
     pub(super) fn open_anew(&mut self) -> Event {
         let opened = self.open_any();
-        opened.unwrap_or_else(|error| region::open_failed(&error))
+        opened.unwrap_or_else(Event::from)
     }
 
     /// Opens the region as backup. If this member has a state, it first checks that the region has
@@ -71,28 +78,40 @@ impl<S: Service> Core<S> {
         let mut events = vec![Event::Following];
         self.standing.read_in(backup.incarnations());
         if self.node.holds().is_some() {
-            let read =
-                read_whole(&mut backup).and_then(|sets| Ok((sets, backup.relate(&self.standing.lineage)?)));
-            let (sets, relation) = match read {
-                Ok(read) => read,
-                Err(error) => return vec![region::open_failed(&error)],
-            };
-            match self.compare(&found, &sets, relation, &orders) {
-                Ok(false) => {}
-                Ok(true) => {
-                    let last = sets.iter().map(place).max().unwrap_or_default();
-                    return vec![self.lacks(self.standing.place, last, &orders)];
-                }
-                Err(missing) => return vec![missing],
+            match self.give_way(&mut backup, &found, &orders) {
+                Ok(fresh) => events.extend(fresh),
+                Err(event) => return vec![event],
             }
-            self.has_read(&sets);
-            self.standing.lineage = backup.lineage();
-            events.push(Event::Fresh(sets.into_iter().filter_map(fed).collect()));
         }
         self.standing
             .belongs_to(found.id, found.generation, backup.is_volatile());
         self.follow_with(backup);
         events
+    }
+
+    /// Gives up the state in memory if the region has all of it. Returns the sets of a small state.
+    /// The backup's first read loads a large one.
+    fn give_way(
+        &mut self,
+        backup: &mut Backup,
+        found: &RegionView,
+        orders: &MemberOrders,
+    ) -> Result<Option<Event>, Event> {
+        let need = self.need(backup.is_volatile(), found.owner_alive);
+        let contents = Contents::of(backup, need, &self.shared)?;
+        let relation = backup.relate(&self.standing.lineage).map_err(LoadError::from)?;
+        let places = contents.places();
+        if self.compare(found, &places, relation, orders)? {
+            let last = places.into_iter().max().unwrap_or_default();
+            return Err(self.lacks(self.standing.place, last, orders));
+        }
+        self.standing.lineage = backup.lineage();
+        let Contents::Read(sets) = contents else {
+            self.node.forget().map_err(LoadError::from)?;
+            return Ok(None);
+        };
+        self.has_read(&sets);
+        Ok(Some(Event::Fresh(sets.into_iter().filter_map(fed).collect())))
     }
 
     /// Checks that the region taken over has everything that was ever committed. On an error the
@@ -179,30 +198,33 @@ impl<S: Service> Core<S> {
         // Each opening raises the generation, so a member that waits compares as a reader.
         if self.standing.has_declined
             && !found.owner_alive
-            && let Ok((sets, relation)) = self.read_unowned()
+            && let Ok((places, relation)) = self.read_unowned()
         {
-            self.compare(&found, &sets, relation, &orders)?;
+            self.compare(&found, &places, relation, &orders)?;
         }
-        let opened = self.open_found(&found);
-        let primary = opened.map_err(|error| region::open_failed(&error))?;
-        let sets = primary.read_all().map_err(|error| region::open_failed(&error))?;
-        let sets: Vec<Set> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        let is_behind = self.compare(&found, &sets, primary.found(&self.standing.lineage), &orders);
+        let primary = self.open_found(&found)?;
+        let least = orders.newest.as_ref().map_or(Need::Nothing, |_| Need::Places);
+        let (reader, contents) = self.survey_own(&primary, least)?;
+        let is_behind = self.compare(
+            &found,
+            &contents.places(),
+            primary.found(&self.standing.lineage),
+            &orders,
+        );
         self.standing.has_declined = is_behind.is_err();
         if is_behind? {
             return Ok(self.own_behind(primary));
         }
-        let opened = self.own_with(primary, sets);
+        let opened = self.own_with(primary, reader, contents)?;
         self.standing.is_acknowledged = true;
         Ok(opened)
     }
 
     /// The region's sets, and what has become of this member's state there.
-    fn read_unowned(&self) -> outlive::Result<(Vec<Set>, Relation)> {
+    fn read_unowned(&self) -> Result<(Vec<Place>, Relation), LoadError> {
         let mut reader = self.session.backup(&self.config.pair)?;
-        let sets = reader.read_all()?;
-        let sets = sets.snapshot.into_iter().chain(sets.updates).collect();
-        Ok((sets, reader.relate(&self.standing.lineage)?))
+        let places = Contents::of(&mut reader, Need::Places, &self.shared)?.places();
+        Ok((places, reader.relate(&self.standing.lineage)?))
     }
 
     /// Becomes owner of a region to which the state in memory will be written.
@@ -216,22 +238,56 @@ impl<S: Service> Core<S> {
         Event::OpenedBehind { generation, journal }
     }
 
-    /// Becomes owner of a region and continues from the sets that were read there.
-    fn own_with(&mut self, primary: Primary, sets: Vec<Set>) -> Event {
+    /// Becomes owner of a region and continues from its contents.
+    fn own_with(
+        &mut self,
+        primary: Primary,
+        mut reader: Backup,
+        contents: Contents,
+    ) -> Result<Event, LoadError> {
         let (generation, journal) = (primary.generation(), journal(&primary));
-        self.has_read(&sets);
+        let event = match contents {
+            Contents::Read(sets) => {
+                self.has_read(&sets);
+                Event::Opened {
+                    generation,
+                    sets: sets.into_iter().filter_map(fed).collect(),
+                    journal,
+                }
+            }
+            Contents::Large(_) => {
+                let last = Load::as_owner(&mut self.node, &self.shared).run(&mut reader)?;
+                self.standing.reached(last, false);
+                Event::Loaded { generation, journal }
+            }
+        };
         self.own(primary);
-        Event::Opened {
-            generation,
-            sets: sets.into_iter().filter_map(fed).collect(),
-            journal,
+        Ok(event)
+    }
+
+    /// Opens the region on another thread. That verifies the whole state, and a member that is
+    /// asked to end does not wait so long. The thread then gives the region up again.
+    fn open_unless_ending(&self, options: OpenOptions) -> Result<Primary, LoadError> {
+        let (session, pair) = (self.session.clone(), self.config.pair.clone());
+        let (sender, opened) = sync_channel(1);
+        let open = move || drop(sender.send(session.primary(&pair, &options)));
+        let thread = thread::Builder::new().name("pair-open".into()).spawn(open);
+        thread.map_err(|error| Error::Limit {
+            reason: format!("no thread to open the region: {error}"),
+        })?;
+        loop {
+            match opened.recv_timeout(OPEN_PATIENCE) {
+                Err(RecvTimeoutError::Timeout) if self.shared.keeps_loading() => {}
+                Err(RecvTimeoutError::Timeout) => return Err(LoadError::Ending),
+                opened => return Ok(opened.expect("opening a region does not panic")?),
+            }
         }
     }
 
-    fn open_found(&self, found: &RegionView) -> outlive::Result<Primary> {
+    fn open_found(&self, found: &RegionView) -> Result<Primary, LoadError> {
         let options = open_options(&self.config);
         let Some(place) = self.place_in(found) else {
-            return self.session.primary(&self.config.pair, &options);
+            return self.open_unless_ending(options);
         };
         // The unit may not have noticed yet that this member's own connection is gone.
         let is_own = found.owner == self.config.advertise && self.node.holds() == Some(Holds::Served);
@@ -240,15 +296,16 @@ impl<S: Service> Core<S> {
             ..options
         };
         // The state of another region is dropped for this one's.
-        match self.standing.region == Some(found.id) {
+        let opened = match self.standing.region == Some(found.id) {
             true => self
                 .session
                 .primary_holding(&self.config.pair, &options, &place, &self.standing.lineage),
             false => self.session.primary_beyond(&self.config.pair, &options, &place),
-        }
+        };
+        Ok(opened?)
     }
 
-    fn open_any(&mut self) -> outlive::Result<Event> {
+    fn open_any(&mut self) -> Result<Event, LoadError> {
         let pair = &self.config.pair;
         let found = match (self.session.describe(pair), &self.config.region) {
             (Err(Error::NoSuchRegion { .. }), Some(spec)) => {
@@ -262,7 +319,7 @@ impl<S: Service> Core<S> {
                 if !is_known {
                     // Another member created the region meanwhile: check it like any region that is
                     // found.
-                    return Err(Error::RegionExists { region: pair.clone() });
+                    return Err(Error::RegionExists { region: pair.clone() }.into());
                 }
                 found
             }
@@ -286,10 +343,9 @@ impl<S: Service> Core<S> {
             );
             return Ok(self.own_behind(primary));
         }
-        let primary = self.session.primary(pair, &options)?;
-        let sets = primary.read_all()?;
-        let sets: Vec<Set> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        Ok(self.own_with(primary, sets))
+        let primary = self.open_unless_ending(options)?;
+        let (reader, contents) = self.survey_own(&primary, Need::Nothing)?;
+        self.own_with(primary, reader, contents)
     }
 
     /// The position of this member's state. The next generation in the region that was found must
@@ -321,8 +377,7 @@ impl<S: Service> Core<S> {
         }
         if let Some(expected) = expected.filter(|expected| *expected != found.id) {
             self.standing.found = Some(found.id);
-            let is_empty = self.is_empty(found);
-            let is_empty = is_empty.map_err(|error| region::open_failed(&error))?;
+            let is_empty = self.is_empty(found)?;
             let mine = self.standing.place.generation;
             let is_pairs = orders.newest.as_ref().is_some_and(|(newest, _)| {
                 newest.served && newest.place.region == found.id && newest.place.generation > mine
@@ -339,9 +394,7 @@ impl<S: Service> Core<S> {
         // got in between would serve an empty state.
         if let (None, Some((newest, address))) = (expected, &orders.newest)
             && newest.place.region != found.id
-            && self
-                .is_empty(found)
-                .map_err(|error| region::open_failed(&error))?
+            && self.is_empty(found)?
         {
             self.standing.found = Some(found.id);
             let why = format!("the pair's region is new and empty, and {address} has its state");
@@ -375,11 +428,11 @@ impl<S: Service> Core<S> {
     fn compare(
         &mut self,
         found: &RegionView,
-        sets: &[Set],
+        sets: &[Place],
         relation: Relation,
         orders: &MemberOrders,
     ) -> Result<bool, Event> {
-        let last = sets.iter().map(place).max().unwrap_or_default();
+        let last = sets.iter().copied().max().unwrap_or_default();
         self.standing.is_ahead = relation == Relation::Lost && self.standing.region == Some(found.id);
         if yields_to_reports(self.node.holds(), self.others(orders)) {
             self.check_newest(found.id, last.sequence, orders)?;
@@ -398,7 +451,7 @@ impl<S: Service> Core<S> {
             others: self.others(orders),
             most_in_flight: self.most_in_flight(),
         };
-        match facts.decide(sets.iter().map(place)) {
+        match facts.decide(sets.iter().copied()) {
             Opening::Read => Ok(false),
             Opening::WriteBack => Ok(true),
             Opening::Lacks => Err(self.lacks(facts.place, last, orders)),
@@ -446,12 +499,14 @@ impl<S: Service> Core<S> {
         2 * self.config.flow.batches_in_flight as u64 + MORE_IN_FLIGHT
     }
 
-    fn is_empty(&self, found: &RegionView) -> outlive::Result<bool> {
+    fn is_empty(&self, found: &RegionView) -> Result<bool, LoadError> {
         if found.generation == 0 {
             return Ok(true);
         }
-        let sets = self.session.backup(&self.config.pair)?.read_all()?;
-        Ok(sets.is_empty())
+        let mut reader = self.session.backup(&self.config.pair)?;
+        Ok(Contents::of(&mut reader, Need::Places, &self.shared)?
+            .places()
+            .is_empty())
     }
 
     fn others(&self, orders: &MemberOrders) -> Others {
@@ -501,24 +556,5 @@ impl<S: Service> Core<S> {
         self.link = Link::Backup(Box::new(backup));
         self.has_caught_up = false;
         self.shared.membership.has_followed();
-    }
-}
-
-fn place(set: &Set) -> Place {
-    Place {
-        generation: set.generation,
-        sequence: set.sequence,
-    }
-}
-
-/// Reads all sets of the region.
-fn read_whole(backup: &mut Backup) -> outlive::Result<Vec<Set>> {
-    let mut sets = Vec::new();
-    loop {
-        let fresh = backup.read_new()?;
-        sets.extend(fresh.sets);
-        if !fresh.more {
-            return Ok(sets);
-        }
     }
 }

@@ -34,6 +34,15 @@ pub(super) fn open_backup(session: &Session, config: &PairConfig) -> Result<Back
     Ok(backup)
 }
 
+/// Opens the region to read its state once.
+pub(super) fn open_reader(session: &Session, config: &PairConfig) -> Result<Backup, Error> {
+    let options = BackupOptions {
+        batch_bytes: READ_BYTES,
+        ..BackupOptions::default()
+    };
+    session.backup_with(&config.pair, &options)
+}
+
 /// The options with which this member takes over.
 pub(super) fn takeover_options(config: &PairConfig) -> TakeoverOptions {
     TakeoverOptions {

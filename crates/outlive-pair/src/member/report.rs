@@ -122,8 +122,7 @@ impl Member for Reported {
             orders.stop.then_some(Input::Leave),
         ];
         for input in inputs.into_iter().flatten() {
-            // The receiver is gone only when the member has ended.
-            let _ = self.shared.inputs.send(input);
+            self.shared.tell(input);
         }
         self.unit.clone_from(&orders.unit);
         self.look_for_set_aside();

@@ -1,8 +1,8 @@
 //! Data shared by the handles and the threads of one member.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outlive::membership::Membership;
 use outlive::{HeldState, RegionId};
@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use crate::machine::{Ask, Event};
 use crate::output::{Answer, CallId};
-use crate::{CallError, MemberMetrics, RoleView};
+use crate::{CallError, MemberMetrics, Role, RoleView};
 
 use super::set_aside::SetAside;
 
@@ -53,6 +53,12 @@ pub(super) struct Shared {
     /// Unbounded, because messages are few and small: commands, and one event for each operation in
     /// progress.
     pub(super) inputs: mpsc::UnboundedSender<Input>,
+    /// An input that ends the member was sent. A core that is loading does not read its inputs.
+    pub(super) is_ending: AtomicBool,
+    /// A primary of this service ends with a snapshot.
+    pub(super) saves_final: bool,
+    /// Each thread that holds a frozen state has a clone of this.
+    pub(super) frozen: Arc<()>,
     pub(super) callers: Callers,
     pub(super) counters: Counters,
     pub(super) state: Mutex<State>,
@@ -92,6 +98,22 @@ pub(super) struct State {
 }
 
 impl Shared {
+    /// Sends a command to the core.
+    pub(super) fn tell(&self, input: Input) {
+        let ends = matches!(input, Input::Leave | Input::Dropped);
+        // The receiver is gone only when the member has stopped.
+        let _ = self.inputs.send(input);
+        self.is_ending.fetch_or(ends, Ordering::Release);
+    }
+
+    /// Notes that a load makes progress, and returns whether it is to go on. A primary finishes its
+    /// rollback if its successor needs a final snapshot.
+    pub(super) fn keeps_loading(&self) -> bool {
+        self.counters.pulse.fetch_add(1, Ordering::Relaxed);
+        !self.is_ending.load(Ordering::Acquire)
+            || self.saves_final && self.view.borrow().role == Role::Primary
+    }
+
     /// Sends each answer to its caller.
     pub(super) fn answer(&self, answers: Vec<Answer>) {
         if answers.is_empty() {

@@ -10,7 +10,7 @@
 //! A reply is only the value, without this header: it is read only by the program that sent the
 //! request, or by that program's successor.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use rmp_serde::{Deserializer, Serializer};
 use serde::de::DeserializeOwned;
@@ -128,6 +128,25 @@ pub(super) fn read<S: State, T: DeserializeOwned>(part: Part, bytes: &[u8]) -> R
     let mut from = Deserializer::from_read_ref(&bytes[2..]);
     let (found, version) =
         <(&str, u32)>::deserialize(&mut from).map_err(|_| FormatError::Foreign { name })?;
+    check_header::<S>(found, version)?;
+    T::deserialize(&mut from).map_err(|error| unreadable::<S>(part.what(), &error))
+}
+
+/// As [`read`], for a state from a stream.
+pub(super) fn read_state<S: State>(mut bytes: impl Read) -> Result<S, FormatError> {
+    let (name, mut kind) = (S::name(), [0; 2]);
+    if bytes.read_exact(&mut kind).is_err() || !is(Part::State, &kind) {
+        return Err(FormatError::Foreign { name });
+    }
+    let mut from = Deserializer::new(bytes);
+    let (found, version) =
+        <(String, u32)>::deserialize(&mut from).map_err(|_| FormatError::Foreign { name })?;
+    check_header::<S>(&found, version)?;
+    S::deserialize(&mut from).map_err(|error| unreadable::<S>(Part::State.what(), &error))
+}
+
+fn check_header<S: State>(found: &str, version: u32) -> Result<(), FormatError> {
+    let name = S::name();
     if found != name {
         let found = found.to_owned();
         return Err(FormatError::OtherState { found, name });
@@ -139,7 +158,7 @@ pub(super) fn read<S: State, T: DeserializeOwned>(part: Part, bytes: &[u8]) -> R
             name,
         });
     }
-    T::deserialize(&mut from).map_err(|error| unreadable::<S>(part.what(), &error))
+    Ok(())
 }
 
 /// The encoded value behind the header.

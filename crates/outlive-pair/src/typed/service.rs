@@ -1,6 +1,6 @@
 //! A typed state as the [`Service`] that a member runs.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::sync::Arc;
 
 use tracing::error;
@@ -9,8 +9,8 @@ use super::State;
 use super::format::{self, FormatError, Part};
 use crate::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
-/// Buffer size for snapshots, because the encoder writes single fields.
-const WRITE_BYTES: usize = 64 << 10;
+/// Buffer size for snapshots, because serde writes and reads single fields.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// The service that keeps an `S`.
 #[derive(Default)]
@@ -129,10 +129,19 @@ impl<S: State> Service for Typed<S> {
         };
         Ok(())
     }
+
+    fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
+        if bytes == 0 {
+            return self.restore(&[]);
+        }
+        let state = format::read_state(BufReader::with_capacity(BUFFER_BYTES, snapshot));
+        self.state = Arc::new(state.map_err(RestoreError::new)?);
+        Ok(())
+    }
 }
 
 fn write_state<S: State>(state: &S, to: &mut dyn Write) -> io::Result<()> {
-    let mut to = BufWriter::with_capacity(WRITE_BYTES, to);
+    let mut to = BufWriter::with_capacity(BUFFER_BYTES, to);
     format::write::<S>(&mut to, Part::State, state).map_err(io::Error::other)?;
     to.flush()
 }
@@ -227,6 +236,11 @@ mod tests {
         let mut next = Typed::<Book>::default();
         next.restore(&service.snapshot()).expect("its own snapshot");
         assert_eq!(next.state, service.state);
+        let (mut streamed, snapshot) = (Typed::<Book>::default(), service.snapshot());
+        streamed
+            .restore_from(&mut &snapshot[..], snapshot.len() as u64)
+            .expect("a stream");
+        assert_eq!(streamed.state, service.state);
         next.restore(&[]).expect("the initial state");
         assert_eq!(*next.state, Book::default());
     }
@@ -288,7 +302,8 @@ mod tests {
             behind_a_head.extend(&bytes);
             for bytes in [bytes, behind_a_head] {
                 let mut service = Typed::<Book>::default();
-                let _ = service.restore(&bytes);
+                let streamed = service.restore_from(&mut &bytes[..], bytes.len() as u64);
+                prop_assert_eq!(streamed.is_ok(), service.restore(&bytes).is_ok());
                 let _ = (service.is_read_only(&bytes), service.weigh(&bytes));
                 let _ = service.query(&bytes, NOW);
                 let _ = service.apply(&bytes, NOW);

@@ -6,6 +6,7 @@ mod answered_while_saving;
 mod crash_loop;
 mod fenced;
 mod large_handovers;
+mod loading;
 mod medium_missing;
 mod order_book;
 mod restart;

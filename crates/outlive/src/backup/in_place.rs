@@ -8,8 +8,9 @@ use crate::{Result, SnapshotInfo};
 
 impl Backup {
     /// Moves the cursor directly behind the newest snapshot, or to the journal's beginning if there
-    /// is none. The caller reads the snapshot with [`load_into`](Self::load_into), and continues
-    /// with [`read_updates_into`](Self::read_updates_into).
+    /// is none. The caller reads the snapshot with [`load_into`](Self::load_into) or
+    /// [`stream_snapshot`](Self::stream_snapshot), and continues with
+    /// [`read_updates_into`](Self::read_updates_into).
     ///
     /// # Errors
     /// As for [`read_all`](Self::read_all).

@@ -12,6 +12,7 @@ mod options;
 mod polling;
 mod snapshots;
 mod spare;
+mod streaming;
 mod takeover;
 
 pub use bookmark::Bookmark;

@@ -145,7 +145,7 @@ impl Backup {
         })
     }
 
-    fn stored(&mut self) -> Result<Stored> {
+    pub(super) fn stored(&mut self) -> Result<Stored> {
         self.connection.with(|reader, link| {
             link.doubt = link.view_check.is_some() && reader.head(link)?.may_lack_snapshot();
             reader.snapshots_and_pins(link)

@@ -62,6 +62,15 @@ impl<S: Service> Node<S> {
         if let Err(error) = self.load(sets) {
             return self.stop(error.to_string(), vec![Effect::Close]);
         }
+        self.loaded(now, generation, journal)
+    }
+
+    /// Continues as the region's owner, whose state is now the region's.
+    pub(super) fn loaded(&mut self, now: Clock, generation: u64, journal: Journal) -> Vec<Effect> {
+        if self.role == Role::Primary {
+            return self.rolled_back(now, journal);
+        }
+        self.generation = generation;
         self.refusal(now, Entrance::Opened)
             .unwrap_or_else(|| self.assume(now, journal, false))
     }

@@ -1,5 +1,7 @@
 //! Reads the region's sets into the state.
 
+use std::io::BufRead;
+
 use crate::deploy::check::Fingerprint;
 use crate::replica::ReplicaError;
 use crate::{Role, Service, batch};
@@ -7,7 +9,7 @@ use crate::{Role, Service, batch};
 use super::{Effect, Fed, Holds, Node, Transfer};
 
 /// Result of reading sets into the state.
-pub(super) enum Reading {
+pub(crate) enum Reading {
     /// The state includes the last set.
     Whole,
     /// A snapshot is missing whose content is in no set. The region must be read again from its
@@ -37,17 +39,39 @@ impl<S: Service> Node<S> {
     /// Replaces the state by everything that the region's owner has read.
     pub(super) fn load(&mut self, sets: &[Fed]) -> Result<(), ReplicaError> {
         self.forget()?;
-        // No other member writes, so a second read would find no other snapshot.
-        self.following.reread_for = sets
-            .iter()
-            .filter_map(update)
-            .filter_map(batch::began_anew)
-            .collect();
-        self.feed(sets).map(drop)
+        self.load_updates(sets, true).map(drop)
+    }
+
+    /// Begins a streamed load, after [`forget`](Self::forget), with a snapshot of so many `bytes`.
+    pub(crate) fn load_snapshot(
+        &mut self,
+        snapshot: &mut dyn BufRead,
+        bytes: u64,
+        may_stream: bool,
+    ) -> Result<(), ReplicaError> {
+        self.replica.restore_from(snapshot, bytes, may_stream)?;
+        self.part.holds = Some(Holds::Followed);
+        self.following.is_behind_snapshot = true;
+        self.note_restored(bytes);
+        Ok(())
+    }
+
+    /// Continues a load with the next sets.
+    pub(crate) fn load_updates(&mut self, sets: &[Fed], is_owner: bool) -> Result<Reading, ReplicaError> {
+        self.following.is_up_to_date = false;
+        if is_owner {
+            // No other member writes, so a second read would find no other snapshot.
+            self.following.reread_for = sets
+                .iter()
+                .filter_map(update)
+                .filter_map(batch::began_anew)
+                .collect();
+        }
+        self.feed(sets)
     }
 
     /// Returns to the state before the first request.
-    pub(super) fn forget(&mut self) -> Result<(), ReplicaError> {
+    pub(crate) fn forget(&mut self) -> Result<(), ReplicaError> {
         self.part.transfer = Transfer::None;
         self.following.is_behind_snapshot = false;
         self.following.unread_final = None;
@@ -73,12 +97,8 @@ impl<S: Service> Node<S> {
         for (index, set) in sets.iter().enumerate() {
             match set {
                 Fed::Snapshot(bytes) => {
-                    self.state_bytes = bytes.len() as u64;
                     self.replica.restore(Some(bytes))?;
-                    if self.role == Role::Backup && self.replica.basis.is_outdated {
-                        // Try now the snapshot that a takeover would begin with.
-                        self.snapshot_failure = self.replica.write_out().err().map(|error| error.to_string());
-                    }
+                    self.note_restored(bytes.len() as u64);
                 }
                 Fed::Update(bytes) => {
                     if let Some(generation) = self.apply_update(bytes)? {
@@ -98,6 +118,14 @@ impl<S: Service> Node<S> {
             }
         }
         Ok(Reading::Whole)
+    }
+
+    fn note_restored(&mut self, snapshot_bytes: u64) {
+        self.state_bytes = snapshot_bytes;
+        if self.role == Role::Backup && self.replica.basis.is_outdated {
+            // Try now the snapshot that a takeover would begin with.
+            self.snapshot_failure = self.replica.write_out().err().map(|error| error.to_string());
+        }
     }
 
     /// Returns the generation whose snapshot must be read now, if any.

@@ -5,13 +5,10 @@
 
 use crate::Service;
 
-use super::{Clock, Effect, Entrance, Fed, Following, Handover, Holds, Journal, Node, Urgency};
+use super::{Clock, Effect, Entrance, Following, Handover, Holds, Journal, Node, Urgency};
 
 impl<S: Service> Node<S> {
-    pub(super) fn roll_back(&mut self, now: Clock, sets: &[Fed], journal: Journal) -> Vec<Effect> {
-        if let Err(error) = self.load(sets) {
-            return self.stop(error.to_string(), vec![Effect::Close]);
-        }
+    pub(super) fn rolled_back(&mut self, now: Clock, journal: Journal) -> Vec<Effect> {
         if let Some(effects) = self.refusal(now, Entrance::RolledBack) {
             return effects;
         }

@@ -59,7 +59,7 @@ impl<S: Service> Core<S> {
     }
 
     /// Publishes the role when it has changed.
-    pub(super) fn publish(&mut self) {
+    pub(in crate::member) fn publish(&mut self) {
         self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
         self.publish_size();
         let role = if self.is_catching_up() {
