@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Barrier, Mutex};
 use std::time::{Duration, Instant};
 
-use outlive::{Content, Declaration, OpenOptions, Primary, RegionSpec};
+use outlive::{Content, Declaration, OpenOptions, Primary, RegionSpec, TakeoverOptions};
 use outlive_kv::{Kv, request};
 use outlive_pair::batch::{self, Body, Entry, Record};
 use outlive_pair::replica::Replica;
@@ -191,6 +191,13 @@ fn a_member_never_holds_a_snapshot_a_journal_or_an_old_state_beside_its_state() 
     assert_eq!(last_letter(&member), b'f');
     runtime.block_on(member.leave());
     eventually(|| ALLOCATOR.current_usage() < STATE_BYTES / 2);
+
+    let mut backup = session.backup("pair").unwrap();
+    backup.reread_at_most(1 << 20);
+    let taken = within("a takeover has no cursor to continue from", SLACK_BYTES, || {
+        backup.takeover(&TakeoverOptions::owner("b:2")).unwrap()
+    });
+    assert!(taken.must_reload && taken.unread.is_empty());
 }
 
 #[test]

@@ -84,7 +84,11 @@ impl<S: Service> Core<S> {
             }
         };
         info!(pair = self.config.pair, certificate = %taken.certificate, "took over");
-        if let Err(missing) = self.check_taken(&taken) {
+        if taken.must_reload {
+            self.taking_over = Some((taken.certificate.clone(), began));
+            return Some(self.load_taken(taken).unwrap_or_else(|event| event));
+        }
+        if let Err(missing) = self.check_taken(&taken, taken.unread.last().map(|set| set.sequence)) {
             // Dropping the primary gives the region up.
             drop(taken.primary);
             self.abandon();

@@ -114,9 +114,20 @@ impl<S: Service> Core<S> {
         Ok(Some(Event::Fresh(sets.into_iter().filter_map(fed).collect())))
     }
 
+    /// Loads the state of a region that was taken over without its unread sets.
+    pub(super) fn load_taken(&mut self, taken: TakenOver) -> Result<Event, Event> {
+        // The backup's cursor has passed those sets, so it must not read on.
+        self.abandon();
+        let (reader, contents) = self.survey_own(&taken.primary, Need::Places)?;
+        self.check_taken(&taken, contents.places().last().map(|set| set.sequence))?;
+        let loaded = self.own_with(taken.primary, reader, contents)?;
+        self.standing.is_acknowledged = true;
+        Ok(loaded)
+    }
+
     /// Checks that the region taken over has everything that was ever committed. On an error the
     /// caller gives the region up.
-    pub(super) fn check_taken(&mut self, taken: &TakenOver) -> Result<(), Event> {
+    pub(super) fn check_taken(&mut self, taken: &TakenOver, last_unread: Option<u64>) -> Result<(), Event> {
         let (certificate, primary) = (&taken.certificate, &taken.primary);
         if primary.found(&self.standing.lineage) == Relation::Lost {
             self.standing.is_ahead = true;
@@ -124,10 +135,7 @@ impl<S: Service> Core<S> {
         }
         // A member that has more than the region opens it beyond its own sequence, also just to
         // compare. So the last sequence may be that of a mark far behind the last real set.
-        let read = taken
-            .unread
-            .last()
-            .map_or(self.standing.place.sequence, |set| set.sequence);
+        let read = last_unread.unwrap_or(self.standing.place.sequence);
         let stored = read.max(primary.newest_snapshot_sequence());
         let has_gap = self.were_committed(certificate.last_sequence.saturating_sub(stored));
         // Only a restart of the unit can have changed its content.

@@ -18,6 +18,9 @@ const BACKUP_RETRY: Duration = Duration::from_millis(200);
 /// catch-up.
 const READ_BYTES: u64 = 16 << 20;
 
+/// Size of the largest region whose state a takeover may read into memory again.
+const REREAD_BYTES: u64 = 64 << 20;
+
 /// Opens the region as backup.
 pub(super) fn open_backup(session: &Session, config: &PairConfig) -> Result<Backup, Error> {
     let options = BackupOptions {
@@ -31,6 +34,7 @@ pub(super) fn open_backup(session: &Session, config: &PairConfig) -> Result<Back
     };
     let mut backup = session.backup_with(&config.pair, &options)?;
     backup.keep_state();
+    backup.reread_at_most(REREAD_BYTES);
     Ok(backup)
 }
 

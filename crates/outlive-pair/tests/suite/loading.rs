@@ -102,7 +102,7 @@ impl Lab {
 
     fn on(server: outlive_testing::Server) -> (Self, Primary) {
         let session = server.session().declaring(Declaration::of(Content::Pair));
-        let spec = RegionSpec::checkpoint(64 << 20).max_snapshot(31 << 20);
+        let spec = RegionSpec::checkpoint(66 << 20).max_snapshot(32 << 20);
         outside(|| session.create("pair", &spec)).expect("created");
         let owner = outside(|| session.primary("pair", &OpenOptions::default())).expect("opened");
         save(&owner, 1);
@@ -113,7 +113,9 @@ impl Lab {
     fn member(&self) -> Member {
         let service = Streaming(Counter::default(), Arc::clone(&self.probe));
         let mut config = config("pair", "a:1");
-        config.max_size = Some(64 << 20);
+        config.max_size = Some(66 << 20);
+        // A takeover then mostly finds unread sets.
+        config.follow_every = std::time::Duration::from_millis(150);
         Member::start(self.server.session(), config, service).expect("a member")
     }
 
@@ -310,6 +312,22 @@ async fn a_snapshot_that_is_refused_stops_the_member_unless_it_was_cleared() {
     add(&owner, 2);
     close(owner);
     serves(&lab.member(), 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_takeover_at_a_restarted_server_misses_no_set_and_holds_no_snapshot() {
+    let (mut lab, owner) = Lab::start();
+    let member = lab.member();
+    settled(&member, Role::Backup).await;
+    outside(|| lab.server.restart());
+    for _ in 0..15 {
+        add(&owner, 1);
+        eventually(|| (member.metrics().sequence == owner.last_sequence()).then_some(())).await;
+    }
+    add(&owner, 1);
+    close(owner);
+    serves(&member, 17).await;
+    assert_eq!(lab.probe.longest_slice.load(SeqCst), 0);
 }
 
 fn roomy(advertise: &str) -> PairConfig {

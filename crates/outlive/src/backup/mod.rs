@@ -78,6 +78,8 @@ pub struct Backup {
     trail: Trail,
     /// See [`keep_state`](Self::keep_state).
     keeps_state: bool,
+    /// See [`reread_at_most`](Self::reread_at_most).
+    reread_bytes: u64,
     marks: Marks,
     /// Generation and sequence of the newest snapshot that was returned.
     snapshot_seen: (u64, u64),
@@ -115,6 +117,7 @@ impl Backup {
             confirmed_incarnation: 0,
             trail: Trail::default(),
             keeps_state: false,
+            reread_bytes: u64::MAX,
             marks: Marks::default(),
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),

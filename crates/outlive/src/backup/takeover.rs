@@ -35,6 +35,9 @@ pub struct TakenOver {
     /// [`ahead`](Certificate::ahead), the caller's state is newer than the unit's: save it as a
     /// snapshot before anything else.
     pub certificate: Certificate,
+    /// `unread` was [left out](Backup::reread_at_most), so the caller must load the region's state.
+    #[doc(hidden)]
+    pub must_reload: bool,
 }
 
 /// The unread sets, and what they mean for the certificate.
@@ -130,6 +133,15 @@ impl Backup {
             Some(cursor) if has_read => Start::Cursor(cursor),
             Some(cursor) => Start::Again(cursor),
         };
+        let link = &mut granted.link;
+        let mut only_verifies = false;
+        if !matches!(start, Start::Cursor(_)) && link.len() > self.reread_bytes {
+            // The recovery deals with a head that cannot be read.
+            let (id, len) = (link.layout_id(), link.len());
+            let reader = opened.or_else(|| Reader::open(link, id, len).ok());
+            opened = reader.map(Reader::without_payloads);
+            only_verifies = opened.is_some();
+        }
         let reader = match &mut opened {
             Some(reader) => Some(reader),
             None => self.connection.reader_of(incarnation, granted.link.len()),
@@ -175,6 +187,7 @@ impl Backup {
         self.snapshot_seen = self.snapshot_seen.max(snapshot);
         let owes_snapshot = snapshot_seen.is_some_and(|seen| snapshot > seen);
         let mut unread = unread(start, &mut recovered.recovery, relation, owes_snapshot);
+        let must_reload = only_verifies && unread.leave_out(cursor.as_ref(), &recovered.recovery.cursor);
         let waiting = self.ready.drain(..);
         if unread.overrun.is_none() && unread.diverged.is_none() {
             unread.sets.splice(0..0, waiting);
@@ -206,7 +219,16 @@ impl Backup {
             overrun: unread.overrun,
             diverged: unread.diverged,
             certificate,
+            must_reload,
         })
+    }
+
+    /// For a caller that loads large states as streams. If a takeover cannot continue from the
+    /// cursor, and the region has more than `bytes`, it only verifies the state and returns no
+    /// sets.
+    #[doc(hidden)]
+    pub fn reread_at_most(&mut self, bytes: u64) {
+        self.reread_bytes = bytes;
     }
 
     /// Whether the region certainly holds every set that this backup has read. Also returns the
@@ -377,6 +399,16 @@ impl Backup {
         Some(granted.inspect_err(|error| {
             tracing::debug!(region = self.name, %error, "could not take over without the manager");
         }))
+    }
+}
+
+impl Unread {
+    /// Drops the sets, whose payloads were not read. Returns whether a backup that has read up to
+    /// `cursor` lacks anything of a region that ends at `end`.
+    fn leave_out(&mut self, cursor: Option<&Cursor>, end: &Cursor) -> bool {
+        self.sets.clear();
+        let is_at_end = cursor.map(Cursor::logical) == Some(end.logical());
+        self.ahead.is_none() && (!is_at_end || self.overrun.or(self.diverged).is_some())
     }
 }
 
