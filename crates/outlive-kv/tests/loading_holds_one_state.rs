@@ -238,3 +238,41 @@ fn a_length_beyond_the_snapshot_allocates_nothing() {
         Kv::default().restore(&key_of_4_gib).unwrap_err()
     });
 }
+
+#[test]
+fn a_standby_catches_up_while_the_primary_is_filled_and_its_region_grows() {
+    let _alone = ALONE.lock();
+    let (server, before) = (
+        outlive_testing::Server::in_memory("600MiB"),
+        ALLOCATOR.current_usage(),
+    );
+    let start = |address| {
+        let mut config = PairConfig::new("pair", address, Some(RegionSpec::checkpoint(32 << 20)));
+        config.suspect_after = Duration::from_secs(60);
+        Member::start(server.session(), config, Kv::default()).unwrap()
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let call =
+        |member: &Member, request: &[u8]| runtime.block_on(member.call(Request::plain(request))).unwrap();
+    let (primary, began) = (start("a:1"), Instant::now());
+    runtime.block_on(primary.settled());
+    let (mut standby, mut count) = (None::<Member>, 0);
+    for write in std::iter::repeat_with(|| writes("a").take(160)).flatten() {
+        call(&primary, &write);
+        count += 1;
+        if count == 100 {
+            standby = Some(start("b:2"));
+        }
+        if count >= 160 && standby.as_ref().is_some_and(|it| it.role().role == Role::Backup) {
+            break;
+        }
+        assert!(began.elapsed() < Duration::from_secs(120), "it does not catch up");
+    }
+    let standby = standby.unwrap();
+    runtime.block_on(primary.leave());
+    eventually(|| standby.role().role == Role::Primary);
+    assert_eq!(call(&standby, &request::encode(&["DBSIZE"])), b":160\r\n");
+    runtime.block_on(standby.leave());
+    // The next test must not see these states being freed.
+    eventually(|| ALLOCATOR.current_usage() < before + STATE_BYTES / 2);
+}
