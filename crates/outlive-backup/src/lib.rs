@@ -17,6 +17,7 @@
 //! |---|---|
 //! | `take` | reads regions, commits spans, removes expired objects |
 //! | `restore`, `verify`, `contents`, `catalog` | read a backup |
+//! | `shrink` | replaces a region with a smaller one |
 //! | `site` | describes a site, and restores its settings and identities |
 //! | `family`, `places`, `source` | what regions hold: ranks, chunks, seals and sets |
 //! | `store` | objects, packs, commits, indexes and stripes in a store |
@@ -29,6 +30,8 @@ mod family;
 mod format;
 mod places;
 mod restore;
+mod scratch;
+mod shrink;
 mod site;
 mod source;
 mod store;
@@ -45,6 +48,8 @@ pub use format::Doubt;
 pub use format::fuzzing;
 pub use format::key::Key;
 pub use restore::{Copied, Restore, Restored, copy_directory};
+pub use scratch::{scratch_file, scratch_folder};
+pub use shrink::{Fit, shrink};
 pub use site::{Access, Describer, Outcome, Target};
 pub use store::Store;
 pub use store::keys::change_key;

@@ -3,16 +3,17 @@
 mod shards;
 
 use outlive::group::Manifest;
-use outlive::{Backup, Error, Lineage, Primary, SaveOptions, Set, SetKind, SnapshotInfo};
+use outlive::{Backup, Content, Error, Lineage, Primary, SaveOptions, SetKind, SnapshotInfo};
 use serde_json::json;
 
 pub(crate) use self::shards::Shards;
 use crate::failure::Failure;
+use crate::fetch::{self, Follower, Item, Stash};
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::{count, size};
+use crate::output::{Output, count, size};
 use crate::pipeline::Pipeline;
-use crate::{history, views};
+use crate::views;
 
 /// Steps of a group that may be overwritten in a row before one is copied.
 const MOST_MISSED_STEPS: u32 = 16;
@@ -20,6 +21,8 @@ const MOST_MISSED_STEPS: u32 = 16;
 /// The copy, and the progress of copying.
 pub(crate) struct Copier {
     region: String,
+    follower: Follower,
+    output: Output,
     pub(crate) primary: Primary,
     /// The copy may hold sets from an earlier time that must be replaced.
     holds_other: bool,
@@ -37,7 +40,17 @@ pub(crate) struct Copier {
     noted: Lineage,
     pub(crate) shards: Shards,
     /// A group's newest manifest, until it is copied with its shards.
-    step: Option<(Set, Manifest)>,
+    step: Option<(Item, Manifest)>,
+}
+
+/// What the sets of one read are.
+#[derive(Default)]
+struct Summary {
+    first: Option<Item>,
+    has_snapshot: bool,
+    has_payload: bool,
+    /// The last set, if it is a group's manifest.
+    step: Option<(Item, Manifest)>,
 }
 
 /// Why copying stopped, and on which side.
@@ -60,10 +73,12 @@ impl From<CopyError> for Failure {
 }
 
 impl Copier {
-    /// Copies `region` to an empty region.
-    pub(crate) fn new(region: &str, primary: Primary, shards: Shards) -> Self {
+    /// Copies the region of `source` to an empty region.
+    pub(crate) fn new(source: &mut Backup, primary: Primary, shards: Shards, output: Output) -> Self {
         Self {
-            region: region.to_owned(),
+            region: source.region().name,
+            follower: Follower::keeping_state(source),
+            output,
             primary,
             holds_other: false,
             source_snapshot: None,
@@ -92,14 +107,19 @@ impl Copier {
         let mut tries = 0;
         loop {
             interrupt.check().map_err(CopyError::Interrupted)?;
-            let fresh = backup.read_new().map_err(CopyError::Source)?;
-            if let Some(last) = fresh.sets.last() {
-                self.step = self.shards.manifest_in(last).map(|it| (last.clone(), it));
+            let mut sets = self.stash();
+            let fresh = self
+                .follower
+                .read_new(backup, &mut sets)
+                .map_err(CopyError::Source)?;
+            let read = self.summarise(&mut sets).map_err(CopyError::Source)?;
+            if read.first.is_some() {
+                self.step = read.step;
             }
             if let Some(step) = self.step.clone() {
                 match self.copy_step(step, backup, interrupt) {
                     // Without a newer manifest, the shard is missing and was not just overwritten.
-                    Err(CopyError::Source(error)) if shards::is_gone(&error) && !fresh.sets.is_empty() => {
+                    Err(CopyError::Source(error)) if shards::is_gone(&error) && read.first.is_some() => {
                         tries += 1
                     }
                     copied => return copied,
@@ -110,19 +130,15 @@ impl Copier {
                 }
                 continue;
             }
-            let holds_nothing = !fresh.more && fresh.sets.iter().all(|set| set.bytes.is_empty());
+            let holds_nothing = !fresh.more && !read.has_payload;
             if self.holds_other && holds_nothing && !self.allow_empty {
                 return Err(CopyError::Empty(self.empty()));
             }
             let is_first = self.sequence == 0;
-            if let Some(newest) = fresh
-                .sets
-                .first()
-                .filter(|set| is_first && set.kind == SetKind::Snapshot)
-            {
+            if let Some(newest) = read.first.filter(|set| is_first && set.kind == SetKind::Snapshot) {
                 self.copy_before(newest.sequence, backup, interrupt)?;
             }
-            self.store_labelled(fresh.sets, backup)?;
+            self.store_labelled(&mut sets, read.has_snapshot, backup)?;
             self.sequence = backup.sequence();
             if !fresh.more {
                 self.note_original(backup);
@@ -131,18 +147,37 @@ impl Copier {
         }
     }
 
+    fn stash(&self) -> Stash<'static> {
+        Stash::new(self.output, &|_| true)
+    }
+
+    fn summarise(&self, sets: &mut Stash<'_>) -> outlive::Result<Summary> {
+        let mut summary = Summary::default();
+        sets.each(|item, payload| {
+            summary.first.get_or_insert(item);
+            summary.has_snapshot |= item.kind == SetKind::Snapshot;
+            summary.has_payload |= item.bytes > 0;
+            summary.step = self.shards.manifest_in(&item, payload)?.map(|it| (item, it));
+            outlive::Result::Ok(())
+        })?;
+        Ok(summary)
+    }
+
     /// Copies a group's shards, and then commits them with a manifest.
     fn copy_step(
         &mut self,
-        (mut set, manifest): (Set, Manifest),
+        (mut set, manifest): (Item, Manifest),
         backup: &mut Backup,
         interrupt: &Interrupt,
     ) -> Result<(), CopyError> {
         let next = self
             .shards
             .copy(&manifest, self.primary.generation(), interrupt)?;
-        set.bytes = next.encode();
-        self.store(vec![set], &[]).map_err(CopyError::Copy)?;
+        let (encoded, mut sets) = (next.encode(), self.stash());
+        set.bytes = encoded.len() as u64;
+        sets.push(&set, &encoded)
+            .and_then(|()| self.store(&mut sets, &[]))
+            .map_err(CopyError::Copy)?;
         self.shards.advance(next);
         self.copied.clear();
         (self.step, self.sequence) = (None, backup.sequence());
@@ -167,12 +202,23 @@ impl Copier {
         backup: &mut Backup,
         interrupt: &Interrupt,
     ) -> Result<(), CopyError> {
-        let beginnings = history::beginnings(backup).map_err(CopyError::Source)?;
-        let snapshots = beginnings.iter().filter(|set| set.kind == SetKind::Snapshot);
-        for earlier in snapshots.filter(|set| set.sequence < newest) {
+        let kept = backup.snapshots().map_err(CopyError::Source)?;
+        for earlier in kept.iter().filter(|kept| kept.sequence < newest) {
             interrupt.check().map_err(CopyError::Interrupted)?;
-            match history::load(backup, earlier.sequence) {
-                Ok(sets) => self.store_labelled(sets.snapshot.into_iter().collect(), backup)?,
+            if earlier.bytes > self.primary.max_snapshot()
+                && !earlier.pinned
+                && backup.content().map_err(CopyError::Source)? == Some(Content::Pair)
+            {
+                self.output.warn(&views::left_out(earlier));
+                continue;
+            }
+            let mut sets = self.stash();
+            match fetch::set(backup, earlier.sequence, &mut sets) {
+                Ok(()) => self.store_labelled(&mut sets, true, backup)?,
+                Err(error @ (Error::Corrupt { .. } | Error::Unreadable { .. })) => {
+                    self.output
+                        .warn(&format!("an earlier snapshot is left out: {error}"));
+                }
                 // The region's owner has just replaced this snapshot.
                 Err(Error::NoSuchSet { .. } | Error::Overwritten { .. }) => {}
                 Err(error) => return Err(CopyError::Source(error)),
@@ -190,8 +236,13 @@ impl Copier {
     }
 
     /// Stores sets, and the snapshots among them with their labels.
-    fn store_labelled(&mut self, sets: Vec<Set>, backup: &mut Backup) -> Result<(), CopyError> {
-        let kept = match sets.iter().any(|set| set.kind == SetKind::Snapshot) {
+    fn store_labelled(
+        &mut self,
+        sets: &mut Stash<'_>,
+        has_snapshot: bool,
+        backup: &mut Backup,
+    ) -> Result<(), CopyError> {
+        let kept = match has_snapshot {
             true => backup.snapshots(),
             false => Ok(Vec::new()),
         };
@@ -251,36 +302,39 @@ impl Copier {
         self.primary.grow(&growth).map_err(CopyError::Copy)
     }
 
-    fn store(&mut self, sets: Vec<Set>, kept: &[SnapshotInfo]) -> outlive::Result<()> {
-        let begins_whole = sets.first().is_some_and(|set| set.kind == SetKind::Snapshot);
-        if std::mem::take(&mut self.holds_other) && !begins_whole {
+    fn store(&mut self, sets: &mut Stash<'_>, kept: &[SnapshotInfo]) -> outlive::Result<()> {
+        let is_snapshot = |set: Item| set.kind == SetKind::Snapshot;
+        if std::mem::take(&mut self.holds_other) && !self.summarise(sets)?.first.is_some_and(is_snapshot) {
             // A clear frees no space until a newer snapshot exists, so save an empty one first.
             self.primary.save(Vec::new())?.wait()?;
             self.primary.clear()?.wait()?;
         }
-        for set in sets {
+        sets.each(|set, mut payload| {
             match set.kind {
                 SetKind::Snapshot => {
                     let label = kept.iter().find(|kept| kept.sequence == set.sequence);
                     let options = SaveOptions::default().dated(set.unix_ms);
                     let options = options.label(label.map_or("", |kept| &kept.label));
                     let options = options.pinned(label.is_some_and(|kept| kept.pinned));
-                    let commit = self.primary.save_with([set.bytes.into()], &options)?;
-                    self.copied.push((set.sequence, commit.sequence()));
-                    self.commits.push(commit)?;
-                    // The copy has room for as many updates as the region only after the snapshot
-                    // is committed.
                     self.commits.finish()?;
+                    let receipt = self
+                        .primary
+                        .save_from(set.bytes, &options, |offset, into| payload.read(offset, into))?;
+                    self.copied.push((set.sequence, receipt.sequence));
+                    self.commits.count(receipt);
                 }
                 SetKind::Update => {
-                    self.commits
-                        .push(self.primary.append_dated(set.bytes, set.unix_ms)?)?;
+                    self.commits.push(
+                        self.primary
+                            .append_dated(payload.piece(0..set.bytes)?, set.unix_ms)?,
+                    )?;
                 }
                 SetKind::Clear => self.commits.push(self.primary.clear()?)?,
                 // Takeover marks belong to the source region and are not copied.
                 _ => {}
             }
-        }
+            outlive::Result::Ok(())
+        })?;
         self.commits.finish()
     }
 

@@ -12,11 +12,15 @@ use clap::Args;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::output::Output;
 use crate::producer::Producer;
 use crate::progress;
+use crate::scratch::Scratch;
 
 /// A user who names this file deliberately stores nothing.
 const NULL_DEVICE: &str = "/dev/null";
+/// Bytes of a large input in one read.
+const READ_BYTES: usize = 256 << 10;
 /// Batches of lines that are read ahead. A batch is a line, and those behind it in the buffer.
 const BATCHES_AHEAD: usize = 64;
 
@@ -50,6 +54,8 @@ impl Payload {
 pub(crate) struct Input {
     name: PathBuf,
     len: Option<u64>,
+    /// Set for a regular file, which can be read again.
+    file: Option<File>,
     reader: Reader,
 }
 
@@ -77,6 +83,7 @@ impl Input {
         Ok(Self {
             name: "standard input".into(),
             len: None,
+            file: None,
             reader: Reader::Plain(Box::new(io::stdin())),
         })
     }
@@ -92,6 +99,7 @@ impl Input {
         Ok(Self {
             name: path.to_owned(),
             len,
+            file: len.map(|_| file.try_clone()).transpose()?,
             reader: Reader::Plain(Box::new(file)),
         })
     }
@@ -101,6 +109,7 @@ impl Input {
         Ok(Self {
             name: format!("the output of {}", producer.name()).into(),
             len: None,
+            file: None,
             reader: Reader::Program(producer),
         })
     }
@@ -113,7 +122,38 @@ impl Input {
     /// Reads everything and checks that a program ends successfully. Fails as soon as there are
     /// more than `limit_bytes`; `limit` describes that limit in the message, such as
     /// `region orders has`.
-    pub(crate) fn read_all(mut self, limit_bytes: u64, limit: &str) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn read_all(self, limit_bytes: u64, limit: &str) -> Result<Vec<u8>, Failure> {
+        let mut bytes = Vec::new();
+        self.consume(limit_bytes, limit, |input| {
+            Ok(input.read_to_end(&mut bytes)? as u64)
+        })?;
+        Ok(bytes)
+    }
+
+    /// The same for an input that may be larger than memory.
+    pub(crate) fn read_large(
+        mut self,
+        limit_bytes: u64,
+        limit: &str,
+        output: Output,
+    ) -> Result<Scratch, Failure> {
+        let mut scratch = self
+            .file
+            .take()
+            .map_or_else(|| Scratch::new(output), Scratch::of_file);
+        self.consume(limit_bytes, limit, |input| {
+            io::copy(&mut BufReader::with_capacity(READ_BYTES, input), &mut scratch)
+        })?;
+        Ok(scratch)
+    }
+
+    /// `keep` reads to the end, and returns the number of bytes.
+    fn consume(
+        mut self,
+        limit_bytes: u64,
+        limit: &str,
+        keep: impl FnOnce(&mut dyn Read) -> io::Result<u64>,
+    ) -> Result<(), Failure> {
         let too_large = || {
             let message = format!(
                 "{} holds more than the {limit_bytes} bytes that {limit}",
@@ -124,20 +164,14 @@ impl Input {
         if self.len.is_some_and(|len| len > limit_bytes) {
             return Err(too_large());
         }
-        let mut bytes = Vec::new();
         let counted = progress::Counted::new("reading", self.len, &mut self.reader);
-        let result = counted
-            .take(limit_bytes.saturating_add(1))
-            .read_to_end(&mut bytes);
-        if let Err(error) = result {
-            return Err(self.read_failed(&error));
-        }
-        if bytes.len() as u64 > limit_bytes {
+        let result = keep(&mut counted.take(limit_bytes.saturating_add(1)));
+        if result.map_err(|error| self.read_failed(&error))? > limit_bytes {
             return Err(too_large());
         }
         match self.reader {
-            Reader::Plain(_) => Ok(bytes),
-            Reader::Program(producer) => producer.finish().map(|()| bytes),
+            Reader::Plain(_) => Ok(()),
+            Reader::Program(producer) => producer.finish(),
         }
     }
 
@@ -279,6 +313,7 @@ mod tests {
         Input {
             name: "test".into(),
             len: None,
+            file: None,
             reader: Reader::Plain(Box::new(text.as_bytes())),
         }
     }

@@ -13,8 +13,8 @@ mod data_tls;
 mod descendants;
 mod exit;
 mod failure;
+mod fetch;
 mod groups;
-mod history;
 mod input;
 mod interrupt;
 mod invocation;
@@ -37,6 +37,7 @@ mod reaper;
 #[cfg(test)]
 mod reference;
 mod running;
+mod scratch;
 mod secret_file;
 mod server_failure;
 #[cfg(test)]

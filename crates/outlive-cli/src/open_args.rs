@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use outlive::{
-    Backup, BriefUse, Content, Declaration, Duty, Error, Level, OpenOptions, Primary, PurposeView,
-    RegionKind, RegionView, Session,
+    Backup, BackupOptions, BriefUse, Content, Declaration, Duty, Error, Level, OpenOptions, Primary,
+    PurposeView, RegionKind, RegionView, Session,
 };
 use outlive_proto::sentences::COPY_OWNER;
 
@@ -259,7 +259,11 @@ fn refused(name: &str, error: Error) -> Failure {
 
 /// Opens a region for reading its sets.
 pub(crate) fn backup(session: &Session, name: &str) -> Result<Backup, Failure> {
-    let opened = session.backup(name);
+    backup_with(session, name, &BackupOptions::default())
+}
+
+pub(crate) fn backup_with(session: &Session, name: &str, options: &BackupOptions) -> Result<Backup, Failure> {
+    let opened = session.backup_with(name, options);
     if !matches!(opened, Err(Error::NotCheckpoint { .. })) {
         return Ok(opened?);
     }

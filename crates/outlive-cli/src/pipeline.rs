@@ -59,13 +59,18 @@ impl Pipeline {
         };
         self.is_full &= self.on_their_way.len() > SETS_IN_FLIGHT / 2;
         let receipt = oldest.wait()?;
+        self.count(receipt.clone());
+        Ok(Some(receipt))
+    }
+
+    /// Adds a commit that is done to the totals.
+    pub(crate) fn count(&mut self, receipt: Receipt) {
         if self.sets == 0 {
             self.first_sequence = receipt.sequence;
         }
         self.sets += 1;
         self.bytes += receipt.bytes;
-        self.last = Some(receipt.clone());
-        Ok(Some(receipt))
+        self.last = Some(receipt);
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) use outlive_server::health::views::{lag, members, owner, unit_name};
 pub(crate) use outlive_server::text::{age_text, duration_text, micros};
 use serde_json::{Value, json};
 
+use crate::fetch::Item;
 use crate::mirrors;
 use crate::output::{hex, size, table};
 
@@ -117,14 +118,27 @@ pub(crate) fn missing(fresh: &Fresh) -> Vec<(Value, String)> {
     missing
 }
 
+/// The warning for an earlier snapshot of a pair that a smaller region does not get.
+pub(crate) fn left_out(snapshot: &outlive::SnapshotInfo) -> String {
+    format!(
+        "the earlier snapshot of {} ({}) does not fit, and is left out; the pair's state is complete without it",
+        crate::output::time(snapshot.unix_ms),
+        size(snapshot.bytes)
+    )
+}
+
 /// A set without its payload.
 pub(crate) fn set(set: &Set) -> Value {
+    item(&set.into())
+}
+
+pub(crate) fn item(set: &Item) -> Value {
     json!({
         "kind": set.kind.to_string(),
         "generation": set.generation,
         "sequence": set.sequence,
         "unix_ms": set.unix_ms,
-        "bytes": set.bytes.len(),
+        "bytes": set.bytes,
     })
 }
 

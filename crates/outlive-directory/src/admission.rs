@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use outlive::{Primary, RegionId, Set, SetKind};
+use outlive::{Place, Primary, RegionId, Set, SetKind};
 
 use crate::backlog::has_changes;
 use crate::change::{Change, FileId, changes, note_in, note_set};
@@ -43,16 +43,35 @@ pub(crate) struct Admission {
     /// Why it may be the only copy of something, so that all its files are set aside.
     doubt: Option<&'static str>,
     own: Option<u64>,
+    /// The sequence at which the marker's region ended, if a resize has replaced that region.
+    replaced_at: Option<u64>,
 }
 
 impl Admission {
+    /// `predecessors` reads the regions that `region` has replaced in resizes.
+    ///
     /// # Errors
     /// [`RunError::NotEmpty`].
-    pub(crate) fn of(replica: &Replica, region: RegionId, replace: bool) -> Result<Self, RunError> {
+    pub(crate) fn of(
+        replica: &Replica,
+        region: RegionId,
+        predecessors: impl FnOnce() -> outlive::Result<Vec<Place>>,
+        replace: bool,
+    ) -> Result<Self, RunError> {
         let failed = |error| RunError::at(replica.dir(), error);
         let mut found = marker::find(replica.root(), region).map_err(failed)?;
         let names = names_in(replica.root()).map_err(failed)?;
         let is_empty = names.iter().all(|name| is_reserved_name(name));
+        let mut replaced_at = None;
+        if found == Found::Foreign && !is_empty {
+            for earlier in predecessors()? {
+                found = marker::find(replica.root(), earlier.region).map_err(failed)?;
+                if found != Found::Foreign {
+                    replaced_at = Some(earlier.sequence);
+                    break;
+                }
+            }
+        }
         let own = match &found {
             Found::Stated(state) if state.was_owner && !replace => state.reached.map(|point| point.owner),
             _ => None,
@@ -74,6 +93,7 @@ impl Admission {
             replace,
             doubt,
             own,
+            replaced_at,
         })
     }
 
@@ -124,7 +144,11 @@ impl Admission {
         is_placed: bool,
     ) -> Result<(), RunError> {
         let Some(state) = self.state() else { return Ok(()) };
-        let is_lost = |point: Option<Point>| point.is_some_and(|point| !history.has(point, end));
+        // The sets of a resize have new sequences, which must not pass for those of lost changes.
+        let replaced_at = self.replaced_at;
+        let is_beyond = |point: Point| replaced_at.is_some_and(|last| point.sequence > last);
+        let is_lost =
+            |point: Option<Point>| point.is_some_and(|point| is_beyond(point) || !history.has(point, end));
         if is_lost(state.reached) && !(is_placed && state.has_lost_power()) {
             let dir = replica.dir().to_owned();
             return Err(RunError::Newer { dir });
@@ -286,7 +310,7 @@ pub(crate) fn refuse_rollback(primary: &Primary, replica: &Replica) -> Result<()
     let (Some(Ok(held)), Ok(history)) = (held, history_with(&sets)) else {
         return Ok(());
     };
-    let refusal = match Admission::of(replica, region, false) {
+    let refusal = match Admission::of(replica, region, || primary.predecessors(), false) {
         Ok(own) if own.is_left_behind(&history, &sets) => RunError::Rollback { dir },
         Err(RunError::NotEmpty { .. }) if history.first_region != region.to_string() => {
             RunError::Restored { dir }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{Backup, Error, RawRegion, RegionId, Relation, Set, SetKind};
+use outlive::{Backup, Error, Place, RawRegion, RegionId, Relation, Set, SetKind};
 
 use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of, history_with};
 use crate::change::{Change, FileId, changes, note_in};
@@ -88,18 +88,19 @@ impl Follower {
             Error::Range { region, .. } => RunError::Unsuitable { region },
             error => error.into(),
         })?;
-        Self::over(dir, region.id, contents, replace)
+        Self::over(dir, region.id, || backup.predecessors(), contents, replace)
     }
 
     pub(crate) fn over(
         dir: &Path,
         region: RegionId,
+        predecessors: impl FnOnce() -> outlive::Result<Vec<Place>>,
         contents: RawRegion,
         replace: bool,
     ) -> Result<Self, RunError> {
         let chunk_bytes = Places::of(contents.size(), None).chunk_bytes;
         let replica = Replica::open(dir, chunk_bytes)?;
-        let admission = Admission::of(&replica, region, replace)?;
+        let admission = Admission::of(&replica, region, predecessors, replace)?;
         Ok(Self {
             replica,
             region,

@@ -59,7 +59,7 @@ pub use new_region::region;
 pub use options::OwnerOptions;
 pub use owned::{Owned, OwnedStatus};
 pub use recorder::SavedSnapshot;
-pub use snapshot::{Part as SnapshotPart, RAW_FORMAT, SnapshotParser};
+pub use snapshot::{Compaction, Packer, Part as SnapshotPart, RAW_FORMAT, SnapshotParser};
 pub use unpacker::Unpacker;
 
 // For a supervisor.

@@ -114,7 +114,8 @@ impl Owned {
         if sets.is_empty() {
             return Self::import(primary, below, options, keeping);
         }
-        let mut follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace)?;
+        let (predecessors, contents) = (|| primary.predecessors(), primary.raw_part()?);
+        let mut follower = Follower::over(below, primary.region(), predecessors, contents, options.replace)?;
         follower.obey(&keeping.instructions);
         let admitted = follower.admit(&sets, true, keeping.is_placed);
         // A host that has less cannot know what the region has lost, and must not serve instead.

@@ -9,8 +9,10 @@
 //! It describes the directory as changes of an empty one. The chunks of files lie in the region's
 //! raw part; see [`chunks`](super::chunks).
 
+mod compaction;
 mod parser;
 
+pub use self::compaction::{Compaction, Packer};
 pub use self::parser::SnapshotParser;
 
 use std::collections::HashSet;

@@ -1,12 +1,15 @@
 //! Restores one moment of a backup. The result gets its name only when it is whole.
 
 mod copy;
+mod directory;
 mod folder;
 mod order;
 mod regions;
+mod sizing;
 mod staging;
 
 pub use self::copy::{Copied, copy_directory};
+pub(crate) use self::sizing::Sizing;
 pub(crate) use self::staging::Staging;
 
 use std::ops::ControlFlow;

@@ -1,17 +1,15 @@
 //! Restores a backup as new regions.
 
 use std::collections::HashMap;
-use std::io::Write;
 
 use bytes::Bytes;
 use outlive::{Commit, Primary, RegionSpec, SaveOptions, Session};
-use outlive_directory::{Backlog, has_changes};
 
+use super::sizing::{Creator, Sizing, original_shape};
 use super::staging::Staging;
 use super::{Restore, Restored};
 use crate::format::layer::STRIPE_BYTES;
-use crate::format::{Content, Entry, Image, Part, Set, Shape, Snapshot};
-use crate::places::Places;
+use crate::format::{Content, Entry, Image, Part, Set, Snapshot};
 use crate::store::stripes;
 use crate::{Error, Progress, Result, family, index_of};
 
@@ -31,7 +29,18 @@ impl Restore {
         adjust: impl Fn(RegionSpec) -> RegionSpec,
         progress: Progress<'_>,
     ) -> Result<Restored> {
-        self.to_finished_regions(session, name, |_, spec| adjust(spec), |_, _| Ok(()), progress)
+        let sizing = Sizing {
+            may_be_fixed: false,
+            warn: &|text| tracing::warn!("{text}"),
+        };
+        self.to_finished_regions(
+            session,
+            name,
+            sizing,
+            |_, spec| adjust(spec),
+            |_, _| Ok(()),
+            progress,
+        )
     }
 
     /// The same. Both functions get the name of a region's original. `finish` also gets the
@@ -40,6 +49,7 @@ impl Restore {
         &self,
         session: &Session,
         name: &str,
+        sizing: Sizing<'_>,
         adjust: impl Fn(&str, RegionSpec) -> RegionSpec,
         finish: impl Fn(&str, &str) -> Result<()>,
         progress: Progress<'_>,
@@ -64,10 +74,11 @@ impl Restore {
                 part.0.reach.generation,
                 part.0.reach.sequence.max(self.last_sequence),
             );
-            let create = |shape: Shape| staging.create(at, &adjust(&originals[at], shape.spec()), beyond);
+            let create = &mut |spec| staging.create(at, &adjust(&originals[at], spec), beyond);
+            let creator = Creator { sizing, name, create };
             let filled = match self.content {
-                Content::Directory => self.fill_directory(part, create, progress),
-                _ => self.fill(part, create, (name, &mut sequences), progress),
+                Content::Directory => self.fill_directory(part, creator, progress),
+                _ => self.fill(part, creator, (name, &mut sequences), progress),
             };
             let (primary, last_ms) = filled.map_err(|error| self.explain(error))?;
             primaries.push(primary);
@@ -85,14 +96,17 @@ impl Restore {
     fn fill(
         &self,
         part: &(Part, Vec<Entry>),
-        create: impl FnOnce(Shape) -> Result<Primary>,
+        creator: Creator<'_>,
         (name, sequences): (&str, &mut Sequences),
         progress: Progress<'_>,
     ) -> Result<(Primary, u64)> {
         let Part {
             suffix, snapshots, ..
         } = &part.0;
-        let primary = create(shape_for(part))?;
+        let primary = match self.content {
+            Content::Pair => creator.for_pair(part)?,
+            _ => (creator.create)(original_shape(part).spec())?,
+        };
         for Snapshot {
             mark,
             label,
@@ -157,61 +171,6 @@ impl Restore {
             Ok::<_, Error>(())
         })?;
         Ok(receipt.sequence)
-    }
-
-    /// Like [`fill`](Self::fill). Chunks keep their places, so the snapshot stays as it is.
-    fn fill_directory(
-        &self,
-        part: &(Part, Vec<Entry>),
-        create: impl FnOnce(Shape) -> Result<Primary>,
-        progress: Progress<'_>,
-    ) -> Result<(Primary, u64)> {
-        let base = part.0.snapshots.last().ok_or_else(stripes::incomplete)?;
-        let image = stripes::image(&self.store, base.image)?;
-        let places = Places::of(&self.store, &image, |_| Ok(()))?;
-        let mut shape = shape_for(part);
-        shape.raw_bytes = shape.raw_bytes.max(places.end_bytes());
-        let primary = create(shape)?;
-        let mut saving = primary.begin_save()?;
-        // Copied, since a short run would keep its whole stripe in memory until it is sent.
-        for runs in self.chunks((&image, &places), 0..places.stripes(), progress) {
-            for run in runs? {
-                saving.write_raw(run.raw_offset, run.bytes.to_vec())?;
-            }
-        }
-        for piece in stripes::payload(&self.store, &image, 0) {
-            // The commit returns the error.
-            if saving.write_all(&piece?).is_err() {
-                break;
-            }
-        }
-        saving.commit()?.wait()?;
-        let (mut backlog, mut last) = (Backlog::new(places.chunk_bytes as u64), None);
-        let commit_ms = self.replay(part, progress, |set| {
-            match set.update {
-                Some(update) if !has_changes(update) => return Ok(()),
-                Some(update) => backlog.add(update)?,
-                None => {}
-            }
-            append(&primary, set, &mut last)
-        })?;
-        last.map(|commit| commit.wait()).transpose()?;
-        backlog.make_room(&primary)?;
-        Ok((primary, commit_ms))
-    }
-}
-
-/// The original's shape, with a longer journal if the span has skipped snapshots.
-fn shape_for((part, segments): &(Part, Vec<Entry>)) -> Shape {
-    let bytes = segments
-        .iter()
-        .map(|segment| segment.bytes)
-        .fold(0, u64::saturating_add);
-    // A journal keeps up to a 16th for marks.
-    let journal_bytes = part.shape.journal_bytes.max(bytes.saturating_add(bytes / 4));
-    Shape {
-        journal_bytes,
-        ..part.shape
     }
 }
 

@@ -10,7 +10,7 @@ use outlive_proto::formats;
 use outlive_proto::v1::RegionPurpose;
 
 use super::description::{Description, Settings};
-use crate::restore::Staging;
+use crate::restore::{Sizing, Staging};
 use crate::{Contents, Error, Progress, Restore, Restored, Result, family, require_format_2};
 
 /// Hosts that a mirrored region needs, since a third one votes.
@@ -28,6 +28,8 @@ pub struct Target<'a> {
     /// The most copies that a region can have here.
     most_copies: u32,
     format_level: u32,
+    /// The administrators of the stored site.
+    administrators: BTreeSet<String>,
 }
 
 /// What the restore of a site has made of one region.
@@ -69,7 +71,11 @@ impl<'a> Target<'a> {
             (MIRROR_HOSTS.., 2) => 2,
             _ => 1,
         };
+        // A restore reports a damaged description where it needs one.
+        let identities = Description::at(contents, None).unwrap_or_default().identities;
+        let administrators = identities.into_iter().filter(|it| it.administrator);
         Ok(Self {
+            administrators: administrators.map(|it| it.name).collect(),
             session,
             contents,
             warn,
@@ -122,7 +128,8 @@ impl<'a> Target<'a> {
                 Ok(())
             }
         };
-        restore.to_finished_regions(self.session, name, spec, finish, progress)
+        let sizing = self.sizing(regions.get(restore.name()));
+        restore.to_finished_regions(self.session, name, sizing, spec, finish, progress)
     }
 
     /// Restores all regions as of a time, or else their newest states. One that is damaged or does
@@ -280,8 +287,18 @@ impl<'a> Target<'a> {
             // The description does not have this rank yet.
             None => regions[name].grant(self.session, staged),
         };
-        let restored = restore.to_finished_regions(self.session, name, spec, finish, progress)?;
+        let sizing = self.sizing(regions.get(name));
+        let restored = restore.to_finished_regions(self.session, name, sizing, spec, finish, progress)?;
         Ok((Outcome::Restored(restored), restore.names()))
+    }
+
+    /// Owners that are no administrators may grow a region only if the servers allow that.
+    fn sizing(&self, region: Option<&Settings>) -> Sizing<'_> {
+        let may_grow = |owner: &String| *owner == self.identity || self.administrators.contains(owner);
+        Sizing {
+            may_be_fixed: region.is_some_and(|region| !region.owners.iter().all(may_grow)),
+            warn: self.warn,
+        }
     }
 
     fn create(&self, name: &str, region: &Settings, at_ms: Option<u64>) -> Result<Outcome> {

@@ -207,15 +207,18 @@ impl Tail {
         (self.track.last, self.is_at_end) = (batch.last, batch.is_at_end);
     }
 
-    /// Whether the region was restored with its site, or has a copy of this snapshot of the region
-    /// before it. Copies keep the times of their originals.
-    pub(super) fn has_inherited(&mut self, saved: Mark) -> Result<bool> {
+    /// Whether the region was restored with its site, has replaced the region `before` in a resize,
+    /// or has a copy of its snapshot `saved`. Copies keep the times of their originals.
+    pub(super) fn has_inherited(&mut self, before: [u8; 16], saved: Mark) -> Result<bool> {
         let has_copy = self
             .look
             .kept
             .iter()
             .any(|kept| kept.mark().time_ns == saved.time_ms() * NS_PER_MS);
-        Ok(has_copy || self.region()?.region().purpose.restore_mark != 0)
+        let region = self.region()?;
+        Ok(has_copy
+            || region.region().purpose.restore_mark != 0
+            || region.predecessors()?.iter().any(|it| it.region.0 == before))
     }
 
     /// Whether the region was read at all.

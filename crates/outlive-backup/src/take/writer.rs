@@ -173,9 +173,9 @@ impl<'a> Writer<'a> {
                     history.lose(span.until_ms);
                 }
             }
-            let saved = tail.track.newest;
+            let (before, saved) = (tail.track.chain.region, tail.track.newest);
             tail.begin(why)?;
-            let is_heir = why == Break::OtherRegion && was_known && tail.has_inherited(saved)?;
+            let is_heir = why == Break::OtherRegion && was_known && tail.has_inherited(before, saved)?;
             if is_heir {
                 self.head.presence.note_heir(tail.track.chain.region);
             }
@@ -268,11 +268,17 @@ impl<'a> Writer<'a> {
             return Ok(true);
         };
         let is_old = span.until_ms.saturating_sub(span.from_ms) >= LONGEST_SPAN_MS;
-        let is_outdated = |(part, Tail { track, .. }): (&Part, &Tail)| {
+        let is_outdated = |(part, Tail { track, look, .. }): (&Part, &Tail)| {
             let base_bytes = part.snapshots.last().map_or(0, |base| base.bytes);
             // A new owner may have saved a state that the journal does not lead to.
             let has_new_owner = track.newest.generation != part.base().generation;
-            let is_due = is_old || has_new_owner || track.bytes >= base_bytes / JOURNAL_SHARE;
+            // A restore needs the room of the base, so a pair that has shrunk gets a new one.
+            let has_shrunk = span.content == Content::Pair
+                && look
+                    .kept
+                    .last()
+                    .is_some_and(|newest| newest.length() < base_bytes / 2);
+            let is_due = is_old || has_shrunk || has_new_owner || track.bytes >= base_bytes / JOURNAL_SHARE;
             // Only the journal shows whether a snapshot sums it up.
             let is_known = self.tails[0].is_at_end || !span.content.sums_up();
             part.chain != track.chain

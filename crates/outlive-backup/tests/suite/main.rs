@@ -12,6 +12,7 @@ mod format_1;
 mod hooked;
 mod ranks;
 mod retention;
+mod shrinking;
 mod sites;
 mod support;
 mod traffic;

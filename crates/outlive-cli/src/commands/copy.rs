@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use outlive::group::Group;
 use outlive::{
-    AccessRight, Backup, Content, Duty, Error, RegionKind, RegionSpec, RegionView, Relation, Session,
+    AccessRight, Backup, Content, Duty, Error, RegionKind, RegionSpec, RegionView, Relation, Reshape, Session,
 };
+use outlive_backup::Fit;
+use outlive_layout::Geometry;
 use serde_json::json;
 
 use crate::copier::{Copier, CopyError, Shards};
@@ -17,10 +19,10 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::open_args::{self, OpenArgs};
-use crate::output::size;
+use crate::open_args::OpenArgs;
+use crate::output::{Output, size};
 use crate::quantity::{parse_size, parse_time};
-use crate::{contents, progress};
+use crate::{contents, fetch, progress};
 
 /// How often a region that has gone back is compared with the copy. That reads its journal.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
@@ -40,6 +42,8 @@ const WRITE_BACK_WITHIN: Duration = Duration::from_secs(10);
 /// medium. It waits while the original is unreachable, and exits on Ctrl-C, or when another process
 /// takes the copy over. A program's directory can only be copied once, to a new region; use
 /// `outlive backup` to follow one.
+///
+/// Beyond 32 MiB, sets pass through temporary files in TMPDIR, or else in /var/tmp.
 #[derive(Debug, Args)]
 pub(crate) struct Copy {
     /// The region
@@ -64,7 +68,7 @@ pub(crate) struct Copy {
     /// Size of a new copy; default: the original's
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
-    /// Largest snapshot of a new copy; default: the original's
+    /// Largest snapshot of a new copy; default: the original's, or less if --size requires that
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
     #[command(flatten)]
@@ -78,7 +82,7 @@ impl Copy {
         let interrupt = Interrupt::catch()?;
         let session = invocation.session()?;
         let mut region = session.describe(&self.name)?;
-        let mut backup = open_args::backup(&session, &self.name)?;
+        let mut backup = fetch::open(&session, &self.name)?;
         let there = match &self.to {
             Some(context) => invocation
                 .session_at(context)
@@ -92,8 +96,7 @@ impl Copy {
         let name = self.copy.as_ref().unwrap_or(&self.name);
         self.copies.warn_if_other(&there, name, invocation.output);
         self.refuse_newer_copy(&mut backup, &there, name)?;
-        backup.keep_state();
-        let mut copier = self.open(&session, &there, &region, backup.keep_for()?)?;
+        let mut copier = self.open(&session, &there, &region, &mut backup, invocation.output)?;
         let spinner = progress::spinner("copying");
         let copied = copier.copy_new(&mut backup, &interrupt);
         spinner.finish_and_clear();
@@ -189,7 +192,8 @@ impl Copy {
         here: &Session,
         there: &Session,
         region: &RegionView,
-        keep_for: Duration,
+        source: &mut Backup,
+        output: Output,
     ) -> Result<Copier, Failure> {
         let name = self.copy.as_ref().unwrap_or(&self.name);
         let mut renewed = None;
@@ -226,8 +230,8 @@ impl Copy {
             Err(Error::NoSuchRegion { .. }) if region.kind == RegionKind::Checkpoint => {
                 let spec = RegionSpec::checkpoint(self.size.unwrap_or(region.size))
                     .slots(region.slots)
-                    .max_snapshot(self.max_snapshot.unwrap_or(region.max_snapshot))
-                    .keep_for(keep_for);
+                    .max_snapshot(self.max_snapshot_for(region, source)?)
+                    .keep_for(source.keep_for()?);
                 let made = create(there, name, &self.copies.of(spec))?;
                 if self.to.is_none() {
                     share(there, region, name)?;
@@ -243,12 +247,25 @@ impl Copy {
         let shards = Shards::new(
             Group::new(here, &self.name),
             self.copies.of_group(Group::new(there, name)),
+            output,
         );
-        let copier = Copier::new(&self.name, primary, shards);
+        let copier = Copier::new(source, primary, shards, output);
         Ok(if existing.generation > 0 {
             copier.over_other(self.allow_empty)
         } else {
             copier
+        })
+    }
+
+    /// The largest snapshot of a new copy.
+    fn max_snapshot_for(&self, region: &RegionView, source: &mut Backup) -> Result<u64, Failure> {
+        let lacks_room =
+            |size| size < region.size && Geometry::new(size, region.slots, region.max_snapshot).is_err();
+        Ok(match (self.max_snapshot, self.size) {
+            (None, Some(size)) if lacks_room(size) => {
+                Fit::of(source, size, &Reshape::default())?.max_snapshot
+            }
+            (asked, _) => asked.unwrap_or(region.max_snapshot),
         })
     }
 

@@ -1,30 +1,33 @@
 //! `outlive load`: writes sets to standard output or into a folder.
 
+mod printing;
+
 use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outlive::{Backup, LoadOptions, Set, SetKind, Sets};
+use outlive::{Backup, SetKind};
 use outlive_server::files::folder_of;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::fetch::{self, Follower, Item, Stash, Wanted};
 use crate::invocation::Invocation;
 use crate::moment::Moment;
 use crate::output::{json_line, time};
 use crate::terminal::harmless;
-use crate::{contents, history, open_args, progress, views};
-
-/// Bytes written between two updates of the progress bar.
-const CHUNK_BYTES: usize = 1 << 20;
+use crate::{contents, progress, views};
 
 /// Load sets to standard output
 ///
 /// Without options, it prints the newest snapshot as it was saved. Several sets are printed with
 /// nothing between them. --lines ends each with a line feed, and --into writes each to a file.
 /// --json prints one line for each, with the data as text, or in hexadecimal if it is not text.
+///
+/// Nothing is printed before all sets are verified. Beyond 32 MiB, they wait in a temporary file in
+/// TMPDIR, or else in /var/tmp.
 #[derive(Debug, Args)]
 pub(crate) struct Load {
     /// The region
@@ -64,26 +67,20 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let mut backup = open_args::backup(&invocation.session()?, &self.name)?;
+        let mut backup = fetch::open(&invocation.session()?, &self.name)?;
         contents::refuse_directory(&mut backup)?;
         if let Some(file) = &self.since {
             return self.load_since(invocation, &mut backup, file);
         }
-        let options = LoadOptions {
-            sequence: self.sequence,
-            after: self.after,
-            cleared: self.cleared,
-        };
         if let Some(remark) = self.at.and_then(Moment::remark) {
             invocation.output.warn(&format!("--at {remark}"));
         }
         let spinner = progress::spinner("loading");
-        let sets = match self.at {
-            Some(at) => before(&mut backup, at.unix_ms),
-            None => backup.load(&options),
-        };
+        let keeps = |item: &Item| self.is_chosen(item);
+        let mut sets = Stash::new(invocation.output, &keeps);
+        let read = self.read(&mut backup, &mut sets);
         spinner.finish_and_clear();
-        let sets = match sets {
+        let holds_updates = match read {
             Err(outlive::Error::NoSuchSet { region, sequence }) => {
                 return Err(no_such_set(&mut backup, region, sequence));
             }
@@ -93,25 +90,70 @@ impl Load {
                     name = self.name
                 )));
             }
-            sets => sets?,
+            read => read?,
         };
-        let chosen = self.choose(sets)?;
-        self.put(invocation, &chosen)
+        if sets.end() == 0 && self.wants_only_snapshot() {
+            return Err(self.no_snapshot(holds_updates));
+        }
+        self.put(invocation, &mut sets)
+    }
+
+    /// Reads the state or the set that the options name. Returns whether the state has updates.
+    fn read(&self, backup: &mut Backup, sets: &mut Stash<'_>) -> outlive::Result<bool> {
+        if let Some(sequence) = self.sequence {
+            return fetch::set(backup, sequence, sets).map(|()| false);
+        }
+        let wanted = if self.cleared {
+            Wanted::Cleared
+        } else {
+            Wanted::Current
+        };
+        let state = fetch::state(backup, wanted, sets)?;
+        if self.at.is_some() && !state.snapshot.is_some_and(|it| self.is_in_time(it.unix_ms)) {
+            // The time is before the newest snapshot, or before a clear. Updates to earlier
+            // snapshots are no longer stored.
+            let begins = |it: &Item| {
+                matches!(it.kind, SetKind::Snapshot | SetKind::Clear) && self.is_in_time(it.unix_ms)
+            };
+            if let Some(earlier) = fetch::last(backup, &begins)?.filter(|it| it.kind == SetKind::Snapshot) {
+                sets.truncate(0)?;
+                return fetch::set(backup, earlier.sequence, sets).map(|()| false);
+            }
+        }
+        Ok(state.updated_ms.is_some_and(|unix_ms| self.is_in_time(unix_ms)))
+    }
+
+    fn is_chosen(&self, item: &Item) -> bool {
+        let has_kind = match item.kind {
+            SetKind::Snapshot => !self.updates,
+            _ => !self.wants_only_snapshot(),
+        };
+        has_kind && self.is_in_time(item.unix_ms) && Some(item.sequence) > self.after
+    }
+
+    fn is_in_time(&self, unix_ms: u64) -> bool {
+        self.at.is_none_or(|at| unix_ms <= at.unix_ms)
+    }
+
+    fn wants_only_snapshot(&self) -> bool {
+        !self.updates && !self.all && self.after.or(self.sequence).is_none()
     }
 
     /// Loads the sets after the position in the file, then updates the file. It is written last, so
     /// sets that were not output completely are loaded again.
     fn load_since(&self, invocation: &Invocation, backup: &mut Backup, file: &Path) -> Result<(), Failure> {
-        match fs::read(file) {
-            Ok(position) => backup.resume(&position).map_err(|error| {
+        let mut follower = match fs::read(file) {
+            Ok(position) => Follower::resumed(backup, &position).map_err(|error| {
                 Failure::from(error).and(&format!("remove {} to load everything again", file.display()))
             })?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Follower::new(),
             Err(error) => return Err(Failure::file("read", file, &error)),
-        }
-        let mut sets = Vec::new();
+        };
+        // A clear mark has no payload.
+        let is_shown = |item: &Item| invocation.output.is_json() || item.kind != SetKind::Clear;
+        let mut sets = Stash::new(invocation.output, &is_shown);
         loop {
-            let fresh = backup.read_new()?;
+            let fresh = follower.read_new(backup, &mut sets)?;
             for (value, text) in views::missing(&fresh) {
                 if invocation.output.is_json() {
                     json_line(&value)?;
@@ -120,104 +162,67 @@ impl Load {
                     let _ = writeln!(io::stderr(), "{text}");
                 }
             }
-            // A clear mark has no payload.
-            let shown = |set: &Set| invocation.output.is_json() || set.kind != SetKind::Clear;
-            sets.extend(fresh.sets.into_iter().filter(shown));
             if !fresh.more {
                 break;
             }
         }
-        self.put(invocation, &sets)?;
-        let position = backup.position().expect("everything was read");
-        write_whole(file, &position).map_err(|error| Failure::file("write", file, &error))
+        self.put(invocation, &mut sets)?;
+        let position = follower.position(backup).expect("everything was read");
+        write_whole(file, |out| out(&position))
     }
 
-    fn put(&self, invocation: &Invocation, sets: &[Set]) -> Result<(), Failure> {
+    fn put(&self, invocation: &Invocation, sets: &mut Stash<'_>) -> Result<(), Failure> {
         match &self.into {
             Some(folder) => write_files(folder, sets),
             None => self.print(invocation, sets),
         }
     }
 
-    /// Selects the sets that the options ask for.
-    fn choose(&self, sets: Sets) -> Result<Vec<Set>, Failure> {
-        if self.updates {
-            return Ok(sets.updates);
-        }
-        if self.all || self.after.is_some() || self.sequence.is_some() {
-            return Ok(sets.snapshot.into_iter().chain(sets.updates).collect());
-        }
-        let holds_updates = !sets.updates.is_empty();
-        let missing = || {
-            let what = match self.at {
-                Some(at) => format!("no snapshot from before {}", time(at.unix_ms)),
-                None if self.cleared => "no cleared snapshot".to_owned(),
-                None => "no snapshot".to_owned(),
-            };
-            let hint = if holds_updates {
-                " (it holds updates: --updates or --all)"
-            } else {
-                ""
-            };
-            Failure::new(
-                Exit::NoSuchSet,
-                format!("region {} holds {what}{hint}", self.name),
-            )
+    fn no_snapshot(&self, holds_updates: bool) -> Failure {
+        let what = match self.at {
+            Some(at) => format!("no snapshot from before {}", time(at.unix_ms)),
+            None if self.cleared => "no cleared snapshot".to_owned(),
+            None => "no snapshot".to_owned(),
         };
-        sets.snapshot.map(|set| vec![set]).ok_or_else(missing)
+        let hint = if holds_updates {
+            " (it holds updates: --updates or --all)"
+        } else {
+            ""
+        };
+        Failure::new(
+            Exit::NoSuchSet,
+            format!("region {} holds {what}{hint}", self.name),
+        )
     }
 
-    fn print(&self, invocation: &Invocation, sets: &[Set]) -> Result<(), Failure> {
-        let total = sets.iter().map(|set| set.bytes.len() as u64).sum();
-        let bar = progress::bytes("writing", Some(total));
+    fn print(&self, invocation: &Invocation, sets: &mut Stash<'_>) -> Result<(), Failure> {
+        let bar = progress::bytes("writing", Some(sets.end()));
         let mut out = BufWriter::new(io::stdout().lock());
-        let write = |set: &Set| {
-            if invocation.output.is_json() {
-                let line = format!("{}\n", views::set_with_payload(set));
-                return out.write_all(&harmless(line.as_bytes()));
-            }
-            for chunk in set.bytes.chunks(CHUNK_BYTES) {
-                out.write_all(&harmless(chunk))?;
-                bar.inc(chunk.len() as u64);
-            }
-            if self.lines {
-                out.write_all(b"\n")?;
-            }
-            Ok(())
+        let mut write = |bytes: &[u8]| {
+            bar.inc(bytes.len() as u64);
+            out.write_all(&harmless(bytes))
+                .map_err(|error| Failure::output(&error))
         };
-        let written = sets.iter().try_for_each(write).and_then(|()| out.flush());
+        let written = sets.each(|item, mut payload| {
+            if invocation.output.is_json() {
+                return printing::json(&item, &mut payload, &mut write);
+            }
+            printing::bytes(&item, &mut payload, &mut write)?;
+            if self.lines { write(b"\n") } else { Ok(()) }
+        });
         bar.finish_and_clear();
-        written.map_err(|error| Failure::output(&error))
-    }
-}
-
-/// The state at that time. Updates to earlier snapshots are no longer stored.
-fn before(backup: &mut Backup, unix_ms: u64) -> outlive::Result<Sets> {
-    let mut sets = backup.load(&LoadOptions::default())?;
-    sets.updates.retain(|set| set.unix_ms <= unix_ms);
-    if sets.snapshot.as_ref().is_some_and(|set| set.unix_ms <= unix_ms) {
-        return Ok(sets);
-    }
-    // The time is before the newest snapshot, or before a clear.
-    let beginnings = history::beginnings(backup)?;
-    match beginnings.iter().rfind(|set| set.unix_ms <= unix_ms) {
-        Some(set) if set.kind == SetKind::Snapshot => history::load(backup, set.sequence),
-        _ => {
-            sets.snapshot = None;
-            Ok(sets)
-        }
+        written?;
+        out.flush().map_err(|error| Failure::output(&error))
     }
 }
 
 /// The error for a missing set. It says so if the log lists the number as a mark, which has no
 /// payload.
 fn no_such_set(backup: &mut Backup, region: String, sequence: u64) -> Failure {
+    let is_mark =
+        |it: &Item| it.sequence == sequence && matches!(it.kind, SetKind::Takeover | SetKind::Clear);
     // The log only improves the message. If it cannot be read, return the plain error.
-    let log = backup.log().unwrap_or_default();
-    let mark = log
-        .iter()
-        .find(|set| set.sequence == sequence && matches!(set.kind, SetKind::Takeover | SetKind::Clear));
-    match mark {
+    match fetch::last(backup, &is_mark).unwrap_or_default() {
         None => outlive::Error::NoSuchSet { region, sequence }.into(),
         Some(mark) => Failure::new(
             Exit::NoSuchSet,
@@ -230,23 +235,26 @@ fn no_such_set(backup: &mut Backup, region: String, sequence: u64) -> Failure {
 }
 
 /// Replaces the file atomically: the old content survives a full disk or Ctrl-C.
-fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_whole(
+    path: &Path,
+    fill: impl FnOnce(printing::Sink<'_, [u8]>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let failed = |error| Failure::file("write", path, &error);
     // The default permissions of a new file; the process's umask applies.
     let mode = fs::Permissions::from_mode(0o666);
     let mut file = tempfile::Builder::new()
         .prefix(".outlive.")
         .permissions(mode)
-        .tempfile_in(folder_of(path))?;
-    file.write_all(bytes)?;
-    file.persist(path)?;
-    Ok(())
+        .tempfile_in(folder_of(path))
+        .map_err(failed)?;
+    fill(&mut |bytes| file.write_all(bytes).map_err(failed))?;
+    file.persist(path).map(drop).map_err(|error| failed(error.into()))
 }
 
-fn write_files(folder: &Path, sets: &[Set]) -> Result<(), Failure> {
+fn write_files(folder: &Path, sets: &mut Stash<'_>) -> Result<(), Failure> {
     fs::create_dir_all(folder).map_err(|error| Failure::file("make the folder", folder, &error))?;
-    for set in sets {
-        let path = folder.join(format!("{:020}.{}", set.sequence, set.kind));
-        write_whole(&path, &set.bytes).map_err(|error| Failure::file("write", &path, &error))?;
-    }
-    Ok(())
+    sets.each(|item, mut payload| {
+        let path = folder.join(format!("{:020}.{}", item.sequence, item.kind));
+        write_whole(&path, |out| printing::bytes(&item, &mut payload, out))
+    })
 }

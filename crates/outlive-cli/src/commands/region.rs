@@ -46,7 +46,10 @@ enum Action {
     Ls(List),
     /// Show one region
     Show(Show),
-    /// Give a checkpoint region more room, or have it keep other snapshots
+    /// Give a checkpoint region more or less room, or have it keep other snapshots
+    ///
+    /// To shrink a region, the command fills a smaller one beside it, which then replaces it in one
+    /// step. Stop a pair or a program first with `outlive stop`, and start it as usual afterwards.
     Resize(Resize),
     /// Give a region another name, which may be that of a region that it replaces
     #[command(visible_alias = "mv")]

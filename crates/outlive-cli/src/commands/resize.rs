@@ -3,6 +3,8 @@
 //! Growing a region, or spreading its snapshots differently, happens in place. Any other change
 //! needs a different layout; see [`Primary::reshape`].
 
+use std::cell::Cell;
+
 use clap::Args;
 use outlive::{Declaration, Error, OpenOptions, Primary, RegionView, Reshape, Session};
 
@@ -27,7 +29,8 @@ pub(super) struct Resize {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct Wanted {
-    /// New size; checkpoint regions only grow. Default: as large as needed for the other options
+    /// New size; if it is too small, the error names the least one. Default: as large as needed for
+    /// the other options
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
     /// Snapshots that are kept (2 or more)
@@ -49,6 +52,11 @@ impl Resize {
         }
         let session = invocation.session()?.declaring(Declaration::maintenance());
         let region = contents::described(&session, &self.name)?;
+        let smaller = self.wanted.size.filter(|size| *size < region.size);
+        // Before the open, which would fence the primary if --take-over is given.
+        if smaller.is_some() {
+            self.refuse_members(&session)?;
+        }
         let options = OpenOptions {
             take_over: self.owned.take_over,
             owner: open_args::owner(None),
@@ -57,7 +65,16 @@ impl Resize {
         let open = || session.primary(&self.name, &options);
         let primary = self.owned.open(&session, &self.name, open)?;
         primary.await_min_copies()?;
-        if self.wanted.needs_other_layout(&region) {
+        let changes_snapshots = self.wanted.changes_snapshots(&region);
+        if changes_snapshots && primary.raw_part_bytes() > 0 {
+            return Err(Failure::usage(format!(
+                "region {} holds the files of a directory, so only its size can change: use --size alone",
+                self.name
+            )));
+        }
+        if let Some(size) = smaller {
+            self.shrink(invocation, &session, primary, size)?;
+        } else if changes_snapshots {
             self.lay_out_anew(&session, primary)?;
         } else {
             let changed = self.change(&primary);
@@ -87,32 +104,55 @@ impl Resize {
     }
 
     fn lay_out_anew(&self, session: &Session, mut primary: Primary) -> Result<(), Failure> {
-        if primary.raw_part_bytes() > 0 {
-            return Err(Failure::usage(format!(
-                "region {} holds the files of a directory, and can only grow: use --size alone",
-                self.name
-            )));
-        }
-        if contents::has_members(session, &self.name)? {
-            let message = format!(
-                "members of the pair {} are alive, and would lose their region: stop them first",
-                self.name
-            );
-            return Err(Failure::new(Exit::Owned, message));
-        }
-        let interrupt = Interrupt::catch()?;
-        let wanted = Reshape {
-            slots: self.wanted.slots,
-            max_snapshot: self.wanted.max_snapshot,
-            size: self.wanted.size,
-            keep_for: self.wanted.keep_for.map(|kept| kept.time),
-            discard_leftover: false,
-        };
+        self.refuse_members(session)?;
+        let (interrupt, wanted) = (Interrupt::catch()?, self.wanted.reshape());
         let spinner = progress::spinner("copying");
         let reshaped = primary.reshape_while(&wanted, || interrupt.check().map_err(Advised));
         spinner.finish_and_clear();
         reshaped.map_err(|Advised(failure)| failure)?;
         Ok(primary.close()?)
+    }
+
+    fn shrink(
+        &self,
+        invocation: &Invocation,
+        session: &Session,
+        mut primary: Primary,
+        size: u64,
+    ) -> Result<(), Failure> {
+        let (interrupt, stopped) = (Interrupt::catch()?, Cell::new(None));
+        // A member that starts meanwhile would follow the region that is about to be deleted.
+        let go_on = || {
+            interrupt
+                .check()
+                .and_then(|()| self.refuse_members(session))
+                .map_err(|failure| {
+                    stopped.set(Some(failure.and("nothing was changed")));
+                    outlive_backup::Error::Interrupted
+                })
+        };
+        let spinner = progress::spinner("copying");
+        let shrunk = outlive_backup::shrink(session, &mut primary, size, &self.wanted.reshape(), &go_on);
+        spinner.finish_and_clear();
+        let left_out = shrunk.map_err(|error| match error {
+            outlive_backup::Error::Region(error) => Advised::from(error).0,
+            error => stopped.take().unwrap_or_else(|| error.into()),
+        })?;
+        left_out
+            .iter()
+            .for_each(|it| invocation.output.warn(&views::left_out(it)));
+        Ok(primary.close()?)
+    }
+
+    fn refuse_members(&self, session: &Session) -> Result<(), Failure> {
+        if !contents::has_members(session, &self.name)? {
+            return Ok(());
+        }
+        let message = format!(
+            "members of the pair {name} are alive, and would lose their region: stop them first with `outlive stop {name}`",
+            name = self.name
+        );
+        Err(Failure::new(Exit::Owned, message))
     }
 }
 
@@ -135,12 +175,19 @@ impl From<Error> for Advised {
 }
 
 impl Wanted {
-    fn needs_other_layout(&self, region: &RegionView) -> bool {
+    fn reshape(&self) -> Reshape {
+        Reshape {
+            slots: self.slots,
+            max_snapshot: self.max_snapshot,
+            size: self.size,
+            keep_for: self.keep_for.map(|kept| kept.time),
+            discard_leftover: false,
+        }
+    }
+
+    fn changes_snapshots(&self, region: &RegionView) -> bool {
         let changes = |wanted: Option<u64>, now: u64| wanted.is_some_and(|wanted| wanted != now);
-        let is_smaller = self.size.is_some_and(|size| size < region.size);
-        // Shrinking is not a reason for a new layout: the change in place refuses it.
-        !is_smaller
-            && (changes(self.slots.map(u64::from), region.slots.into())
-                || changes(self.max_snapshot, region.max_snapshot))
+        changes(self.slots.map(u64::from), region.slots.into())
+            || changes(self.max_snapshot, region.max_snapshot)
     }
 }

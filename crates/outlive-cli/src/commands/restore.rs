@@ -101,7 +101,7 @@ impl RestoreCommand {
         bar.finish_and_clear();
         let restored = restored.map_err(|error| match Failure::from(error) {
             failure if failure.exit == Exit::NoSpace && self.into.is_none() => failure.and(
-                "a restore has no --size, and needs a little more room than the region had; a program's files can go --into a folder",
+                "a restore has no --size, and needs room for the contents of a pair or a directory, and otherwise a little more than the region had; a program's files can go --into a folder",
             ),
             failure => failure,
         })?;

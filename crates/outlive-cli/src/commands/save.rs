@@ -1,14 +1,17 @@
 //! `outlive save`: replaces a region's content with a snapshot.
 
 use clap::Args;
-use outlive::Primary;
+use outlive::{Primary, Receipt, SaveOptions, Session};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::fetch::{self, Stash, Wanted};
 use crate::input::Payload;
 use crate::invocation::Invocation;
 use crate::mirrors::Demand;
 use crate::open_args::OpenArgs;
+use crate::output::Output;
+use crate::scratch::Scratch;
 use crate::{progress, views};
 
 const EXAMPLES: &str = "\
@@ -23,6 +26,9 @@ Examples:
 /// that prints the snapshot: it is stored only if the program ends with 0. A pipe
 /// (`tar c state | outlive save orders`) does not show whether the program before it finished or
 /// failed, so half a snapshot may replace a whole one.
+///
+/// The input is read to its end before the region is changed. Beyond 32 MiB, a named file is read
+/// twice, and other input waits in a temporary file in TMPDIR, or else in /var/tmp.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Save {
@@ -47,10 +53,10 @@ impl Save {
         // Checked before the input is read: the user must not send a gigabyte to a region that does
         // not exist or must not be replaced.
         let target = self.opening.connect(invocation, &self.name)?;
-        let bytes = self.read(target.region.max_snapshot)?;
+        let (name, bytes) = self.read(target.region.max_snapshot, invocation.output)?;
         let primary = self.opening.open(&target)?;
-        self.check_unchanged(&primary)?;
-        let mut receipt = progress::committed(&primary.save(bytes)?)?;
+        self.check_unchanged(&target.session, invocation.output)?;
+        let mut receipt = store(&primary, &name, bytes)?;
         let demanded = self.demand.wait(invocation, &primary, &mut receipt);
         primary.close()?;
         invocation
@@ -61,11 +67,12 @@ impl Save {
 
     /// Checked after this process became the region's owner. From here on another process must
     /// fence this one to change the region.
-    fn check_unchanged(&self, primary: &Primary) -> Result<(), Failure> {
+    fn check_unchanged(&self, session: &Session, output: Output) -> Result<(), Failure> {
         let Some(expected) = self.if_sequence else {
             return Ok(());
         };
-        let newest = primary.read_all()?.last_sequence();
+        let (mut backup, mut nothing) = (fetch::open(session, &self.name)?, Stash::new(output, &|_| false));
+        let newest = fetch::state(&mut backup, Wanted::Current, &mut nothing)?.last_sequence;
         if newest == expected {
             return Ok(());
         }
@@ -80,12 +87,13 @@ impl Save {
         Err(Failure::new(Exit::Changed, message))
     }
 
-    fn read(&self, limit_bytes: u64) -> Result<Vec<u8>, Failure> {
+    /// Returns the input's name and its bytes.
+    fn read(&self, limit_bytes: u64, output: Output) -> Result<(String, Scratch), Failure> {
         let input = self.payload.open()?;
         let name = input.name();
         let limit = format!("a snapshot of region {} may have", self.name);
         let bytes = input
-            .read_all(limit_bytes, &limit)
+            .read_large(limit_bytes, &limit, output)
             .map_err(|failure| match failure.exit {
                 Exit::Full => failure.and(&format!(
                     "`outlive region resize {} --max-snapshot BYTES` has it take larger ones",
@@ -93,13 +101,32 @@ impl Save {
                 )),
                 _ => failure,
             })?;
-        if bytes.is_empty() && !self.allow_empty && !self.payload.names_nothing() {
+        if bytes.len() == 0 && !self.allow_empty && !self.payload.names_nothing() {
             return Err(Failure::usage(format!(
                 "{name} is empty: nothing was stored, and region {} keeps what it holds; to save a snapshot without a byte add \
                  --allow-empty",
                 self.name
             )));
         }
-        Ok(bytes)
+        Ok((name, bytes))
     }
+}
+
+fn store(primary: &Primary, input: &str, mut bytes: Scratch) -> Result<Receipt, Failure> {
+    if let Some(bytes) = bytes.take_small() {
+        return Ok(progress::committed(&primary.save(bytes)?)?);
+    }
+    let bar = progress::bytes("committing", Some(bytes.len()));
+    let saved = primary.save_from(bytes.len(), &SaveOptions::default(), |offset, into| {
+        bar.set_position(offset);
+        bytes.read(offset, into).map_err(|error| {
+            let message = format!(
+                "cannot read {input} a second time: {error}; region {} keeps its state, but its oldest snapshot may be gone",
+                primary.name()
+            );
+            Failure::new(Exit::Failure, message)
+        })
+    });
+    bar.finish_and_clear();
+    saved
 }

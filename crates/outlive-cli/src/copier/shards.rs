@@ -1,17 +1,23 @@
 //! Copies the shards that a group's manifest names, so that the manifest's copy has its own.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 
 use outlive::group::{Group, Manifest, Member, Shard};
-use outlive::{Error, Set, SetKind};
+use outlive::{Error, SetKind};
+use outlive_layout::group::MANIFEST_MAGIC;
 
 use super::CopyError;
+use crate::fetch::{Item, Payload, WINDOW_BYTES, failed};
 use crate::interrupt::Interrupt;
+use crate::output::Output;
+use crate::scratch::{Scratch, buffer, index};
 
 /// The ranks of a group, and those of its copy.
 pub(crate) struct Shards {
     original: Group,
     copy: Group,
+    output: Output,
     ranks: BTreeMap<u32, Rank>,
     /// The copy's manifest, once it was read. Its shards stay until the next one is committed.
     committed: Option<Manifest>,
@@ -28,10 +34,11 @@ struct Rank {
 }
 
 impl Shards {
-    pub(crate) fn new(original: Group, copy: Group) -> Self {
+    pub(crate) fn new(original: Group, copy: Group, output: Output) -> Self {
         Self {
             original,
             copy,
+            output,
             ranks: BTreeMap::new(),
             committed: None,
             sets: 0,
@@ -40,13 +47,24 @@ impl Shards {
     }
 
     /// The set as a manifest of the original group, if it is one.
-    pub(super) fn manifest_in(&self, set: &Set) -> Option<Manifest> {
-        let manifest = Manifest::decode(&set.bytes).ok()?;
-        let is_own = manifest
-            .shards
-            .iter()
-            .all(|it| self.original.rank_of(it).is_some());
-        (is_own && set.kind == SetKind::Snapshot).then_some(manifest)
+    pub(super) fn manifest_in(
+        &self,
+        set: &Item,
+        mut payload: Payload<'_>,
+    ) -> outlive::Result<Option<Manifest>> {
+        let magic = 0..set.bytes.min(MANIFEST_MAGIC.len() as u64);
+        if set.kind != SetKind::Snapshot || payload.piece(magic)? != MANIFEST_MAGIC {
+            return Ok(None);
+        }
+        let is_own = |manifest: &Manifest| {
+            manifest
+                .shards
+                .iter()
+                .all(|it| self.original.rank_of(it).is_some())
+        };
+        Ok(Manifest::decode(&payload.piece(0..set.bytes)?)
+            .ok()
+            .filter(is_own))
     }
 
     /// Stores the shards that the copy lacks, and returns its next manifest. `generation` is that
@@ -115,20 +133,32 @@ impl Shards {
         if let Some((_, copy)) = copied.iter().find(|(original, _)| original == shard) {
             return Ok(copy.clone());
         }
-        let bytes = self.original.open(shard).and_then(|mut stored| stored.read_all());
-        let bytes = bytes.map_err(CopyError::Source)?;
+        let mut bytes = read(&self.original, shard, self.output).map_err(CopyError::Source)?;
         let kept: Vec<_> = committed
             .iter()
             .chain(copied.iter().map(|(_, copy)| copy))
             .cloned()
             .collect();
         let copy = member
-            .save_keeping(generation, &kept, &[&bytes])
+            .save_keeping_from(generation, &kept, bytes.len(), |offset, into| {
+                bytes.read(offset, into).map_err(failed)
+            })
             .map_err(CopyError::Copy)?;
         copied.push((shard.clone(), copy.clone()));
-        (self.sets, self.bytes) = (self.sets + 1, self.bytes + bytes.len() as u64);
+        (self.sets, self.bytes) = (self.sets + 1, self.bytes + bytes.len());
         Ok(copy)
     }
+}
+
+fn read(group: &Group, shard: &Shard, output: Output) -> outlive::Result<Scratch> {
+    let (mut stored, mut bytes) = (group.open(shard)?, Scratch::new(output));
+    let mut window = buffer(stored.bytes().min(WINDOW_BYTES)).map_err(failed)?;
+    while bytes.len() < stored.bytes() {
+        window.truncate(index(stored.bytes() - bytes.len()));
+        stored.read(bytes.len(), [&mut window[..]])?;
+        bytes.write_all(&window).map_err(failed)?;
+    }
+    Ok(bytes)
 }
 
 /// Whether this error of [`Group::open`] or of a read means that the shard no longer exists.

@@ -43,6 +43,7 @@ mod json;
 mod killed_primaries;
 mod killed_units;
 mod kv_copy;
+mod large_sets;
 mod last_checkpoint;
 mod leaving_units;
 mod logs;

@@ -128,3 +128,44 @@ fn what_only_begins_like_a_pairs_state_is_replaced_as_ever() {
         assert_eq!(world.ok(&["load", "orders"]), state);
     }
 }
+
+#[test]
+fn a_stopped_pair_shrinks_and_starts_with_its_usual_command() {
+    let world = World::new();
+    let _serve = world.serve();
+    let start = || {
+        let member = Process::start(world.member("16MiB"));
+        let client = redis::Client::open(format!("redis://{}", member.member_address())).unwrap();
+        member.await_role("primary");
+        (member, client.get_connection().unwrap())
+    };
+    let (mut member, mut client) = start();
+    let resize = |size| ["region", "resize", "cache", "--take-over", "--size", size];
+    world.fails(&resize("8MiB"), OWNED, "outlive stop cache");
+    let () = cmd("SET").arg("key").arg("kept").query(&mut client).unwrap();
+    world.ok(&["stop", "cache"]);
+    assert_eq!(member.wait(), 0);
+    world.ok(&["copy", "cache", "copy", "--size", "4MiB"]);
+    assert_eq!(
+        world.ok(&["load", "copy", "--all"]),
+        world.ok(&["load", "cache", "--all"])
+    );
+    world.fails(&resize("100KiB"), 2, "at least --size 2MiB");
+    // The member remembers the region from before both changes.
+    world.ok(&resize("8MiB"));
+    assert_eq!(world.json(&resize("2MiB"))[0]["size"], 2 << 20);
+    let (mut member, mut client) = start();
+    assert_eq!(
+        cmd("GET").arg("key").query::<String>(&mut client).unwrap(),
+        "kept"
+    );
+
+    // A copy may lack commits, so it is still refused, also after a resize of its own.
+    world.ok(&["stop", "cache"]);
+    assert_eq!(member.wait(), 0);
+    world.ok(&["region", "rename", "copy", "cache", "--replace", "--yes"]);
+    for size in ["3500KiB", "3000KiB", "2500KiB", "2000KiB"] {
+        world.ok(&resize(size));
+    }
+    Process::start(world.member("16MiB")).await_role("holding");
+}

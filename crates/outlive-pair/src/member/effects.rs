@@ -26,7 +26,7 @@ impl<S: Service> Core<S> {
     pub(super) fn perform(&mut self, effect: Effect) -> Vec<Event> {
         let event = match effect {
             Effect::OpenBackup => return self.open_backup(),
-            Effect::OpenPrimary => Some(self.open_primary()),
+            Effect::OpenPrimary => Some(self.open_resized()),
             Effect::OpenAnew => Some(self.open_anew()),
             Effect::Adopt => Some(self.adopt_region()),
             Effect::TakeOver => self.take_over(),

@@ -18,6 +18,7 @@ mod lull;
 mod opening;
 mod region;
 mod report;
+mod resized;
 mod serve;
 mod set_aside;
 mod shared;

@@ -54,6 +54,21 @@ impl Member {
     #[doc(hidden)]
     pub fn save_keeping(&mut self, coordinator: u64, kept: &[Shard], parts: &[&[u8]]) -> Result<Shard> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.save_keeping_from(coordinator, kept, bytes, |offset, into| {
+            copy_range(parts, offset, into);
+            Ok(())
+        })
+    }
+
+    /// The same, with a source as for [`Primary::save_from`].
+    #[doc(hidden)]
+    pub fn save_keeping_from(
+        &mut self,
+        coordinator: u64,
+        kept: &[Shard],
+        bytes: u64,
+        source: impl FnMut(u64, &mut [u8]) -> Result<()>,
+    ) -> Result<Shard> {
         self.is_confirmed &= self.has_room(bytes);
         if !self.is_confirmed {
             // A survivor of a replaced job must not fence its successor. If it has done so all the
@@ -67,10 +82,7 @@ impl Member {
         let own = kept.iter().filter(|shard| shard.region == primary.name());
         primary.hold(&own.map(|shard| shard.sequence).collect::<Vec<_>>())?;
         let options = SaveOptions::default().label(label(coordinator));
-        let receipt = primary.save_from(bytes, &options, |offset, into| {
-            copy_range(parts, offset, into);
-            Ok::<_, Error>(())
-        })?;
+        let receipt = primary.save_from(bytes, &options, source)?;
         Ok(Shard {
             region: primary.name().to_owned(),
             sequence: receipt.sequence,

@@ -1,16 +1,21 @@
-//! Gives a region more, fewer or larger snapshots.
+//! Gives a region more, fewer or larger snapshots, or a smaller size.
 //!
 //! Slots and journal cannot move over each other safely. So a new region is created beside the old
 //! one, receives all that the old one keeps, and replaces it in one step. Until then the old region
 //! is unchanged.
 
+mod journal;
+mod predecessors;
+
 use std::time::Duration;
 
-use outlive_layout::{Geometry, View};
+use outlive_layout::Geometry;
 
 use super::reopen::Claim;
 use super::{OpenOptions, Primary, SaveOptions};
-use crate::{Backup, Declaration, Error, Place, RegionSpec, RegionView, Result, Session, Set, SnapshotInfo};
+use crate::{
+    Backup, Declaration, Error, Place, RegionSpec, RegionView, Result, Session, SetKind, SnapshotInfo,
+};
 
 /// Suffix of the new region's name until it replaces the old one. The owner's generation may
 /// follow.
@@ -19,6 +24,9 @@ const SUFFIX: &str = "+resized";
 const WINDOW_BYTES: u64 = 64 << 20;
 /// How long the second mirror of the new region may take to resync.
 const CATCH_UP: Duration = Duration::from_secs(60);
+
+/// Fails if the caller wants to stop.
+type GoOn<'a, E> = &'a mut dyn FnMut() -> std::result::Result<(), E>;
 
 /// What [`Primary::reshape`] changes. `None` keeps the present value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,6 +85,33 @@ impl Primary {
         wanted: &Reshape,
         go_on: impl FnMut() -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
+        self.reshape_without(wanted, &[], go_on)
+    }
+
+    /// The same, but these earlier snapshots are not copied. Public only for the command.
+    #[doc(hidden)]
+    pub fn reshape_without<E: From<Error>>(
+        &mut self,
+        wanted: &Reshape,
+        left_out: &[SnapshotInfo],
+        go_on: impl FnMut() -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let (session, name, held) = (self.shared.session.clone(), self.name().to_owned(), self.held());
+        self.rebuild(wanted, 0, go_on, |to, go_on| {
+            copy_sets(&mut session.backup(&name)?, to, &held, left_out, go_on)
+        })
+    }
+
+    /// The same, with a raw part of so many bytes. `fill` writes this region's state to the new
+    /// one, and returns the sequence at which that state ends here. Public only for the command.
+    #[doc(hidden)]
+    pub fn rebuild<E: From<Error>>(
+        &mut self,
+        wanted: &Reshape,
+        raw_part: u64,
+        mut go_on: impl FnMut() -> std::result::Result<(), E>,
+        fill: impl FnOnce(&Self, GoOn<'_, E>) -> std::result::Result<u64, E>,
+    ) -> std::result::Result<(), E> {
         self.await_turn(|engine| !engine.is_busy())?;
         let session = self.shared.session.clone();
         let region = session.describe(self.name())?;
@@ -87,10 +122,20 @@ impl Primary {
             retry_for: Some(self.shared.retry_for),
             ..OpenOptions::default()
         };
-        let spec = self.spec(&region, wanted)?;
+        let spec = self.spec(&region, wanted, raw_part)?;
         let name = self.make_way(wanted)?;
         let new = session.create_and_wait(&name, &spec)?;
-        let (held, renamed) = self.replace_by(&new, &options, go_on)?;
+        let filled = self
+            .open_new(&new, &region, &options)
+            .map_err(E::from)
+            .and_then(|to| {
+                let end = fill(&to, &mut go_on)?;
+                self.finish_new(&to, end)?;
+                go_on()?;
+                let held = to.held();
+                Ok(to.close().map(|()| held)?)
+            });
+        let (held, renamed) = self.replace_by(&new, filled)?;
         let claim = self
             .claim
             .insert(Claim::new(renamed.id, renamed.generation, held.clone()));
@@ -133,19 +178,15 @@ impl Primary {
         Ok(format!("{stem}-{}", self.generation()))
     }
 
-    /// Fills `new` and gives it this region's name, or deletes it. Also returns the sequences of
-    /// the held snapshots there.
+    /// Gives `new` this region's name if it was `filled`, or else deletes it. Also returns the
+    /// sequences of the held snapshots there.
     fn replace_by<E: From<Error>>(
         &self,
         new: &RegionView,
-        options: &OpenOptions,
-        mut go_on: impl FnMut() -> std::result::Result<(), E>,
+        filled: std::result::Result<Vec<u64>, E>,
     ) -> std::result::Result<(Vec<u64>, RegionView), E> {
         let session = &self.shared.session;
-        let error = match self
-            .fill(new, options, &mut go_on)
-            .and_then(|held| Ok((held, self.give_name_to(&new.name)?)))
-        {
+        let error = match filled.and_then(|held| Ok((held, self.give_name_to(&new.name)?))) {
             Ok(replaced) => return Ok(replaced),
             Err(error) => error,
         };
@@ -167,9 +208,9 @@ impl Primary {
         }
     }
 
-    fn spec(&self, region: &RegionView, wanted: &Reshape) -> Result<RegionSpec> {
+    fn spec(&self, region: &RegionView, wanted: &Reshape, raw_part: u64) -> Result<RegionSpec> {
         let now: Geometry = self.shared.lock().writer.geometry().clone();
-        if now.has_raw_part {
+        if now.has_raw_part && raw_part == 0 {
             let reason = format!(
                 "region {} has a raw part, so only its size can change",
                 region.name
@@ -183,6 +224,7 @@ impl Primary {
         Ok(RegionSpec {
             slots,
             max_snapshot,
+            raw_part,
             keep_for: wanted
                 .keep_for
                 .unwrap_or(Duration::from_secs(now.keep_for_s.into())),
@@ -199,15 +241,8 @@ impl Primary {
         })
     }
 
-    /// Copies all that this region keeps to `new`. Returns the sequences of the held snapshots
-    /// there.
-    fn fill<E: From<Error>>(
-        &self,
-        new: &RegionView,
-        options: &OpenOptions,
-        go_on: &mut impl FnMut() -> std::result::Result<(), E>,
-    ) -> std::result::Result<Vec<u64>, E> {
-        let session = &self.shared.session;
+    /// Owns `new`, with the purpose of the `old` region.
+    fn open_new(&self, new: &RegionView, old: &RegionView, options: &OpenOptions) -> Result<Self> {
         // The copied sets are newer than any set that a reader has seen in the old region.
         let place = Place {
             region: new.id,
@@ -219,46 +254,71 @@ impl Primary {
             level: None,
             ..options.clone()
         };
-        let mut from = session.backup(self.name())?;
-        let purpose = from.region().purpose;
+        let purpose = old.purpose.clone();
         let alike = Declaration::replacing(purpose.content).part_of(purpose.parent);
         let alike = purpose.duty.into_iter().fold(alike, Declaration::duty);
-        let to = session
+        self.shared
+            .session
             .declaring(alike)
-            .primary_beyond(&new.name, &options, &place)?;
-        let (first, is_cleared) = from.outline_of(View::Cleared)?;
-        let mut held = Vec::new();
-        for snapshot in from.snapshots()? {
-            let is_held = self.held().contains(&snapshot.sequence);
-            match copy_snapshot(&mut from, &to, &snapshot, go_on) {
-                Ok(sequence) => held.extend(is_held.then_some(sequence)),
-                // Nothing relies on an earlier snapshot that is damaged.
-                Err(Stop::Failed(Error::Corrupt { region, .. }))
-                    if region == self.name()
-                        && !is_held
-                        && !snapshot.pinned
-                        && Some(&snapshot) != first.snapshot.as_ref() => {}
-                Err(Stop::Failed(error)) => return Err(error.into()),
-                Err(Stop::Told(error)) => return Err(error),
-            }
-            to.hold(&held)?;
-        }
-        append_all(&to, first.updates)?;
-        if is_cleared {
-            to.clear()?.wait()?;
-            append_all(&to, from.outline()?.updates)?;
-        }
+            .primary_beyond(&new.name, &options, &place)
+    }
+
+    /// Completes the new region, which has this one's state up to the sequence `end`.
+    fn finish_new(&self, to: &Self, end: u64) -> Result<()> {
         if !to.await_copies(self.copies(), CATCH_UP)? {
             let reason = format!(
                 "a copy of region {} does not catch up: see `outlive status`",
-                new.name
+                to.name()
             );
-            return Err(Error::TimedOut { reason }.into());
+            return Err(Error::TimedOut { reason });
         }
-        go_on()?;
-        to.close()?;
-        Ok(held)
+        if self.shared.session.format_level()? >= predecessors::LEVEL {
+            let own = Place {
+                region: self.region(),
+                generation: self.generation(),
+                sequence: end,
+            };
+            to.record_predecessors(&[vec![own], self.predecessors()?].concat())?;
+        }
+        Ok(())
     }
+}
+
+/// Copies the snapshots and the journal, and holds the copies of the `held` snapshots. Returns the
+/// sequence of the last set in the original.
+fn copy_sets<E: From<Error>>(
+    from: &mut Backup,
+    to: &Primary,
+    held: &[u64],
+    left_out: &[SnapshotInfo],
+    go_on: GoOn<'_, E>,
+) -> std::result::Result<u64, E> {
+    let kept = from.snapshots()?;
+    let mut end = kept.last().map_or(0, |newest| newest.sequence);
+    for snapshot in kept.iter().filter(|it| !left_out.contains(it)) {
+        let is_held = held.contains(&snapshot.sequence);
+        match copy_snapshot(from, to, snapshot, go_on) {
+            Ok(sequence) if is_held => to.hold(&[to.held(), vec![sequence]].concat())?,
+            Ok(_) => {}
+            // Nothing relies on an earlier snapshot that is damaged.
+            Err(Stop::Failed(Error::Corrupt { region, .. }))
+                if region != to.name() && !is_held && !snapshot.pinned && snapshot.sequence != end => {}
+            Err(Stop::Failed(error)) => return Err(error.into()),
+            Err(Stop::Told(error)) => return Err(error),
+        }
+    }
+    // Sets are committed in order, so only the last one is awaited.
+    let mut last = None;
+    from.walk_journal(|set| {
+        end = set.sequence;
+        last = Some(match set.kind {
+            SetKind::Clear => to.clear()?,
+            _ => to.append_dated(set.bytes, set.unix_ms)?,
+        });
+        Result::Ok(())
+    })?;
+    last.map(|commit| commit.wait()).transpose()?;
+    Ok(end)
 }
 
 /// Whether a name is `stem`, with or without a generation.
@@ -302,7 +362,7 @@ fn copy_snapshot<E>(
     from: &mut Backup,
     to: &Primary,
     snapshot: &SnapshotInfo,
-    go_on: &mut impl FnMut() -> std::result::Result<(), E>,
+    go_on: GoOn<'_, E>,
 ) -> std::result::Result<u64, Stop<E>> {
     let index = |bytes: u64| usize::try_from(bytes).expect("within a window");
     let options = SaveOptions::default()
@@ -322,13 +382,4 @@ fn copy_snapshot<E>(
     };
     to.save_from(snapshot.bytes, &options, source)
         .map(|receipt| receipt.sequence)
-}
-
-/// Sets are committed in order, so only the last one is awaited.
-fn append_all(to: &Primary, updates: Vec<Set>) -> Result<()> {
-    let mut last = None;
-    for update in updates {
-        last = Some(to.append_dated(update.bytes, update.unix_ms)?);
-    }
-    last.map_or(Ok(()), |commit| commit.wait().map(drop))
 }

@@ -177,3 +177,33 @@ fn a_full_directory_is_critical_until_files_are_deleted() {
     fs::remove_file(path).unwrap();
     crate::health::await_ok(&hosts.world);
 }
+
+#[test]
+fn both_hosts_of_a_stopped_program_start_as_usual_in_a_smaller_region() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&["--size", "8MiB"], IDLES);
+    fs::write(first.dir.join("backlog"), noise(1, 12 << 20)).unwrap();
+    fs::write(first.dir.join("kept"), "kept").unwrap();
+    fs::File::open(first.dir.join("backlog"))
+        .unwrap()
+        .sync_all()
+        .unwrap();
+    fs::remove_file(first.dir.join("backlog")).unwrap();
+    second.end();
+    first.end();
+    let region = &hosts.world.json(&["region", "ls"])[0][0];
+    assert!(region["size"].as_u64().unwrap() > 12 << 20);
+    hosts.world.ok(&[
+        "region",
+        "resize",
+        region["name"].as_str().unwrap(),
+        "--size",
+        "8MiB",
+    ]);
+    let (first, second) = hosts.pair(&["--size", "8MiB"], IDLES);
+    first.process.kill();
+    second.await_event("running", 1);
+    assert_eq!(fs::read(second.dir.join("kept")).unwrap(), b"kept");
+    assert_eq!(hosts.world.json(&["region", "ls"])[0][0]["size"], 8 << 20);
+    hosts.world.ok(&["scrub"]);
+}

@@ -1,0 +1,150 @@
+//! Restores a directory as a new region: as it was stored, or compacted into a smaller one.
+
+use std::io::Write;
+
+use outlive::Primary;
+use outlive_directory::{Backlog, Compaction, SnapshotParser, has_changes};
+
+use super::Restore;
+use super::regions::append;
+use super::sizing::{Creator, original_shape};
+use crate::format::{Entry, Image, Part};
+use crate::places::Places;
+use crate::scratch::{failed, scratch_file};
+use crate::store::stripes;
+use crate::{Error, Progress, Result};
+
+/// A compaction holds all names in memory. So if a snapshot has more parts than those of about
+/// 100,000 files, it is compacted only for units that lack the original's room.
+const MOST_PARTS: u64 = 300_000;
+
+type Stored<'a> = (&'a Image, &'a Places);
+
+impl Restore {
+    /// Returns the region's owner, and the time of its last commit.
+    pub(super) fn fill_directory(
+        &self,
+        part: &(Part, Vec<Entry>),
+        creator: Creator<'_>,
+        progress: Progress<'_>,
+    ) -> Result<(Primary, u64)> {
+        let base = part.0.snapshots.last().ok_or_else(stripes::incomplete)?;
+        let (image, mut parts) = (stripes::image(&self.store, base.image)?, 0);
+        let places = Places::of(&self.store, &image, |_| {
+            parts += 1;
+            Ok(())
+        })?;
+        let (stored, mut shape) = ((&image, &places), original_shape(part));
+        shape.raw_bytes = shape.raw_bytes.max(places.end_bytes());
+        let (primary, compaction) = match (parts > MOST_PARTS).then(|| (creator.create)(shape.spec())) {
+            None | Some(Err(Error::Region(outlive::Error::NoSpace { .. }))) => match self
+                .compaction(part, stored)?
+            {
+                Some(plan) => {
+                    let [usual, least] = [plan.usual_size(), plan.least_size()].map(|size| plan.region(size));
+                    let (primary, is_original) = creator.fitting(shape.spec(), usual, least)?;
+                    (primary, Some(plan).filter(|_| !is_original))
+                }
+                None => ((creator.create)(shape.spec())?, None),
+            },
+            Some(created) => (created?, None),
+        };
+        let commit_ms = match compaction {
+            Some(compaction) => self.write_compacted(part, stored, compaction, &primary, progress)?,
+            None => self.write_as_stored(part, stored, &primary, progress)?,
+        };
+        Ok((primary, commit_ms))
+    }
+
+    /// `None` if the directory was cleared. The restored region must then keep what the clear hid.
+    fn compaction(
+        &self,
+        part: &(Part, Vec<Entry>),
+        (image, places): Stored<'_>,
+    ) -> Result<Option<Compaction>> {
+        let (mut compaction, mut parser) = (
+            Compaction::new(places.chunk_bytes as u64),
+            SnapshotParser::default(),
+        );
+        for piece in stripes::payload(&self.store, image, 0) {
+            parser.feed(&piece?, |part| compaction.add_part(&part))?;
+        }
+        let mut is_cleared = false;
+        self.replay(part, &|_| (), |set| {
+            is_cleared |= set.update.is_none();
+            let update = set.update.filter(|update| !is_cleared && has_changes(update));
+            Ok(update.map_or(Ok(()), |update| compaction.add_update(update))?)
+        })?;
+        Ok((!is_cleared).then_some(compaction))
+    }
+
+    fn write_compacted(
+        &self,
+        part: &(Part, Vec<Entry>),
+        (image, places): Stored<'_>,
+        compaction: Compaction,
+        primary: &Primary,
+        progress: Progress<'_>,
+    ) -> Result<u64> {
+        let saving = primary.begin_save()?;
+        let mut packer = scratch_file()
+            .and_then(|file| compaction.pack(saving, file))
+            .map_err(failed)?;
+        let mut needed = Vec::new();
+        for stripe in 0..places.stripes() {
+            let chunks = places.chunks(stripe)?;
+            match chunks.iter().any(|chunk| packer.needs(chunk.file, chunk.index)) {
+                true => needed.push(stripe),
+                false => progress((chunks.len() * places.chunk_bytes) as u64),
+            }
+        }
+        for runs in self.chunks((image, places), needed.into_iter(), progress) {
+            for run in runs? {
+                let index = run.file_offset / places.chunk_bytes as u64;
+                packer.add_chunks(run.file, index, &run.bytes).map_err(failed)?;
+            }
+        }
+        let commit_ms = self.replay(part, progress, |set| {
+            let update = set.update.filter(|update| has_changes(update));
+            update.map_or(Ok(()), |update| packer.add_update(update).map_err(failed))
+        })?;
+        packer.finish().map_err(failed)?;
+        Ok(commit_ms)
+    }
+
+    /// Chunks keep their places, so the snapshot stays as it is.
+    fn write_as_stored(
+        &self,
+        part: &(Part, Vec<Entry>),
+        (image, places): Stored<'_>,
+        primary: &Primary,
+        progress: Progress<'_>,
+    ) -> Result<u64> {
+        let mut saving = primary.begin_save()?;
+        // Copied, since a short run would keep its whole stripe in memory until it is sent.
+        for runs in self.chunks((image, places), 0..places.stripes(), progress) {
+            for run in runs? {
+                saving.write_raw(run.raw_offset, run.bytes.to_vec())?;
+            }
+        }
+        for piece in stripes::payload(&self.store, image, 0) {
+            // The commit returns the error.
+            if saving.write_all(&piece?).is_err() {
+                break;
+            }
+        }
+        saving.commit()?.wait()?;
+        let (mut backlog, mut last) = (Backlog::new(places.chunk_bytes as u64), None);
+        let commit_ms = self.replay(part, progress, |set| {
+            match set.update {
+                Some(update) if !has_changes(update) => return Ok(()),
+                Some(update) => backlog.add(update)?,
+                None => {}
+            }
+            append(primary, set, &mut last)
+        })?;
+        last.map(|commit| commit.wait()).transpose()?;
+        backlog.make_room(primary)?;
+        Ok(commit_ms)
+    }
+}
