@@ -35,6 +35,7 @@ pub(crate) struct Recorder {
     pub(crate) guard: Option<Guard>,
     image: Arc<Mutex<Image>>,
     fold: Option<JoinHandle<Result<Commit>>>,
+    verifier: Option<JoinHandle<()>>,
     /// The next commit must be a snapshot: one is announced, or the region lacks the image.
     owes_snapshot: bool,
     /// A commit has begun and not succeeded, so the image must not be saved.
@@ -58,6 +59,7 @@ impl Recorder {
             level,
             guard: None,
             fold: None,
+            verifier: None,
             owes_snapshot,
             is_committing: false,
             is_staged: false,
@@ -284,10 +286,24 @@ impl Recorder {
             return Ok(());
         }
         let usage = self.primary.usage();
-        if usage.used > usage.capacity / 2 {
+        if usage.used > usage.capacity / 2 && !self.verifies_inherited() {
             self.begin_fold()?;
         }
         Ok(())
+    }
+
+    /// Whether another thread verifies the predecessor's snapshot, for which a fold would wait.
+    fn verifies_inherited(&mut self) -> bool {
+        let Some(verify) = self.primary.pending_verification() else {
+            return false;
+        };
+        if self.verifier.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.verifier = thread::Builder::new()
+                .name("outlive-fold".into())
+                .spawn(verify)
+                .ok();
+        }
+        self.verifier.is_some()
     }
 
     fn is_folding(&self) -> bool {

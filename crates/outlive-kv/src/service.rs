@@ -230,6 +230,10 @@ impl Service for Kv {
         self.restore_from(&mut &*snapshot, snapshot.len() as u64)
     }
 
+    fn size_hint(&self) -> Option<u64> {
+        Some(self.databases.stats.used_bytes.get())
+    }
+
     fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
         self.databases.stores = in_slabs(|| snapshot::read(snapshot, bytes))?;
         self.databases.update_stats();

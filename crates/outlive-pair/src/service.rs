@@ -260,6 +260,13 @@ pub trait Service: Send + 'static {
     /// [`RestoreError`] if the bytes are not such a snapshot.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 
+    /// About how many bytes the state takes, if that is cheap to tell. When it falls to a quarter,
+    /// the primary saves a snapshot. Starts, restores and a smaller region then need neither time
+    /// nor room for what was deleted.
+    fn size_hint(&self) -> Option<u64> {
+        None
+    }
+
     /// As [`restore`](Self::restore), from a stream of `bytes` bytes. Implement it so that a member
     /// need not hold a large snapshot beside its state. The default reads all bytes, and calls
     /// `restore`. Small snapshots, and those that the checks of a deploy need, go to `restore` in

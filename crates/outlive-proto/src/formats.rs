@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 1 | 0.1.0 | |
 //! | 2 | 0.2.0 | the level itself and purposes: catalog versions 12 and 13, superblock version 2 |
-//! | 3 | 0.3.0 | pairs' checksums, zones, moves: pair journal 4, superblock 3, catalog 14 |
+//! | 3 | 0.3.0 | pair journal 4, superblock 3, catalog 14, control block 4, heap sets 2 |
 //!
 //! A released level never changes. A new format gets the next one, and its writer first asks for
 //! the site's level: `Membership::format_level` in the manager, `Session::format_level` in a
@@ -30,6 +30,8 @@ pub const SHORT_MIRRORS: u32 = 2;
 pub const ZONES: u32 = 3;
 /// The level from which a medium that grows by itself gives its free space back.
 pub const SPARSE_MEDIA: u32 = 3;
+/// The level from which regions are expanded, which gives their control blocks an extent map.
+pub const EXTENT_MAPS: u32 = 3;
 /// The highest level that this build supports.
 pub const NEWEST: u32 = 3;
 

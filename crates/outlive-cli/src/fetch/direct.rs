@@ -91,17 +91,6 @@ impl Snapshot<'_, '_> {
     }
 }
 
-/// Generation and sequence of the newest snapshot, when the journal's end was last read or later.
-pub(super) struct Newest;
-
-impl DirectRead for Newest {
-    type Found = (u64, u64);
-
-    fn read<S: Source>(&mut self, reader: &mut Reader, _: &mut S) -> Read<Self::Found, S> {
-        Ok(reader.newest_order().unwrap_or_default())
-    }
-}
-
 /// Reads on where the journal seems to end. A set that looks torn there may be damaged, and intact
 /// in another mirror. [`ReadError::NoSuchSet`] makes the library ask those, and is the result if
 /// the set is torn in all of them.

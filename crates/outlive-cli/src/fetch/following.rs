@@ -3,7 +3,6 @@
 use outlive::{Backup, Error, Fresh, Lineage, Result, SetKind};
 use outlive_layout::Position;
 
-use super::direct::Newest;
 use super::{Item, Stash, Wanted, journal, position, state};
 
 /// Use it with one backup, whose cursor nothing else moves.
@@ -12,8 +11,6 @@ pub(crate) struct Follower {
     due: Option<Wanted>,
     /// Generation and sequence of the newest snapshot that was read.
     seen: (u64, u64),
-    /// Whether the last read has found no newer snapshot after it had followed the journal.
-    is_current: bool,
     keeps_state: bool,
     /// What the caller has, while a read of a state has moved the cursor back.
     held: Option<Lineage>,
@@ -24,7 +21,6 @@ impl Follower {
         Self {
             due: Some(Wanted::Current),
             seen: (0, 0),
-            is_current: false,
             keeps_state: false,
             held: None,
         }
@@ -77,24 +73,13 @@ impl Follower {
 
     fn read(&mut self, backup: &mut Backup, stash: &mut Stash<'_>, fresh: &mut Fresh) -> Result<()> {
         let start = stash.end();
-        // With mirrors, a look for a snapshot reads the whole head, which an idle poll must not.
-        if self.is_current && !backup.region().members.is_empty() && !backup.needs_read()? {
-            return Ok(());
-        }
-        self.is_current = false;
         if self.due.is_none() {
             *fresh = journal(backup, &mut |item, payload| stash.push(&item, payload))?;
             fresh.sets = Vec::new();
             if fresh.overrun.or(fresh.diverged).is_some() {
                 self.due = Some(Wanted::Replacing(clear_at(backup)));
-            } else {
-                // If the seals cannot be read now, the next call must not miss a snapshot.
-                let newest = backup.read_directly(Newest);
-                self.is_current = newest.as_ref().is_ok_and(|newest| *newest <= self.seen);
-                if !self.is_current {
-                    self.due = Some(Wanted::After(backup.sequence()));
-                }
-                newest?;
+            } else if backup.newest_order() > self.seen {
+                self.due = Some(Wanted::After(backup.sequence()));
             }
         }
         let Some(wanted) = self.due else { return Ok(()) };

@@ -183,3 +183,30 @@ fn a_growth_that_failed_in_silence_does_not_delay_the_warning() {
     }
     eventually(|| status(&world).contains("a larger --max-size"));
 }
+
+#[test]
+fn a_large_pair_stays_below_four_times_its_state_is_ok_and_saves_itself_once_it_is_emptied() {
+    let world = World::with_media("512MiB");
+    let _serve = world.serve();
+    let patient = ["--suspect-after", "20s"];
+    let (first, mut client) = member(&world, &patient, "primary");
+    let (second, mut other) = member(&world, &patient, "backup");
+    let (keys, value) = (1000, noise(1, 80_000));
+    for key in 0..keys {
+        cmd("SET").arg(key).arg(&value).exec(&mut client).unwrap();
+    }
+    eventually(|| status(&world).starts_with("ok ") && !status(&world).contains("FULL"));
+    let size = world.json(&["region", "show", "cache"])[0]["size"]
+        .as_u64()
+        .unwrap();
+    assert!(size < 4 * keys * value.len() as u64, "{size}");
+
+    first.kill();
+    second.await_role("primary");
+    assert_eq!(cmd("DBSIZE").query::<u64>(&mut other).unwrap(), keys);
+    cmd("FLUSHALL").exec(&mut other).unwrap();
+    eventually(|| {
+        let info: redis::InfoDict = cmd("INFO").query(&mut other).unwrap();
+        (1..1000).contains(&info.get::<u64>("state_bytes").unwrap())
+    });
+}

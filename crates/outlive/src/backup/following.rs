@@ -159,6 +159,15 @@ impl Backup {
         Some(position.encode().to_vec())
     }
 
+    /// Generation and sequence of the newest snapshot, as of the last read of the journal's end.
+    #[doc(hidden)]
+    pub fn newest_order(&self) -> (u64, u64) {
+        self.connection
+            .reader()
+            .and_then(|reader| reader.newest_order())
+            .unwrap_or_default()
+    }
+
     /// Continues at the [position](Self::position) of another backup of this region, in this or an
     /// earlier process. If the region no longer holds the sets that come next,
     /// [`read_new`](Self::read_new) reports that as usual.

@@ -26,7 +26,7 @@ impl Extender {
     /// [`Error::Unreachable`].
     pub fn can_expand(&self) -> Result<bool> {
         let has_room = self.0.lock().writer.can_expand();
-        Ok(has_room && self.0.session.format_level()? >= formats::ZONES)
+        Ok(has_room && self.0.session.format_level()? >= formats::EXTENT_MAPS)
     }
 
     /// Gives the region larger snapshots and a larger journal, by any amount. Nothing is copied, so
@@ -55,11 +55,14 @@ impl Extender {
     /// As for [`extend`](Self::extend); [`Error::Invalid`] if the size is too small, or the region
     /// [cannot be expanded](Self::can_expand). The primary goes on after all of these.
     pub fn expand(&self, growth: &Growth) -> Result<()> {
-        formats::require(self.0.session.format_level()?, formats::ZONES, "an expansion").map_err(
-            |error| Error::Invalid {
-                reason: error.message,
-            },
-        )?;
+        formats::require(
+            self.0.session.format_level()?,
+            formats::EXTENT_MAPS,
+            "an expansion",
+        )
+        .map_err(|error| Error::Invalid {
+            reason: error.message,
+        })?;
         let wanted = growth.wanted();
         // Check first, so that a size that cannot work takes no space.
         resize::check(&self.0.lock().writer.plan_expansion(&wanted))?;

@@ -90,6 +90,7 @@ impl<S: Service> Node<S> {
                 return effects;
             }
         }
+        effects.extend(self.save_if_shrunk(now));
         if let Some(urgency) = self.due(now) {
             effects.extend(self.save(now, urgency));
         }
