@@ -148,11 +148,12 @@ impl Backup {
     /// ```
     pub fn position(&self) -> Option<Vec<u8>> {
         let cursor = self.cursor.clone().filter(|_| self.ready.is_empty())?;
+        // After `resume` this may be the id of an earlier epoch, which would look like a fork.
+        let incarnation =
+            Some(self.cursor_incarnation).filter(|id| cursor.lineage_from(*id).last().is_none());
         let position = Position {
             region: outlive_layout::RegionId(self.connection.region().id.0),
-            incarnation: cursor
-                .epoch_in(&self.trail.read)
-                .unwrap_or(self.cursor_incarnation),
+            incarnation: cursor.epoch_in(&self.trail.read).or(incarnation).unwrap_or(0),
             cursor,
             snapshot: self.snapshot_seen,
         };

@@ -103,6 +103,21 @@ fn another_history_is_not_taken_for_new_sets_damage_or_an_overrun() {
 }
 
 #[test]
+fn a_position_after_an_owner_that_wrote_nothing_is_in_the_same_history() {
+    let site = Site::new();
+    let mut position = site.reader().position().unwrap();
+    for updates in [&[][..], &["next"], &[], &[], &["last"]] {
+        site.write(updates);
+        let mut backup = site.session.backup("r").unwrap();
+        backup.resume(&position).unwrap();
+        let fresh = backup.read_new().unwrap();
+        assert!(fresh.diverged.is_none(), "{fresh:?}");
+        assert_eq!(fresh.sets.len(), updates.len());
+        position = backup.position().unwrap();
+    }
+}
+
+#[test]
 fn a_backup_keeps_its_state_until_that_is_written_back() {
     let mut site = Site::new();
     site.write(&["lost"]);
