@@ -53,16 +53,14 @@ pub(crate) fn has_room(primary: &Primary, heap_bytes: usize) -> bool {
 /// contents. The journal gets half as much as a snapshot.
 pub(crate) fn room_for(extender: &Extender, heap_bytes: usize, expands: bool) -> Growth {
     let (now, snapshot) = (extender.room(), (HEADER_BYTES + heap_bytes) as u64);
+    let mut growth = now.for_snapshot(snapshot, extender.slots());
     if expands {
-        let step = if now.max_snapshot < SMALL_STEPS_FROM_BYTES {
-            now.max_snapshot
-        } else {
-            now.max_snapshot / 4
+        let snapshot = match now.max_snapshot < SMALL_STEPS_FROM_BYTES {
+            true => growth.max_snapshot,
+            false => snapshot.max(now.max_snapshot + now.max_snapshot / 4),
         };
-        let snapshot = snapshot.max(now.max_snapshot + step);
         return now.expanded_to(snapshot, snapshot / 2, extender.slots());
     }
-    let mut growth = now.for_snapshot(snapshot, extender.slots());
     if growth.size > now.size {
         growth.size += (growth.max_snapshot / 2).saturating_sub(now.journal);
     }
