@@ -9,6 +9,12 @@ impl Cursor {
     pub fn behind(snapshot: Option<&Seal>) -> Self {
         Self::new(start_of(snapshot), None)
     }
+
+    /// Notes that the caller has read and verified all of this snapshot, which then needs no
+    /// [steps](Reader::verify_step).
+    pub fn note_verified(&mut self, snapshot: &Seal) {
+        self.snapshot = self.snapshot.max(Some(snapshot.order()));
+    }
 }
 
 impl Reader {

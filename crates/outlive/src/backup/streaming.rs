@@ -64,14 +64,18 @@ impl Backup {
             let mut stream = stream;
             let fetching = thread::Builder::new()
                 .name("outlive-load".into())
-                .spawn_scoped(scope, move || pipe.fill(connection, &found))
+                .spawn_scoped(scope, || pipe.fill(connection, &found))
                 .map_err(|error| Error::Limit {
                     reason: format!("no thread to read a snapshot: {error}"),
                 })?;
             let result = read(&mut stream);
+            let is_whole = stream.left_bytes == 0;
             drop(stream);
-            let fetched = fetching.join().unwrap_or_else(|panic| resume_unwind(panic));
-            fetched.map(|()| result)
+            fetching.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+            if is_whole && let Some(cursor) = &mut self.cursor {
+                cursor.note_verified(&found.0);
+            }
+            Ok(result)
         })
     }
 }

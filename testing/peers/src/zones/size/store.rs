@@ -82,6 +82,8 @@ pub(super) fn pair(
     trial.peak(START, pair.member(old))?;
     trial.peak("kill, new primary", pair.member(new))?;
     let hosts = pair.await_health()?;
+    // A running snapshot keeps the deleted values until it ends.
+    trial.until(|| Ok(!is_saving(&pair)))?;
     trial.empty(pair.address(hosts[0]), hosts.map(|host| pair.member(host)))
 }
 
