@@ -166,7 +166,10 @@ impl Recorder {
         };
         let mut written = 0;
         self.change_by(change, || {
-            written = self.replica.handle(file)?.write_at(bytes, offset)?;
+            let end = offset + bytes.len() as u64;
+            written = self
+                .replica
+                .write_up_to(file, end, |to| to.write_at(bytes, offset))?;
             Ok(Change::Write {
                 file,
                 offset,

@@ -284,7 +284,9 @@ impl Replica {
             } => self.rename(from, to, exchange),
             Change::Write {
                 file, offset, bytes, ..
-            } => self.handle(file)?.write_all_at(bytes, offset),
+            } => self.write_up_to(file, offset + bytes.len() as u64, |to| {
+                to.write_all_at(bytes, offset)
+            }),
             Change::Zero {
                 file, offset, length, ..
             } => clear(&*self.handle(file)?, offset, length),
@@ -300,6 +302,18 @@ impl Replica {
             Change::Times { .. } => Ok(()),
             Change::Attribute { file, name, value } => self.set_attribute(file, name, value),
         }
+    }
+
+    /// Lets `write` change a file's bytes before `end`, which may lie beyond its known size.
+    pub(crate) fn write_up_to<T>(
+        &self,
+        file: FileId,
+        end: u64,
+        write: impl FnOnce(&File) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let handle = self.handle(file)?;
+        let size = self.tree().node(file)?.size();
+        write(&handle).inspect(|_| write_back::begin(&handle, size..end))
     }
 
     fn remove(&self, at: Entry<'_>) -> io::Result<()> {

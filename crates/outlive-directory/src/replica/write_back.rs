@@ -1,4 +1,4 @@
-//! Notices that the disk has refused what the kernel wrote back.
+//! Spreads the kernel's write-back of growing files, and notices what the disk has refused.
 //!
 //! Nobody syncs the files below the mount, since the region makes them durable. After a failure
 //! the kernel keeps the pages as if they were written, and later reads other bytes from the disk.
@@ -6,6 +6,7 @@
 #![allow(unsafe_code)]
 
 use std::fs::File;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
@@ -18,6 +19,25 @@ use crate::change::Time;
 const WRITTEN_WITHIN_SECONDS: i64 = 3600;
 /// No file has pages there.
 const BEYOND_ALL_PAGES: i64 = 1 << 62;
+/// A growing file is written back in steps of this length.
+const STEP_BYTES: u64 = 1 << 20;
+/// A file's first bytes are left to the kernel. Small files are often rewritten or deleted soon.
+const FROM_BYTES: u64 = 16 << 20;
+
+/// Starts writing back the steps that a file has completed by growing over `added`. The kernel
+/// would write all of them at once later, and a mirror on the same disk would wait for seconds.
+pub(super) fn begin(file: &File, added: Range<u64>) {
+    let steps = completed_steps(added);
+    if !steps.is_empty() {
+        let (offset, length) = (steps.start.cast_signed(), (steps.end - steps.start).cast_signed());
+        // SAFETY: the call takes an open file, and no memory. It leaves errors to `has_failed`.
+        unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+}
+
+fn completed_steps(added: Range<u64>) -> Range<u64> {
+    (added.start / STEP_BYTES * STEP_BYTES).max(FROM_BYTES)..added.end / STEP_BYTES * STEP_BYTES
+}
 
 /// Whether writing a file back has failed. The kernel tells that once. This starts no write, and
 /// waits for none.
@@ -39,4 +59,26 @@ pub(super) fn has_failed(folder: &File, name: &[u8], found: &Stat) -> bool {
         Errno::result(result),
         Err(Errno::EIO | Errno::ENOSPC | Errno::EDQUOT | Errno::EROFS)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appends_write_each_step_back_once_and_overwrites_none() {
+        for length in [4096, 1_000_000, 3 * STEP_BYTES] {
+            let (mut size, mut written) = (0, FROM_BYTES);
+            while size < 2 * FROM_BYTES {
+                let steps = completed_steps(size..size + length);
+                size += length;
+                if !steps.is_empty() {
+                    assert_eq!(steps.start, written);
+                    written = steps.end;
+                }
+                assert!(completed_steps(size..size).is_empty() && completed_steps(size..size / 2).is_empty());
+            }
+            assert!(size - written < STEP_BYTES);
+        }
+    }
 }
