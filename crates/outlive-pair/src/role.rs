@@ -115,7 +115,8 @@ pub struct MemberMetrics {
     pub journal_capacity_bytes: u64,
     /// Size of the last snapshot that was made or read, in bytes; 0 before the first.
     pub state_bytes: u64,
-    /// Size limit of a snapshot in the region, in bytes. While the state exceeds it, the pair is
-    /// full: it answers reads and carries out only what makes the state smaller.
+    /// Size limit of a snapshot in the region, in bytes. For a large state it includes possible
+    /// growth, up to twice the state. While the state exceeds it, the pair is full: it answers
+    /// reads and carries out only what makes the state smaller.
     pub max_state_bytes: u64,
 }

@@ -260,7 +260,7 @@ pub trait Service: Send + 'static {
     /// [`RestoreError`] if the bytes are not such a snapshot.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 
-    /// About how many bytes the state takes, if that is cheap to tell. When it falls to a quarter,
+    /// About how many bytes the state takes, if that is cheap to tell. When it falls to a half,
     /// the primary saves a snapshot. Starts, restores and a smaller region then need neither time
     /// nor room for what was deleted.
     fn size_hint(&self) -> Option<u64> {

@@ -53,7 +53,8 @@ impl Fit {
         let Some(spare) = size.checked_sub(least.spec().size) else {
             let advice = match is_pair {
                 true => {
-                    "if its state is smaller by now, let the pair run until `outlive log` shows a new snapshot"
+                    "deleted data counts until `outlive log` shows a new snapshot, which a running pair saves when its \
+                     journal is half full, and `kv` also when its state has halved"
                 }
                 false => "a new snapshot replaces the updates and the oldest snapshot",
             };

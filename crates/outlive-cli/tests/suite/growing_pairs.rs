@@ -188,9 +188,8 @@ fn a_growth_that_failed_in_silence_does_not_delay_the_warning() {
 fn a_large_pair_stays_below_four_times_its_state_is_ok_and_saves_itself_once_it_is_emptied() {
     let world = World::with_media("512MiB");
     let _serve = world.serve();
-    let patient = ["--suspect-after", "20s"];
-    let (first, mut client) = member(&world, &patient, "primary");
-    let (second, mut other) = member(&world, &patient, "backup");
+    let (first, mut client) = member(&world, &[], "primary");
+    let (second, mut other) = member(&world, &[], "backup");
     let (keys, value) = (1000, noise(1, 80_000));
     for key in 0..keys {
         cmd("SET").arg(key).arg(&value).exec(&mut client).unwrap();
@@ -204,9 +203,15 @@ fn a_large_pair_stays_below_four_times_its_state_is_ok_and_saves_itself_once_it_
     first.kill();
     second.await_role("primary");
     assert_eq!(cmd("DBSIZE").query::<u64>(&mut other).unwrap(), keys);
+    let saved_bytes = |client: &mut redis::Connection| {
+        let info: redis::InfoDict = cmd("INFO").query(client).unwrap();
+        info.get::<u64>("state_bytes").unwrap()
+    };
+    cmd("DEL")
+        .arg(Vec::from_iter(350..keys))
+        .exec(&mut other)
+        .unwrap();
+    eventually(|| saved_bytes(&mut other) / value.len() as u64 == 350);
     cmd("FLUSHALL").exec(&mut other).unwrap();
-    eventually(|| {
-        let info: redis::InfoDict = cmd("INFO").query(&mut other).unwrap();
-        (1..1000).contains(&info.get::<u64>("state_bytes").unwrap())
-    });
+    eventually(|| (1..1000).contains(&saved_bytes(&mut other)));
 }

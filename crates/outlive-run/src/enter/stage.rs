@@ -137,7 +137,7 @@ fn wait_for_command() -> i32 {
             }
             Some(signal) if signal == Signal::SIGSTOP as i32 => {
                 eprintln!(
-                    "outlive: the command is frozen with the program, until this host reaches the unit"
+                    "outlive: the command is frozen with the program, until the unit confirms that this host owns the region"
                 );
             }
             Some(_) => {}

@@ -11,7 +11,7 @@ use super::{Clock, Effect, Node, Urgency};
 /// fills most of its new fields soon after it has begun to serve.
 const WAIT_MS: (u64, u64) = (1000, 300_000);
 
-/// A state has shrunk once it is below a quarter of its largest size, not counting so many bytes.
+/// A state has shrunk once it is below half of its largest size, not counting so many bytes.
 const NEGLIGIBLE_BYTES: u64 = 16 << 20;
 
 /// The schedule of one tenure, in monotonic time.
@@ -19,7 +19,7 @@ const NEGLIGIBLE_BYTES: u64 = 16 << 20;
 pub(super) struct Refresh {
     due_ms: Option<u64>,
     wait_ms: u64,
-    /// The state's largest size since it has last shrunk.
+    /// The state's largest size since it has last shrunk. At first, all that the region holds.
     peak_bytes: Option<u64>,
 }
 
@@ -41,9 +41,9 @@ impl<S: Service> Node<S> {
             .leading
             .refresh
             .peak_bytes
-            .unwrap_or(self.state_bytes)
+            .unwrap_or(self.state_bytes + self.room.used())
             .max(bytes);
-        let is_due = bytes < peak.saturating_sub(NEGLIGIBLE_BYTES) / 4 && self.may_save(now);
+        let is_due = bytes < peak.saturating_sub(NEGLIGIBLE_BYTES) / 2 && self.may_save(now);
         self.leading.refresh.peak_bytes = Some(if is_due { bytes } else { peak });
         match is_due {
             true => self.save(now, Urgency::Wanted),

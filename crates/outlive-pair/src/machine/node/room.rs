@@ -48,6 +48,10 @@ impl Room {
         *self = Self { journal, skipped: 0 };
     }
 
+    pub(super) fn used(&self) -> u64 {
+        self.journal.used
+    }
+
     pub(super) fn note(&mut self, effect: &Effect) {
         if let Effect::Append { set, .. } | Effect::AppendDigest { set, .. } = effect {
             let room = set.len() as u64 + SEAL_BYTES;
