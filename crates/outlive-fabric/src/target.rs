@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::local::LocalMemory;
-use crate::verbs::ExposedRange;
+use crate::verbs::{Cached, ExposedRange, Pin, Uncached};
 use crate::{Pulse, Refusal, RemoteKey, Rights, SessionInfo, Ticket, TicketId};
 
 /// Numbers the connections of one target, from 1 upwards, never reused in an incarnation.
@@ -101,6 +101,27 @@ pub trait Exposure: Send + Sync {
     /// [`Adapters`](crate::verbs::Adapters).
     fn ranges(&self) -> Vec<ExposedRange> {
         Vec::new()
+    }
+
+    /// Takes the place of [`ranges`](Self::ranges) for a target that
+    /// [caches](crate::verbs::Adapters::listen_cached). It must not wait for a long load. The
+    /// target calls `pin` once for each new memory, on any thread.
+    ///
+    /// # Errors
+    /// [`Uncached`]. The initiator may ask again.
+    fn cache(&self, pin: &Pin) -> Result<Cached, Uncached> {
+        let _ = pin;
+        Err(Uncached::Refused("this target has no cache".into()))
+    }
+
+    /// Copies a range that the initiator's adapter has written from the cache to the medium. When a
+    /// connection ends, it is also called for writes that may have arrived only in part.
+    ///
+    /// # Errors
+    /// As for [`write`](Self::write).
+    fn written(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
+        let _ = (key, offset, len);
+        Err(Refusal::Protocol("this target has no cache".into()))
     }
 
     /// The memory, for a process [on the same host](crate::local) that wants to read it, or also to

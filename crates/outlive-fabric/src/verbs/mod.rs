@@ -14,6 +14,7 @@
 mod adapter_side;
 mod attachment;
 mod baseline;
+mod cache;
 mod connect;
 mod endpoint;
 mod lending;
@@ -27,6 +28,7 @@ mod totals;
 
 pub(crate) use adapter_side::AdapterSide;
 pub use baseline::{Baseline, adapter_at};
+pub use cache::{CacheMemory, Cached, Pin, Uncached};
 pub use connect::Unattached;
 pub use endpoint::{Counts, VerbsEndpoint};
 pub use lending::{Block, Buffer, Lender, Obstacle, Registered, SpareBlocks, obstacle};

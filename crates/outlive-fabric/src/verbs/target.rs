@@ -68,6 +68,23 @@ impl Adapters {
         memory: &SharedMemory,
         window_bytes: NonZeroU64,
     ) -> Result<Self, VerbsError> {
+        Self::start(address, Some(memory), window_bytes)
+    }
+
+    /// Listens for a target that gives each connection a [cache](crate::Exposure::cache). It pins
+    /// nothing by itself.
+    ///
+    /// # Errors
+    /// As for [`listen`](Self::listen).
+    pub fn listen_cached(address: IpAddr) -> Result<Self, VerbsError> {
+        Self::start(address, None, WINDOW_BYTES)
+    }
+
+    fn start(
+        address: IpAddr,
+        memory: Option<&SharedMemory>,
+        window_bytes: NonZeroU64,
+    ) -> Result<Self, VerbsError> {
         let library = library()?;
         let listening = Id::listen(library, SocketAddr::new(address, 0)).map_err(VerbsError::Adapter)?;
         let port = listening.port();
@@ -77,7 +94,7 @@ impl Adapters {
         };
         let pools = adapters
             .into_iter()
-            .map(|adapter| Pool::new(adapter, memory, window_bytes).map(Arc::new));
+            .filter_map(|adapter| Some(Pool::new(adapter, memory?, window_bytes).map(Arc::new)));
         let pools = pools
             .collect::<io::Result<Vec<_>>>()
             .map_err(VerbsError::Adapter)?;
