@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_layout::catalog::CopyRule;
 use outlive_layout::{MemberRole, RegionKind, UnitId};
@@ -273,7 +274,14 @@ impl Inspector {
         unit: &ManagedUnit,
         attachment: &Attachment,
     ) -> Result<UnitStatus, ControlError> {
-        let state = attachment.checked(attachment.unit.state().await)?;
+        let mut state = attachment.checked(attachment.unit.state().await)?;
+        if let Some(memory) = state.rdma.as_mut().and_then(|rdma| rdma.memory.as_mut()) {
+            for region in &mut memory.regions {
+                let id = region.id.as_slice().try_into().ok().map(RegionId);
+                let known = id.and_then(|id| self.units.identified(id));
+                region.name = known.map(|known| known.name.clone()).unwrap_or_default();
+            }
+        }
         if let Some(standbys) = &state.standbys {
             self.units.certificates.heard(standbys);
         }

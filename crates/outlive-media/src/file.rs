@@ -56,7 +56,7 @@ use crate::file_system::file_system;
 use crate::mapping::{Access, Mapping};
 use crate::media::check_range;
 use crate::superblock::{self, SPARSE_VERSION};
-use crate::{Media, MediaError, Persistence, Stored, Trap};
+use crate::{CachedBytes, Media, MediaError, Persistence, Stored, Trap};
 
 /// Bytes that are zeroed or copied in one aligned step.
 const ZEROS_BYTES: usize = 1 << 20;
@@ -384,6 +384,19 @@ impl Media for FileMedia {
         let _turn = self.filler.changing(len);
         self.write(bytes, at)
             .map_err(|source| self.not_written(at, len, source))
+    }
+
+    fn store_cached(&self, at: u64, bytes: CachedBytes<'_>) -> Result<(), MediaError> {
+        let len = bytes.len();
+        check_range(at, len, self.len())?;
+        if self.direct.as_ref().is_some_and(|direct| direct.is_cheaper(len)) {
+            return bytes.copy_to(|offset, copy| self.store(at + offset, copy));
+        }
+        let _turn = self.filler.changing(len);
+        let written = bytes.write_to(&self.file, at);
+        written.map_err(|source| self.not_written(at, len, source))?;
+        self.room.was_written(&self.path, &self.file);
+        Ok(())
     }
 
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {

@@ -27,6 +27,7 @@
 //!
 //! It fails with [`MediaError`].
 
+mod cache_pages;
 pub mod dax;
 mod deferred;
 pub mod error;
@@ -49,6 +50,7 @@ pub mod spec;
 pub mod superblock;
 pub mod volume;
 
+pub use cache_pages::{CachePages, CachedBytes};
 pub use dax::{DaxInfo, DaxMedia, DaxOptions, persistent_memory};
 pub use error::MediaError;
 pub use file::{FileMedia, FileWatch};

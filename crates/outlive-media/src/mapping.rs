@@ -186,6 +186,17 @@ impl Mapping {
         usize::try_from(sent).map_err(|_| io::Error::last_os_error())
     }
 
+    /// Writes up to `len` bytes from `at` to `offset` in `file`, with one `pwrite`. Panics outside
+    /// the mapping.
+    pub(crate) fn write_to(&self, at: usize, len: usize, file: &File, offset: u64) -> io::Result<usize> {
+        let start = self.pointer(at, len);
+        let offset = offset.try_into().map_err(io::Error::other)?;
+        // SAFETY: pwrite(2) only reads `len` bytes at `start`. They lie inside the mapping, which
+        // lives as long as `self`. The descriptor is open while borrowed.
+        let written = unsafe { libc::pwrite(file.as_raw_fd(), start.cast(), len, offset) };
+        usize::try_from(written).map_err(|_| io::Error::last_os_error())
+    }
+
     /// Zeroes a range. Private memory gives whole pages back to the system. A shared file keeps
     /// them, since others may have mapped them. Panics outside the mapping.
     pub(crate) fn zero(&self, at: usize, len: usize) -> io::Result<()> {

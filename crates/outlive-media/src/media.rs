@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use outlive_layout::checksum::Checksum;
 
-use crate::{FileWatch, MediaError, Superblock};
+use crate::{CachedBytes, FileWatch, MediaError, Superblock};
 
 /// The strongest promise of a medium.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,16 @@ pub trait Media: Send + Sync {
     /// # Errors
     /// [`MediaError::OutOfRange`] (nothing was placed), [`MediaError::Store`].
     fn store(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError>;
+
+    /// Like [`store`](Self::store), for bytes in pinned memory. A file takes them without a copy in
+    /// this process.
+    ///
+    /// # Errors
+    /// The same.
+    fn store_cached(&self, at: u64, bytes: CachedBytes<'_>) -> Result<(), MediaError> {
+        check_range(at, bytes.len(), self.len())?;
+        bytes.copy_to(|offset, copy| self.store(at + offset, copy))
+    }
 
     /// Reads `into.len()` bytes at `at`.
     ///

@@ -12,7 +12,7 @@ use crate::deferred::Deferred;
 use crate::media::check_range;
 use crate::page_cache::Distrusted;
 use crate::read_ahead;
-use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence, Superblock};
+use crate::{CachedBytes, FileWatch, FlushGroup, Media, MediaError, Persistence, Superblock};
 
 /// Whether a medium existed when it was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +70,17 @@ impl Medium {
         self.write_deferred(at, bytes.len() as u64)?;
         self.media.store(at, bytes)?;
         read_ahead::after_store(&(at..at + bytes.len() as u64), || self.local_file(false));
+        Ok(())
+    }
+
+    /// Like [`Media::store_cached`].
+    ///
+    /// # Errors
+    /// The same, and [`MediaError::Poisoned`].
+    pub fn store_cached(&self, at: u64, bytes: CachedBytes<'_>) -> Result<(), MediaError> {
+        self.write_deferred(at, bytes.len())?;
+        self.media.store_cached(at, bytes)?;
+        read_ahead::after_store(&(at..at + bytes.len()), || self.local_file(false));
         Ok(())
     }
 

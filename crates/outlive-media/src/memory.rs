@@ -43,17 +43,7 @@ impl MemoryMedia {
     /// # Errors
     /// [`MediaError::System`].
     pub fn shared(len: u64) -> Result<Self, MediaError> {
-        let make = || -> io::Result<(File, Mapping)> {
-            let file = memfd_create("outlive-medium", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
-            let file = File::from(file);
-            file.set_len(len)?;
-            // Seals the size, so that a process that gets the file cannot truncate the unit's
-            // memory.
-            fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
-            let mapping = Mapping::of_file(&file, size(len)?, MapFlags::SHARED, Access::ReadWrite)?;
-            Ok((file, mapping))
-        };
-        let (file, mapping) = make().map_err(system)?;
+        let (file, mapping) = shared_file("outlive-medium", len).map_err(system)?;
         Ok(Self {
             mapping,
             len,
@@ -75,6 +65,19 @@ impl MemoryMedia {
         let narrow = |value: u64| usize::try_from(value).expect("inside a mapping that exists");
         Ok((narrow(at), narrow(len)))
     }
+}
+
+/// An unnamed file of `len` zero bytes in memory, and its mapping.
+pub(crate) fn shared_file(label: &str, len: u64) -> io::Result<(File, Mapping)> {
+    let file = File::from(memfd_create(
+        label,
+        MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING,
+    )?);
+    file.set_len(len)?;
+    // Seals the size, so that a process that gets the file cannot truncate the unit's memory.
+    fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
+    let mapping = Mapping::of_file(&file, size(len)?, MapFlags::SHARED, Access::ReadWrite)?;
+    Ok((file, mapping))
 }
 
 fn size(len: u64) -> io::Result<usize> {

@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-use crate::{Media, MediaError, Persistence};
+use crate::{CachedBytes, Media, MediaError, Persistence};
 
 /// Most bytes that may be stored and not yet written. Beyond this a store waits until as many bytes
 /// are written, like the kernel's limit for dirty pages (`vm.dirty_ratio`).
@@ -315,6 +315,11 @@ impl Media for SlowedMedia {
     fn store(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError> {
         self.disk.shared.store(bytes.len() as u64);
         self.media.store(at, bytes)
+    }
+
+    fn store_cached(&self, at: u64, bytes: CachedBytes<'_>) -> Result<(), MediaError> {
+        self.disk.shared.store(bytes.len());
+        self.media.store_cached(at, bytes)
     }
 
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::advice::Advice;
 use crate::auditing::RefusedOperations;
 use crate::background_flush::BackgroundFlush;
+use crate::cache::{ConnectionCache, Loader};
 use crate::counters::{Counters, Totals};
 use crate::error::RdmaError;
 use crate::events::{Event, Events};
@@ -76,6 +77,8 @@ pub(crate) struct Core {
     listening: OnceLock<Listening>,
     /// What clients' RDMA adapters can access, or why they have no access.
     rdma: OnceLock<Result<Arc<Adapters>, RdmaError>>,
+    /// Set if the unit may pin memory in front of its medium.
+    pub(crate) loader: OnceLock<Loader>,
     /// Counters of ended connections, and of connections that were refused.
     ended: Counters,
     scrub: Mutex<Scrubbing>,
@@ -109,6 +112,7 @@ impl Core {
             registry: Mutex::new(registry),
             listening: OnceLock::new(),
             rdma: OnceLock::new(),
+            loader: OnceLock::new(),
             ended: Counters::default(),
             scrub: Mutex::default(),
             writers: Arc::default(),
@@ -252,6 +256,10 @@ impl Core {
             ..Gauges::default()
         });
         let medium = Arc::clone(self.volume.medium());
+        let cache = region
+            .cache
+            .clone()
+            .map(|cache| ConnectionCache::new(cache, region.translation.len()));
         let Ticket {
             region,
             identity,
@@ -276,6 +284,7 @@ impl Core {
         let writers = (region, Arc::clone(&self.writers));
         let mut exposure =
             ConnectionExposure::new(table, medium, gauges, events, refused, pending_owner, writers);
+        exposure.cache = cache;
         if writable
             && let (Some(flush), Some(known)) = (&self.background_flush, registry.regions.get(&region))
         {
@@ -485,5 +494,6 @@ fn catalog(volume: &Volume) -> Region {
         withdrawn: false,
         page_state: Arc::default(),
         flush_times: Arc::default(),
+        cache: None,
     }
 }

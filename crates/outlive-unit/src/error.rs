@@ -48,7 +48,9 @@ pub enum RdmaError {
     )]
     Encrypted,
     /// The medium cannot be pinned.
-    #[error("{medium} cannot be pinned for an adapter: that takes a device-DAX medium or memory")]
+    #[error(
+        "{medium} cannot be pinned for an adapter: give the unit --rdma-memory SIZE, so that it pins memory in front of it"
+    )]
     Medium {
         /// The medium.
         medium: String,

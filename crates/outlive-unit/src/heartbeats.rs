@@ -3,6 +3,7 @@
 //! Such a heartbeat differs from the stored one only in its word and its time. The floor record in
 //! it is sealed for its region, so the bytes of a raw region are not taken for one.
 
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive_layout::heartbeat::{FAR_APART_NS, FLOOR_BYTES, HEARTBEAT};
@@ -37,7 +38,7 @@ impl Heartbeats {
         store: impl FnOnce(bool) -> Result<(), E>,
     ) -> Result<(), E> {
         let written = offset..offset.saturating_add(bytes.len() as u64);
-        if written.end <= HEARTBEAT.start || HEARTBEAT.end <= written.start {
+        if !touches_heartbeat(&written) {
             return store(false);
         }
         let before = self.lock().take();
@@ -55,9 +56,25 @@ impl Heartbeats {
         Ok(())
     }
 
+    /// For a write that is no heartbeat, in place of [`classify`](Self::classify).
+    pub(crate) fn note_other(&self, written: &Range<u64>) {
+        if touches_heartbeat(written) {
+            self.lock().take();
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<Stored>> {
         self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether a write changes nothing but the heartbeat.
+pub(crate) fn is_heartbeat(offset: u64, len: u64) -> bool {
+    HEARTBEAT.start <= offset && offset.saturating_add(len) <= HEARTBEAT.end
+}
+
+fn touches_heartbeat(written: &Range<u64>) -> bool {
+    HEARTBEAT.start < written.end && written.start < HEARTBEAT.end
 }
 
 #[cfg(test)]

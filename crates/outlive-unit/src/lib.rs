@@ -16,7 +16,8 @@
 //! - Once a fence or a withdrawal has returned success, the connections that it names can write no
 //!   more bytes. After one that was not confirmed, nothing is granted for the region until it is.
 //! - The data path takes no lock that connections share, except the rendezvous in which concurrent
-//!   persists share one flush (group commit), and the medium's own brief locks.
+//!   persists share one flush (group commit), and the medium's own brief locks. A unit that may pin
+//!   memory for RDMA also locks the cache of the connection's region.
 //! - A call of a superseded manager changes nothing. Attach waits for calls in progress, then
 //!   raises the generation that every later call must name.
 //! - The audit log records what was admitted, stopped and refused. Allowed operations do not touch
@@ -31,6 +32,7 @@ mod admin;
 mod advice;
 mod auditing;
 mod background_flush;
+mod cache;
 mod core;
 mod counters;
 mod error;

@@ -94,6 +94,9 @@ impl Core {
         let mut whole = page.to_vec();
         whole.resize(BLOCK_BYTES, 0);
         self.volume.medium().store(place.start, &whole)?;
+        if let Some(cache) = &place.cache {
+            cache.content.update(0, &whole);
+        }
         let len = whole
             .iter()
             .rposition(|byte| *byte != 0)

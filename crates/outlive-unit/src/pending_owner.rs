@@ -6,9 +6,10 @@
 
 use std::mem::take;
 use std::ops::Range;
-use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, LazyLock};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 use outlive_media::{Medium, Persistence};
 
@@ -22,6 +23,8 @@ pub(crate) struct PendingOwner {
     /// ranges were sent.
     flusher: Option<Sender<Vec<Range<u64>>>>,
     ended: LazyLock<(), Box<dyn FnOnce() + Send>>,
+    /// Is disconnected when the flushing thread ends.
+    running: Option<Mutex<Receiver<()>>>,
 }
 
 impl PendingOwner {
@@ -33,13 +36,16 @@ impl PendingOwner {
             medium: Arc::clone(medium),
             flusher: None,
             ended: LazyLock::new(Box::new(|| {})),
+            running: None,
         };
         if let Persistence::PlacedOnly | Persistence::WhenPlaced(_) = medium.persistence() {
             return prepared;
         }
         let (flusher, receiver) = channel();
         let medium = Arc::clone(medium);
+        let (runs, running) = channel();
         let wait = move || {
+            let _runs = runs;
             // If the takeover is refused, the channel closes without ranges.
             if let Ok(ranges) = receiver.recv() {
                 flush(&medium, ranges);
@@ -49,6 +55,7 @@ impl PendingOwner {
         // If no thread can be started, the takeover only takes longer.
         if let Ok(thread) = thread.spawn(wait) {
             prepared.flusher = Some(flusher);
+            prepared.running = Some(Mutex::new(running));
             prepared.ended = LazyLock::new(Box::new(move || drop(thread.join())));
         }
         prepared
@@ -61,6 +68,14 @@ impl PendingOwner {
             Some(flusher) => drop(flusher.send(ranges)),
             None => flush(&self.medium, ranges),
         }
+    }
+
+    /// Whether the flush ends within `patience`.
+    pub(crate) fn ends_within(&self, patience: Duration) -> bool {
+        self.running.as_ref().is_none_or(|running| {
+            let running = running.lock().unwrap_or_else(PoisonError::into_inner);
+            running.recv_timeout(patience) != Err(RecvTimeoutError::Timeout)
+        })
     }
 
     /// Waits until the flush has succeeded or failed. After a failure, the medium refuses every

@@ -129,21 +129,36 @@ impl Core {
                 format!("the unit holds {MAX_REGIONS} regions at most"),
             ));
         }
+        let translation = Arc::new(translation);
         let mut region = Region {
-            translation: Arc::new(translation),
             data_len,
             min_generation,
             unconfirmed: false,
             withdrawn: false,
             page_state: Arc::default(),
             flush_times: Arc::default(),
+            cache: self
+                .loader
+                .get()
+                .map(|loader| loader.new_cache(id, self.volume.medium(), &translation)),
+            translation,
         };
+        let mut outdated_cache = None;
         if let Some(before) = registry.regions.get(&id) {
             region.flush_times = Arc::clone(&before.flush_times);
             check_replaceable(&registry, id, before, &region)?;
             region.min_generation = region.min_generation.max(before.min_generation);
             region.unconfirmed = before.unconfirmed;
             region.page_state = Arc::clone(&before.page_state);
+            match &before.cache {
+                Some(cache) if region.translation.begins_with(&before.translation) => {
+                    cache.content.extend(Arc::clone(&region.translation));
+                    region.cache = Some(Arc::clone(cache));
+                }
+                Some(cache) => outdated_cache = Some(Arc::clone(cache)),
+                // The region's connections would bypass a new cache.
+                None => region.cache = None,
+            }
             let before = Arc::clone(&before.translation);
             registry.occupied.remove(&before);
         }
@@ -151,6 +166,10 @@ impl Core {
         // Continue writing in the background: the unit may have ended before all of it was written.
         self.prepare_writes(&region.translation, ZEROED_BY_WRITING);
         registry.regions.insert(id, region);
+        drop(registry);
+        if let Some(cache) = outdated_cache {
+            cache.content.retire();
+        }
         tracing::info!(region = %id, extents = extents.len(), data_len, min_generation, "translation programmed");
         Ok(())
     }
@@ -383,6 +402,11 @@ fn check_replaceable(
         return Err(ControlError::new(
             ErrorCode::FenceUnconfirmed,
             "the region was withdrawn and its connections did not confirm that they stopped",
+        ));
+    }
+    if before.cache.is_some() && !after.translation.begins_with(&before.translation) {
+        return Err(invalid(
+            "connections still use addresses that the new translation moves; withdraw the region first",
         ));
     }
     let kept = |extent: Extent| {

@@ -8,6 +8,7 @@ use outlive_fabric::verbs::{Adapters, Binding, SharedMemory, VerbsError, has_ada
 use outlive_media::Persistence;
 use outlive_proto::v1;
 
+use crate::cache::Loader;
 use crate::core::Core;
 use crate::error::{RdmaError, UnitError};
 
@@ -44,7 +45,29 @@ pub(crate) fn serve(
     Ok(serving)
 }
 
+/// Starts the loader, unless adapters can reach the medium itself.
+pub(crate) fn allow_memory(core: &Core, budget_bytes: u64) -> Result<(), RdmaError> {
+    if budget_bytes == 0 || core.options.rdma == Rdma::Off {
+        return Ok(());
+    }
+    if core.volume.medium().share()?.is_some() {
+        tracing::warn!("--rdma-memory has no effect, because adapters reach this medium itself");
+        return Ok(());
+    }
+    // The tests in the virtual machine run the command, and have no other way to select a bug.
+    #[cfg(all(feature = "deliberate-bugs", debug_assertions))]
+    if let Ok(bug) = std::env::var("OUTLIVE_BUG") {
+        outlive_media::bugs::make(&bug);
+    }
+    let loader = Loader::start(budget_bytes)?;
+    core.loader.get_or_init(|| loader);
+    Ok(())
+}
+
 fn share(core: &Core, address: IpAddr) -> Result<Arc<Adapters>, RdmaError> {
+    if core.loader.get().is_some() {
+        return Ok(Arc::new(Adapters::listen_cached(address)?));
+    }
     let medium = core.volume.medium();
     let file = medium.share()?.ok_or_else(|| RdmaError::Medium {
         medium: medium.describe(),
@@ -59,8 +82,8 @@ fn share(core: &Core, address: IpAddr) -> Result<Arc<Adapters>, RdmaError> {
 }
 
 /// The RDMA state that managers display.
-pub(crate) fn state(adapters: Option<&Result<Arc<Adapters>, RdmaError>>) -> v1::RdmaState {
-    let (binding, reason) = match adapters {
+pub(crate) fn state(core: &Core) -> v1::RdmaState {
+    let (binding, reason) = match core.rdma() {
         None => (v1::RdmaBinding::None, "nothing listens yet".to_owned()),
         Some(Err(error)) => (v1::RdmaBinding::None, error.to_string()),
         Some(Ok(adapters)) => {
@@ -74,5 +97,6 @@ pub(crate) fn state(adapters: Option<&Result<Arc<Adapters>, RdmaError>>) -> v1::
     v1::RdmaState {
         binding: binding.into(),
         reason,
+        memory: core.loader.get().map(Loader::report),
     }
 }

@@ -9,6 +9,7 @@ use std::time::Instant;
 use outlive_fabric::{Connection, ConnectionId, Refusal, RegionId, TicketId, TicketSecret};
 use outlive_proto::v1::{LiveConnection, TicketHolder};
 
+use crate::cache::RegionCache;
 use crate::flush_times::FlushTimes;
 use crate::gauges::Gauges;
 use crate::tickets::{Ticket, Tickets};
@@ -47,6 +48,8 @@ pub(crate) struct Region {
     pub(crate) withdrawn: bool,
     pub(crate) page_state: Arc<PageState>,
     pub(crate) flush_times: Arc<FlushTimes>,
+    /// Set if the unit may pin memory for the region.
+    pub(crate) cache: Option<Arc<RegionCache>>,
 }
 
 impl Region {
@@ -57,6 +60,7 @@ impl Region {
             start,
             translation: Arc::clone(&self.translation),
             state: Arc::clone(&self.page_state),
+            cache: self.cache.clone(),
         }
     }
 }
@@ -68,6 +72,7 @@ pub(crate) struct Page {
     pub(crate) start: u64,
     translation: Arc<Translation>,
     state: Arc<PageState>,
+    pub(crate) cache: Option<Arc<RegionCache>>,
 }
 
 /// What a unit has in memory about a metadata page.

@@ -143,13 +143,18 @@ impl Core {
         // A successor that is taking over may be writing the page.
         let _turn = page.turn();
         let mut registry = self.registry();
+        let mut cache = None;
         // If the region was programmed again meanwhile, it must stay.
         if registry.regions.get(&id).is_some_and(|region| region.withdrawn)
             && let Some(region) = registry.regions.remove(&id)
         {
             registry.occupied.remove(&region.translation);
+            cache = region.cache;
         }
         drop(registry);
+        if let Some(cache) = cache {
+            cache.content.retire();
+        }
         tracing::info!(region = %id, stopped, "region withdrawn");
         Ok(stopped)
     }

@@ -83,6 +83,17 @@ impl Table {
         ranges
     }
 
+    /// One range for each key, at its virtual address.
+    pub(crate) fn virtual_ranges(&self) -> impl Iterator<Item = ExposedRange> {
+        self.entries.iter().map(|Entry { info, base, .. }| ExposedRange {
+            key: info.key,
+            offset: 0,
+            at: *base,
+            len: info.len,
+            rights: info.rights,
+        })
+    }
+
     /// Turns an access from the wire into physical pieces of the range that its key exposes. This
     /// is the only place where that happens.
     ///

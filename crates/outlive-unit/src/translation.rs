@@ -80,6 +80,17 @@ impl Translation {
         self.mapped.iter().map(|mapped| mapped.extent)
     }
 
+    /// Whether it maps every address of `earlier` to the same place.
+    pub(crate) fn begins_with(&self, earlier: &Self) -> bool {
+        earlier.mapped.iter().all(|Mapped { at, extent }| {
+            let mut pieces = self.pieces(*at..at + extent.len);
+            let end = pieces.try_fold(extent.start, |end, piece| {
+                (piece.start == end).then(|| piece.end())
+            });
+            end == Some(extent.end())
+        })
+    }
+
     /// The physical pieces of a virtual range, in order and never empty. Addresses beyond the end
     /// have no pieces.
     pub fn pieces(&self, range: Range<u64>) -> Pieces<'_> {
@@ -98,6 +109,13 @@ impl Translation {
 pub struct Pieces<'a> {
     rest: &'a [Mapped],
     range: Range<u64>,
+}
+
+impl Pieces<'_> {
+    /// The virtual addresses of the remaining pieces.
+    pub(crate) fn addresses(&self) -> Range<u64> {
+        self.range.clone()
+    }
 }
 
 impl Iterator for Pieces<'_> {

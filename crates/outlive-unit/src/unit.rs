@@ -3,12 +3,13 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use outlive_fabric::Admission;
 use outlive_fabric::tcp::{DataCertificate, Encryption, Limits, Listener, TlsPolicy};
+use outlive_fabric::{Admission, RegionId};
 use outlive_identity::{Name, ServerTls};
-use outlive_media::{MediaSpec, Volume};
+use outlive_media::{MediaError, MediaSpec, Volume};
 use outlive_proto::v1::ScrubState;
 use outlive_proto::{KnownHosts, UnitClient};
 use tokio::net::TcpListener;
@@ -67,6 +68,16 @@ impl Unit {
     /// States this zone to the managers that attach from now on. Only the first call counts.
     pub fn state_zone(&self, zone: &str) {
         self.core.zone.get_or_init(|| zone.to_owned());
+    }
+
+    /// Lets the unit pin up to `budget_bytes` of memory in front of a medium that RDMA adapters
+    /// cannot reach, such as a file. A region takes its size and 4 KiB while an RDMA client uses
+    /// it. Call this once, before [`serve_data`](Self::serve_data). A budget of 0 changes nothing.
+    ///
+    /// # Errors
+    /// [`UnitError::Rdma`] if the system lacks the resources for it.
+    pub fn allow_rdma_memory(&self, budget_bytes: u64) -> Result<(), UnitError> {
+        rdma::allow_memory(&self.core, budget_bytes).map_err(UnitError::Rdma)
     }
 
     /// Starts the tcp data listener, and returns the address it is bound to. Call this once, before
@@ -205,6 +216,27 @@ impl Unit {
     #[doc(hidden)]
     pub fn finish_scrub_request(&self, request: crate::ScrubRequest) {
         self.core.scrub().finish(request);
+    }
+
+    /// If a damaged region is pinned, rewrites the blocks that differ on the medium from that
+    /// memory. Calls `pace` with the bytes that it is about to read. Returns the bytes rewritten.
+    ///
+    /// # Errors
+    /// The medium's error.
+    #[doc(hidden)]
+    pub fn repair_from_rdma_memory(
+        &self,
+        region: RegionId,
+        pace: impl FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<u64, MediaError> {
+        let cache = self
+            .core
+            .registry()
+            .regions
+            .get(&region)
+            .and_then(|it| it.cache.clone());
+        let repaired = cache.map_or(Ok(0), |cache| cache.content.repair_medium(pace));
+        repaired.inspect_err(|error| self.core.events.note_media(error))
     }
 
     /// Counts of operations since the unit was opened.

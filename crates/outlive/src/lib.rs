@@ -126,9 +126,9 @@ pub use status::{
     AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
     Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, HeldState,
     ManagerView, ManagersView, MemberKind, MemberMove, MemberReport, MemberState, MemberView, PairView,
-    Place, PurposeView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SecretMark, SingleCopy,
-    StandbyView, StatusView, SwitchoverView, TakeoverView, TransportKind, TransportView, TrustFault,
-    UnitView, ZoneRisk,
+    Place, PurposeView, RdmaBinding, RdmaMemoryView, RdmaRegionView, RegionMember, RegionMetadata,
+    RegionView, Role, SecretMark, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView,
+    TransportKind, TransportView, TrustFault, UnitView, ZoneRisk,
 };
 
 pub use primary::{Approval, Saving};

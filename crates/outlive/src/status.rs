@@ -24,6 +24,7 @@ mod managers;
 mod members;
 mod pair;
 mod purpose;
+mod rdma_memory;
 mod transport;
 
 pub use archives::{ArchiveReport, ArchiveView};
@@ -39,6 +40,7 @@ pub use pair::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
 };
 pub use purpose::PurposeView;
+pub use rdma_memory::{RdmaMemoryView, RdmaRegionView};
 pub use transport::{TransportKind, TransportView};
 
 /// A region as the manager knows it.
@@ -316,6 +318,9 @@ pub struct UnitView {
     /// no RDMA.
     #[serde(serialize_with = "json::rdma")]
     pub rdma: Result<RdmaBinding, String>,
+    /// The memory that it pins in front of its medium for RDMA. `None` if it may pin none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rdma_memory: Option<RdmaMemoryView>,
     /// `host:port` of its listener for managers. This and the next fields are empty and false if
     /// the manager has no other unit.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -516,6 +521,7 @@ impl From<v1::UnitStatus> for UnitView {
     fn from(mut unit: v1::UnitStatus) -> Self {
         let member = unit.member.take().unwrap_or_default();
         let is_foreign = member.id.iter().any(|byte| *byte != 0) && member.id != unit.id;
+        let rdma_memory = unit.rdma.as_mut().and_then(|rdma| rdma.memory.take());
         let standbys = unit.standbys.take().map(|standbys| standbys.heard);
         Self {
             standbys: standbys.map(|heard| heard.into_iter().map(StandbyView::from).collect()),
@@ -530,6 +536,7 @@ impl From<v1::UnitStatus> for UnitView {
             build: unit.build.take().map(BuildView::from),
             strongest: Level::from_proto(unit.strongest()),
             method: receipt::method_from_proto(unit.method()),
+            rdma_memory: rdma_memory.map(RdmaMemoryView::from_proto),
             rdma: RdmaBinding::from_proto(unit.rdma.unwrap_or_default()),
             id: if is_foreign { member.id } else { unit.id },
             is_foreign,

@@ -24,6 +24,7 @@ use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
 use crate::output::Output;
 use crate::pod::Probes;
+use crate::quantity::parse_size;
 use crate::users::end_without_users;
 
 /// Name of a background server's log, in its trust folder.
@@ -55,6 +56,10 @@ pub(crate) struct Serve {
     /// margin; size= is then the least that it has
     #[arg(long)]
     grow: bool,
+    /// Let clients use RDMA with a medium in a file, and pin at most this much memory for it. A
+    /// region takes its size and 4 KiB while an RDMA client uses it; those that do not fit use TCP
+    #[arg(long, value_name = "SIZE", env = "OUTLIVE_RDMA_MEMORY", value_parser = parse_size)]
+    rdma_memory: Option<u64>,
     /// Be a host of a site, which the others reach by this name or address; without --join, the
     /// first one. It listens on PORT (7780) for control, and on the next two for data and managers.
     /// A host's medium file needs no size=, and then grows
@@ -191,6 +196,7 @@ impl Serve {
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
         unit.zone = self.zone.clone().unwrap_or_default();
+        unit.rdma_memory = self.rdma_memory.unwrap_or(0);
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());

@@ -20,6 +20,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::listening_address;
 use crate::pod::Probes;
+use crate::quantity::parse_size;
 
 /// Run a unit, which stores regions, without its manager
 ///
@@ -44,6 +45,10 @@ pub(crate) struct UnitCommand {
     /// margin; size= is then the least that it has
     #[arg(long)]
     grow: bool,
+    /// Let clients use RDMA with a medium in a file, and pin at most this much memory for it. A
+    /// region takes its size and 4 KiB while an RDMA client uses it; those that do not fit use TCP
+    #[arg(long, value_name = "SIZE", env = "OUTLIVE_RDMA_MEMORY", value_parser = parse_size)]
+    rdma_memory: Option<u64>,
     /// Availability zone or rack of this host: a region's members go to different zones. The site
     /// remembers it
     #[arg(long, value_name = "NAME", env = "OUTLIVE_ZONE", value_parser = parse_zone)]
@@ -115,6 +120,7 @@ impl UnitCommand {
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
         unit.zone = self.zone.clone().unwrap_or_default();
+        unit.rdma_memory = self.rdma_memory.unwrap_or(0);
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());

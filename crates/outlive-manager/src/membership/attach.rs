@@ -125,6 +125,7 @@ async fn recover(
         data_tls: response.data_tls(),
         data_certificate: response.data_certificate.clone(),
         strongest: response.strongest(),
+        has_rdma_memory: response.has_rdma_memory,
         catalog_region,
         catalog_len: response.catalog_len,
         since: Instant::now(),

@@ -241,6 +241,13 @@ impl Damages {
         let unit = mirror_of(&region, &request.unit)
             .ok_or_else(|| invalid(format!("this unit is no mirror of region {:?}", region.name)))?;
         self.note_damage(&region, unit, caller.name.as_str(), &request.what);
+        let attachment = self.units.unit(unit).and_then(|unit| unit.present());
+        if let Some(attachment) = attachment.filter(|it| it.has_rdma_memory) {
+            // An owner that reads the pinned memory finds no damage, so the unit must repair it. If
+            // this call fails, the next round of the unit's scrub does.
+            let region = region.id;
+            tokio::spawn(async move { attachment.unit.verify(region).await });
+        }
         Ok(())
     }
 

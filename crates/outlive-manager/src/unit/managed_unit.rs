@@ -80,6 +80,8 @@ pub(crate) struct Attachment {
     pub(crate) data_tls: DataTls,
     pub(crate) data_certificate: Vec<u8>,
     pub(crate) strongest: Level,
+    /// Whether RDMA clients may read pinned memory in front of the medium.
+    pub(crate) has_rdma_memory: bool,
     pub(crate) catalog_region: RegionId,
     pub(crate) catalog_len: u64,
     pub(crate) since: Instant,

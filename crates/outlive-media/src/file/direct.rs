@@ -41,12 +41,16 @@ impl DirectFile {
     /// error: the caller then writes through the page cache, which reports the problem.
     pub(super) fn write(&self, bytes: &[u8], at: u64) -> Range<usize> {
         let blocks = whole_blocks(at, bytes.len());
-        let is_written = blocks.len() as u64 >= LEAST_BYTES
-            && free_bytes(&self.0).is_some_and(|free| free < LITTLE_ROOM)
+        let is_written = self.is_cheaper(blocks.len() as u64)
             && self
                 .write_blocks(&bytes[blocks.clone()], at + blocks.start as u64)
                 .is_ok();
         if is_written { blocks } else { 0..0 }
+    }
+
+    /// Whether a direct write of `len` bytes is cheaper now than one through the page cache.
+    pub(super) fn is_cheaper(&self, len: u64) -> bool {
+        len >= LEAST_BYTES && free_bytes(&self.0).is_some_and(|free| free < LITTLE_ROOM)
     }
 
     fn write_blocks(&self, blocks: &[u8], mut at: u64) -> io::Result<()> {

@@ -48,7 +48,7 @@ use pieces::{Mark, Pieces};
 use crate::locks::lock;
 use crate::media::check_range;
 use crate::superblock::BLOCK;
-use crate::{FileWatch, Media, MediaError, Persistence, Superblock};
+use crate::{CachedBytes, FileWatch, Media, MediaError, Persistence, Superblock};
 
 /// From this size on, a flush in place takes no longer than the log, which writes the bytes twice.
 const MUCH_BYTES: u64 = 64 << 10;
@@ -475,6 +475,13 @@ impl Media for LoggedMedia {
         // A failed store may have placed some of the bytes.
         let stored = self.shared.media.store(at, bytes);
         self.placed(at..at + len).and(stored)
+    }
+
+    fn store_cached(&self, at: u64, bytes: CachedBytes<'_>) -> Result<(), MediaError> {
+        check_range(at, bytes.len(), self.len())?;
+        self.shared.refuse_after_failure()?;
+        let stored = self.shared.media.store_cached(at, bytes);
+        self.placed(at..at + bytes.len()).and(stored)
     }
 
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {

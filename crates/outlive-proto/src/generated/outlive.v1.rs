@@ -436,13 +436,45 @@ pub struct DamagePlace {
     pub region: ::prost::alloc::string::String,
 }
 /// Whether clients' RDMA adapters have access to a unit's medium.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RdmaState {
     #[prost(enumeration = "RdmaBinding", tag = "1")]
     pub binding: i32,
     /// Why they have no access. Empty if they have.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+    /// Absent unless the unit may pin memory in front of its medium.
+    #[prost(message, optional, tag = "3")]
+    pub memory: ::core::option::Option<RdmaMemory>,
+}
+/// The pinned memory in front of a unit's medium.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RdmaMemory {
+    /// The most that the operator allows.
+    #[prost(uint64, tag = "1")]
+    pub budget_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub pinned_bytes: u64,
+    /// The regions that RDMA clients use, or have asked for.
+    #[prost(message, repeated, tag = "3")]
+    pub regions: ::prost::alloc::vec::Vec<RdmaRegion>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RdmaRegion {
+    #[prost(bytes = "vec", tag = "1")]
+    pub id: ::prost::alloc::vec::Vec<u8>,
+    /// The manager fills it in.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The memory that the region needs.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// How much of that is pinned, and has been read from the medium.
+    #[prost(uint64, tag = "4")]
+    pub loaded_bytes: u64,
+    /// Why the rest is not pinned. Empty if there is no rest, or if it is being loaded.
+    #[prost(string, tag = "5")]
+    pub refusal: ::prost::alloc::string::String,
 }
 /// The program that a process runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8207,6 +8239,9 @@ pub struct AttachResponse {
     /// The zone with which the unit was started. Empty if it was given none.
     #[prost(string, tag = "22")]
     pub zone: ::prost::alloc::string::String,
+    /// Whether RDMA clients may read pinned memory in front of the medium, which hides its damage.
+    #[prost(bool, tag = "23")]
+    pub has_rdma_memory: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TicketHolder {

@@ -8,7 +8,7 @@ use outlive_audit::Audit;
 use outlive_fabric::verbs::has_adapter;
 use outlive_media::slowed::SlowDisk;
 use outlive_media::{MediaSpec, Volume};
-use outlive_unit::{TlsPolicy, Unit, UnitOptions};
+use outlive_unit::{TlsPolicy, Unit, UnitError, UnitOptions};
 
 use super::ContextFile;
 use super::served::ServedMedium;
@@ -33,6 +33,8 @@ pub struct UnitConfig {
     pub data_tls: Option<TlsPolicy>,
     /// Whether data goes by RDMA.
     pub rdma: Rdma,
+    /// Bytes of memory that it may pin in front of a file, so that clients can use RDMA.
+    pub rdma_memory: u64,
     /// Whether an empty medium may be created where one was served before.
     pub new_medium: bool,
     /// The file with the speed of the disk to simulate.
@@ -53,6 +55,7 @@ impl UnitConfig {
             zone: String::new(),
             data_tls: None,
             rdma,
+            rdma_memory: 0,
             new_medium: false,
             rehearse_disk: None,
             scrub: Some(Schedule::default()),
@@ -99,14 +102,20 @@ impl UnitConfig {
     }
 
     /// The unit on `volume`. `options` say which managers it accepts.
-    pub(super) fn unit(&self, volume: Volume, mut options: UnitOptions, audit: &Audit) -> Unit {
+    pub(super) fn unit(
+        &self,
+        volume: Volume,
+        mut options: UnitOptions,
+        audit: &Audit,
+    ) -> Result<Unit, UnitError> {
         options.advertise.clone_from(&self.advertise_data);
         options.data_tls = self.data_tls;
         options.rdma = self.rdma;
         options.audit = audit.clone();
         let unit = Unit::on(volume, options);
         unit.state_zone(&self.zone);
-        unit
+        unit.allow_rdma_memory(self.rdma_memory)?;
+        Ok(unit)
     }
 
     pub(super) fn start_scrub(&self, unit: &Unit) -> Result<Option<ScrubThread>, ServerError> {

@@ -56,7 +56,7 @@ pub fn run<E: From<ServerError>>(
     let volume = unit.open_medium()?;
     let files = ControlFiles::prepare(&trust, control, &[], &[])?;
     let options = files.options()?;
-    let node = Node::start(|own| Ok(unit.unit(volume, own, &options.audit)), unit.data)?;
+    let node = Node::start(|own| unit.unit(volume, own, &options.audit), unit.data)?;
     let _in_sync = in_sync::require(node.unit());
     let scrub = unit.start_scrub(node.unit())?;
     let others = UnitTrust::new(&files.trust, Party::Unit.name()).network("");

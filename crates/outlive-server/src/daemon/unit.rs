@@ -119,6 +119,7 @@ impl Running {
         let tls = folder.server_tls(Party::Unit).map_err(ServerError::Identity)?;
         let audit = AuditLog::open(admin.audit_log.as_ref(), admin.trust.join("audit.unit.jsonl"))?;
         let unit = config.unit(volume, UnitOptions::new(AttachSecret::of_nobody()), &audit);
+        let unit = unit.map_err(ServerError::Unit)?;
         unit.share_hosts(known);
         let data = unit.serve_data(config.data).map_err(ServerError::Unit)?;
         let scrub = config.start_scrub(&unit)?;

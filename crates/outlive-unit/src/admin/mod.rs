@@ -572,6 +572,7 @@ impl Core {
             connections: self.live(None),
             zone: self.zone.get().cloned().unwrap_or_default(),
             ticket_holders,
+            has_rdma_memory: self.loader.get().is_some(),
             build: Some(Build::current()),
             format_level: self.volume.format_level(),
             growable_bytes: self.volume.growable_bytes(),
@@ -600,7 +601,7 @@ impl Core {
             superblock: self.volume.superblock_problems(),
             scrub: self.scrub().report(),
             method: convert::method(medium.persistence()).into(),
-            rdma: Some(crate::rdma::state(self.rdma())),
+            rdma: Some(crate::rdma::state(self)),
             standbys: Some(self.standbys.heard()),
         }
     }

@@ -1,4 +1,4 @@
-//! Media whose stores the test can delay, and whose flushes it can make fail.
+//! Media whose stores and loads the test can delay, and whose flushes it can make fail.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -24,6 +24,8 @@ struct Inner {
 struct State {
     /// Stores at this address or above wait.
     hold_from: Option<u64>,
+    /// Loads of this address wait after they have read their bytes.
+    hold_load_of: Option<u64>,
     held: usize,
     /// Addresses of completed stores.
     stored: Vec<u64>,
@@ -55,7 +57,13 @@ impl Controlled {
         Held(self.clone())
     }
 
-    /// Waits until a store is being delayed.
+    /// Like [`hold`](Self::hold), for loads that include `at`. They return the bytes from before.
+    pub(crate) fn hold_loads(&self, at: u64) -> Held {
+        self.0.state.lock().unwrap().hold_load_of = Some(at);
+        Held(self.clone())
+    }
+
+    /// Waits until a store or a load is being delayed.
     pub(crate) fn await_held(&self) {
         let state = self.0.state.lock().unwrap();
         drop(self.0.changed.wait_while(state, |state| state.held == 0).unwrap());
@@ -67,18 +75,15 @@ impl Controlled {
     }
 }
 
-/// Delayed stores; dropping this releases them.
+/// Delayed stores or loads; dropping this releases them.
 #[must_use]
 pub(crate) struct Held(Controlled);
 
 impl Drop for Held {
     fn drop(&mut self) {
         let Controlled(inner) = &self.0;
-        inner
-            .state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .hold_from = None;
+        let mut state = inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        (state.hold_from, state.hold_load_of) = (None, None);
         inner.changed.notify_all();
     }
 }
@@ -110,7 +115,14 @@ impl Media for Controlled {
     }
 
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {
-        self.0.bytes.load(at, into)
+        self.0.bytes.load(at, into)?;
+        let range = at..at + into.len() as u64;
+        let held = |state: &mut State| state.hold_load_of.is_some_and(|at| range.contains(&at));
+        let mut state = self.0.state.lock().unwrap();
+        state.held += 1;
+        self.0.changed.notify_all();
+        self.0.changed.wait_while(state, held).unwrap().held -= 1;
+        Ok(())
     }
 
     fn receive(&self, _: u64, _: u64, _: BorrowedFd<'_>) -> Result<Option<io::Result<usize>>, MediaError> {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
+mod adapter;
 mod admin;
 mod audited;
 mod controlled;
@@ -9,6 +10,7 @@ mod encrypted;
 mod fence;
 mod idle;
 mod network;
+mod pinned;
 mod poison;
 mod protection;
 mod restart;

@@ -20,7 +20,7 @@ use crate::rig::{BLOCK, PATIENCE, Rig, SECRET, options};
 /// assert how long such a write takes.
 const NOT_YET: Duration = Duration::from_millis(100);
 
-fn page(region: RegionId, generation: u64, owner: &str) -> MetadataPage {
+pub(crate) fn page(region: RegionId, generation: u64, owner: &str) -> MetadataPage {
     MetadataPage {
         region: outlive_layout::RegionId(region.0),
         name: "r".into(),

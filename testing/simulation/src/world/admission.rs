@@ -1,9 +1,10 @@
 //! The unit as the data network sees it. Its real code runs on the threads of the actors that use
 //! the network.
 
+use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outlive_fabric::{
@@ -11,6 +12,7 @@ use outlive_fabric::{
     RemoteKey, Ticket, TicketId,
 };
 
+use super::adapter::{Adapter, Pinning};
 use super::breaker::Breaker;
 use super::judge::Judge;
 use crate::machine;
@@ -23,6 +25,25 @@ pub(super) struct Gate {
     breaker: Arc<Breaker>,
     closed: AtomicBool,
     inside: AtomicUsize,
+    pinning: Option<Pinning>,
+    adapters: Arc<Adapters>,
+}
+
+/// The adapters of a unit's connections.
+#[derive(Default)]
+struct Adapters(Mutex<BTreeMap<ConnectionId, Arc<Adapter>>>);
+
+impl Adapters {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ConnectionId, Arc<Adapter>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the lock, so that a second caller also waits for the connection's last write.
+    fn detach(&self, connection: ConnectionId) {
+        if let Some(adapter) = self.lock().remove(&connection) {
+            adapter.detach();
+        }
+    }
 }
 
 impl Gate {
@@ -31,6 +52,7 @@ impl Gate {
         unit: Arc<dyn Admission>,
         judge: Arc<Judge>,
         breaker: Arc<Breaker>,
+        pinning: Option<Pinning>,
     ) -> Self {
         Self {
             number,
@@ -39,6 +61,8 @@ impl Gate {
             breaker,
             closed: AtomicBool::new(false),
             inside: AtomicUsize::new(0),
+            pinning,
+            adapters: Arc::default(),
         }
     }
 
@@ -76,16 +100,28 @@ impl Admission for Gate {
     fn admit(&self, ticket: &Ticket, connection: Arc<dyn Connection>) -> Result<Admitted, Refusal> {
         let id = connection.id();
         let (region, generation) = (ticket.terms.region, ticket.terms.generation);
-        let shielded: Arc<dyn Connection> = Arc::new(Shielded(connection));
-        let admitted = self.enter(|unit| unit.admit(ticket, shielded));
+        let shielded: Arc<dyn Connection> = Arc::new(Shielded(connection, Arc::clone(&self.adapters)));
+        let admitted = self.enter(|unit| {
+            self.adapters.detach(id);
+            unit.admit(ticket, shielded)
+        });
         let admitted = admitted.unwrap_or(Err(Refusal::ShuttingDown))?;
         if ticket.terms.rights.allows_write() {
             self.judge.admitted(self.number, region, generation, id);
+        }
+        let pinning = self
+            .pinning
+            .as_ref()
+            .filter(|it| !(it.is_mixed && id.0.is_multiple_of(3)));
+        let adapter = pinning.map(|it| Arc::new(Adapter::new(Arc::clone(&admitted.exposure), it)));
+        if let Some(adapter) = &adapter {
+            machine::uninterrupted(|| self.adapters.lock().insert(id, Arc::clone(adapter)));
         }
         Ok(Admitted {
             exposure: Arc::new(Landing {
                 unit: self.number,
                 exposure: admitted.exposure,
+                adapter,
                 judge: Arc::clone(&self.judge),
                 breaker: Arc::clone(&self.breaker),
                 region,
@@ -97,13 +133,16 @@ impl Admission for Gate {
     }
 
     fn closed(&self, connection: ConnectionId, reason: CloseReason) {
-        self.enter(|unit| unit.closed(connection, reason));
+        self.enter(|unit| {
+            self.adapters.detach(connection);
+            unit.closed(connection, reason);
+        });
     }
 }
 
 /// A connection as the unit sees it. A kill does not interrupt its calls, since other processes
 /// share the network.
-struct Shielded(Arc<dyn Connection>);
+struct Shielded(Arc<dyn Connection>, Arc<Adapters>);
 
 impl Connection for Shielded {
     fn id(&self) -> ConnectionId {
@@ -123,7 +162,13 @@ impl Connection for Shielded {
     }
 
     fn await_stopped(&self, timeout: Duration) -> bool {
-        machine::uninterrupted(|| self.0.await_stopped(timeout))
+        machine::uninterrupted(|| {
+            let is_stopped = self.0.await_stopped(timeout);
+            if is_stopped {
+                self.1.detach(self.0.id());
+            }
+            is_stopped
+        })
     }
 }
 
@@ -131,6 +176,7 @@ impl Connection for Shielded {
 struct Landing {
     unit: u8,
     exposure: Arc<dyn Exposure>,
+    adapter: Option<Arc<Adapter>>,
     judge: Arc<Judge>,
     breaker: Arc<Breaker>,
     region: RegionId,
@@ -150,7 +196,11 @@ impl Landing {
 
 impl Exposure for Landing {
     fn check_write(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
-        self.exposure.check_write(key, offset, len)
+        self.exposure.check_write(key, offset, len)?;
+        if let Some(adapter) = &self.adapter {
+            adapter.declare(key, offset, len);
+        }
+        Ok(())
     }
 
     fn check_persist(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
@@ -166,7 +216,10 @@ impl Exposure for Landing {
     }
 
     fn write(&self, key: RemoteKey, offset: u64, bytes: &[u8]) -> Result<(), Refusal> {
-        self.answer(self.exposure.write(key, offset, bytes))?;
+        self.answer(match &self.adapter {
+            Some(adapter) => adapter.write(key, offset, bytes),
+            None => self.exposure.write(key, offset, bytes),
+        })?;
         self.judge
             .landed(self.unit, self.region, self.generation, self.connection);
         Ok(())
@@ -183,7 +236,10 @@ impl Exposure for Landing {
     }
 
     fn read(&self, key: RemoteKey, offset: u64, into: &mut [u8]) -> Result<(), Refusal> {
-        self.answer(self.exposure.read(key, offset, into))
+        self.answer(match &self.adapter {
+            Some(adapter) => adapter.read(key, offset, into),
+            None => self.exposure.read(key, offset, into),
+        })
     }
 
     fn persist(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {

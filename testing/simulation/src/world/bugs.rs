@@ -111,6 +111,11 @@ pub(super) const BUGS: &[Bug] = &[
         what: "the unit leaves placed commits to the page cache",
         seed: 54,
     },
+    Bug {
+        name: "written-is-not-copied",
+        what: "what an RDMA client wrote stays in pinned memory, and never reaches the medium",
+        seed: 800,
+    },
 ];
 
 /// As [`BUGS`], for regions with several copies.

@@ -29,6 +29,9 @@
 //! their medium, return with an older medium, or are cut off one by one, and each mirror must be in
 //! sync in the end. A mirror keeps its medium while it is the only one in sync.
 //!
+//! In the seeds 800 to 899 of each thousand, the units pin memory in front of their media, and
+//! connections use it as RDMA adapters do.
+//!
 //! Limits:
 //! - Every client is an administrator.
 //! - The unit is killed but never paused, because its data path runs on the threads of the actors
@@ -40,6 +43,7 @@
 //!   still be one that existed.
 
 mod actor;
+mod adapter;
 mod admission;
 mod breaker;
 mod bugs;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use self::chance::Chance;
 use super::actor::{Actor, MEMBERS, UNITS, WRITERS};
+use super::adapter::Pinning;
 
 /// Working time of a long run, in microseconds of virtual time. It is enough for many takeovers.
 const LONG_WORK_US: u64 = 1_500_000;
@@ -52,6 +53,8 @@ const MANY_CUTS_EVERY: u64 = 11;
 /// Some seeds in each block of this many have a fixed plan. They are neighbours, so that the search
 /// for a deliberate bug soon reaches the next one.
 const SEED_BLOCK: u64 = 1000;
+/// In these, the units pin memory for RDMA.
+const PINNED_SEEDS: Range<u64> = 800..900;
 /// These have slow snapshots, if their commits are placed.
 const SLOW_SNAPSHOT_SEEDS: Range<u64> = 900..950;
 /// These have a writer whose tickets arrive late.
@@ -553,6 +556,19 @@ pub(super) fn level_and_medium(seed: u64) -> (Level, Persistence) {
         0 => (level, Persistence::AfterFlush),
         _ => (level, Persistence::AfterWriteBack(Authority::Platform)),
     }
+}
+
+/// How a unit pins memory in the run with this seed. In a third of these runs, the budget is drawn
+/// so low that regions compete for it.
+pub(super) fn pinning(seed: u64) -> Option<Pinning> {
+    PINNED_SEEDS.contains(&(seed % SEED_BLOCK)).then(|| Pinning {
+        budget_bytes: match seed % 3 {
+            0 => (128 << 10) << Random::new(seed).below(4),
+            _ => 8 << 20,
+        },
+        is_mixed: !seed.is_multiple_of(2),
+        writes: Default::default(),
+    })
 }
 
 /// The words that survive a loss of power, as this random number selects them.

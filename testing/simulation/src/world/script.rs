@@ -22,7 +22,9 @@ use super::manager::ManagerHost;
 use super::medium::Fates;
 use super::networks::Networks;
 use super::pair::{Pair, connect};
-use super::plan::{FLUSHED_WITHIN_US, Fault, Plan, Planned, UnitEnd, level_and_medium, micros, survival};
+use super::plan::{
+    FLUSHED_WITHIN_US, Fault, Plan, Planned, UnitEnd, level_and_medium, micros, pinning, survival,
+};
 use super::unit::UnitHost;
 use super::writer::{Manner, PLAIN, Plain, WriterHost};
 use crate::machine::{self, Process};
@@ -150,7 +152,10 @@ impl World {
             follower: None,
             faults: 0,
         };
-        world.units.iter_mut().for_each(UnitHost::start);
+        for unit in &mut world.units {
+            unit.pinning = pinning(seed);
+            unit.start();
+        }
         world.manager.start();
         Actor::users().for_each(|place| world.start(place));
         world
@@ -420,6 +425,7 @@ impl World {
         }
         history::check(&clients.history());
         let pair = session.describe("pair").map_or(0, |region| region.generation);
+        let pinnings = self.units.iter().flat_map(|unit| &unit.pinning);
         let counters = [
             ("faults", self.faults),
             (
@@ -440,6 +446,10 @@ impl World {
             ),
             ("states compared", self.looks.load(Ordering::SeqCst)),
             ("writes landed", self.networks.judge.landings()),
+            (
+                "writes to pinned memory",
+                pinnings.map(|it| it.writes.load(Ordering::SeqCst)).sum(),
+            ),
         ];
         counters.map(|(name, count)| (name.to_owned(), count)).into()
     }

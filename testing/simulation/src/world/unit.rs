@@ -19,6 +19,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::actor::Actor;
+use super::adapter::Pinning;
 use super::admission::Gate;
 use super::breaker::Breaker;
 use super::judge::violation;
@@ -40,6 +41,7 @@ pub(super) struct UnitHost {
     /// The unit that served when it was last killed.
     id: Option<UnitId>,
     pub(super) power_cuts: u64,
+    pub(super) pinning: Option<Pinning>,
 }
 
 /// A medium whose unit is not running: its content, and whether it was formatted. The default is a
@@ -90,6 +92,7 @@ impl UnitHost {
             running: None,
             id: None,
             power_cuts: 0,
+            pinning: None,
         }
     }
 
@@ -118,8 +121,9 @@ impl UnitHost {
         };
         let leave = Arc::new(Notify::new());
         let asked = Arc::clone(&leave);
+        let pinning = self.pinning.clone();
         let process = machine::start(&name, move || {
-            serve(number, &networks, media, stored, &place, asked, hosts)
+            serve(&networks, media, stored, &place, asked, hosts, pinning)
         });
         self.running = Some(Running {
             process,
@@ -227,15 +231,15 @@ impl UnitHost {
 }
 
 fn serve(
-    number: u8,
     networks: &Arc<Networks>,
     media: Shared,
     stored: Stored,
     place: &Mutex<Option<Served>>,
     leave: Arc<Notify>,
     hosts: KnownHosts,
+    pinning: Option<Pinning>,
 ) {
-    let breaker = Arc::clone(&media.breaker);
+    let (number, breaker) = (media.number, Arc::clone(&media.breaker));
     let volume = Volume::start(Medium::new(Box::new(media)), stored);
     let volume = match volume {
         Ok(volume) => volume,
@@ -248,6 +252,10 @@ fn serve(
     options.advertise = Some(data);
     let unit = Unit::on(volume, options);
     unit.share_hosts(hosts);
+    if let Some(pinning) = &pinning {
+        unit.allow_rdma_memory(pinning.budget_bytes)
+            .expect("a thread can be started");
+    }
     networks.judge.incarnation(number, unit.incarnation());
     machine::trace(|| format!("serves as incarnation {}", unit.incarnation()));
     let runtime = runtime();
@@ -258,6 +266,7 @@ fn serve(
             unit.admission(),
             Arc::clone(&networks.judge),
             breaker,
+            pinning,
         ));
         let address = networks.network.serve(Arc::<Gate>::clone(&gate));
         *place.lock().unwrap_or_else(PoisonError::into_inner) =

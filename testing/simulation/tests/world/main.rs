@@ -78,6 +78,19 @@ fn regions_with_two_copies_lose_nothing_with_any_unit_away() {
 }
 
 #[test]
+fn nothing_is_lost_with_pinned_memory_in_front_of_the_media() {
+    for output in [
+        simulation(&["campaign", "--seeds", "800..806"]),
+        mirrored(&["campaign", "--seeds", "800..802"]),
+    ] {
+        let said = text(&output);
+        assert!(output.status.success(), "{said}");
+        assert!(counted(&said, "writes to pinned memory") > 0, "{said}");
+        assert!(counted(&said, "losses of power") > 0, "{said}");
+    }
+}
+
+#[test]
 fn nothing_is_lost_in_further_seeds() {
     for output in [
         simulation(&["campaign", "--seeds", OF_ONE_UNIT.long]),

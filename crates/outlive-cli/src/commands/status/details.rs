@@ -1,6 +1,6 @@
 //! The part of `outlive status` below its verdict: units, managers, regions and pairs.
 
-use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, StatusView, UnitView};
+use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, RdmaRegionView, StatusView, UnitView};
 use outlive_server::health::pairs::{Service, is_full, why_idle};
 use outlive_server::health::views::{LABEL, host_of, last_served};
 use outlive_server::health::{managers, transports};
@@ -43,6 +43,33 @@ fn manager_table(status: &StatusView) -> Option<String> {
         ]
     });
     (rows.len() > 0).then(|| table(["manager", "role", "host", "build"], rows))
+}
+
+fn rdma(unit: &UnitView) -> String {
+    let means = match &unit.rdma {
+        Ok(RdmaBinding::Windows) => "memory windows",
+        Ok(RdmaBinding::Domains) => "a protection domain",
+        Err(reason) => return format!("rdma        none: {reason}"),
+    };
+    let mut lines = vec![format!("rdma        bound to each connection by {means}")];
+    if let Some(memory) = &unit.rdma_memory {
+        let (pinned, budget) = (size(memory.pinned_bytes), size(memory.budget_bytes));
+        lines.push(format!(
+            "rdma memory {pinned} of {budget} pinned, only for regions that RDMA clients use"
+        ));
+        lines.extend(memory.regions.iter().map(rdma_region));
+    }
+    lines.join("\n")
+}
+
+fn rdma_region(region: &RdmaRegionView) -> String {
+    let (loaded, all) = (size(region.loaded_bytes), size(region.bytes));
+    let state = match &region.refusal {
+        Some(reason) => format!("is not pinned: {reason}"),
+        None if region.loaded_bytes < region.bytes => format!("is being loaded ({loaded} of {all})"),
+        None => format!("is pinned ({all})"),
+    };
+    format!("rdma memory {} {state}", region.name)
 }
 
 fn unit(unit: &UnitView) -> String {
@@ -89,13 +116,7 @@ fn unit(unit: &UnitView) -> String {
             (Level::Persistent, None) => "commits     persistent: they survive a loss of power".to_owned(),
             (Level::Placed, _) => "commits     placed: a loss of power takes them away".to_owned(),
         },
-        match &unit.rdma {
-            Ok(RdmaBinding::Windows) => "rdma        bound to each connection by memory windows".to_owned(),
-            Ok(RdmaBinding::Domains) => {
-                "rdma        bound to each connection by a protection domain".to_owned()
-            }
-            Err(reason) => format!("rdma        none: {reason}"),
-        },
+        rdma(unit),
         format!("build       {}", version(unit.build.as_ref())),
         format!("connections {} open now", unit.connections),
         format!(
@@ -216,4 +237,47 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
         ));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_proto::v1;
+
+    use super::*;
+
+    #[test]
+    fn each_region_that_rdma_clients_want_has_its_state_or_its_reason() {
+        let region = |name: &str, loaded_bytes, refusal: &str| v1::RdmaRegion {
+            id: vec![0xab],
+            name: name.to_owned(),
+            bytes: 2 << 20,
+            loaded_bytes,
+            refusal: refusal.to_owned(),
+        };
+        let memory = v1::RdmaMemory {
+            budget_bytes: 5 << 20,
+            pinned_bytes: 4 << 20,
+            regions: vec![
+                region("kv", 2 << 20, ""),
+                region("", 1 << 20, ""),
+                region("late", 0, "no room"),
+            ],
+        };
+        let unit = UnitView::from(v1::UnitStatus {
+            rdma: Some(v1::RdmaState {
+                binding: v1::RdmaBinding::Windows.into(),
+                reason: String::new(),
+                memory: Some(memory),
+            }),
+            ..Default::default()
+        });
+        let expected = [
+            "rdma        bound to each connection by memory windows",
+            "rdma memory 4 MiB of 5 MiB pinned, only for regions that RDMA clients use",
+            "rdma memory kv is pinned (2 MiB)",
+            "rdma memory ab is being loaded (1 MiB of 2 MiB)",
+            "rdma memory late is not pinned: no room",
+        ];
+        assert_eq!(rdma(&unit), expected.join("\n"));
+    }
 }

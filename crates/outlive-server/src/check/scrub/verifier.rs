@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{Pace, Paced, PacedError};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
@@ -116,10 +116,56 @@ impl Verifier {
 
     /// Verifies a region of `catalog`. A deleted one is clean.
     ///
+    /// A damaged region that is pinned for RDMA is first repaired from that memory. Its owner
+    /// reads the memory too, and would find nothing to repair.
+    pub(super) fn region(
+        &mut self,
+        id: RegionId,
+        catalog: &Catalog,
+        known: Option<&Outcome>,
+        progress: &mut Progress<'_>,
+    ) -> Result<Outcome, Broken> {
+        let outcome = self.confirmed_pass(id, catalog, known, progress)?;
+        if !outcome.has_damage() {
+            return Ok(outcome);
+        }
+        let pace = |bytes| {
+            std::thread::sleep(self.pace.take(bytes, Instant::now()));
+            match self.stop.load(Ordering::Relaxed) {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        };
+        let findings: Vec<_> = outcome.damage.keys().chain(&outcome.superseded).collect();
+        match self
+            .unit
+            .repair_from_rdma_memory(outlive_fabric::RegionId(id.0), pace)
+        {
+            Ok(0) => {}
+            Ok(bytes) => {
+                tracing::warn!(
+                    ?findings,
+                    bytes,
+                    "the medium was damaged, and is rewritten from pinned memory"
+                );
+                return self.confirmed_pass(id, catalog, Some(&outcome), progress);
+            }
+            Err(error) => {
+                let error = with_causes(&error);
+                tracing::error!(
+                    ?findings,
+                    error,
+                    "the medium cannot be repaired from pinned memory"
+                );
+            }
+        }
+        Ok(outcome)
+    }
+
     /// Findings other than the `known` ones count only if a second pass finds something too, and
     /// the region's extents and views have stayed the same. Otherwise the bytes may have belonged
     /// to another region, or a resync may have overwritten them piece by piece.
-    pub(super) fn region(
+    fn confirmed_pass(
         &mut self,
         id: RegionId,
         catalog: &Catalog,
