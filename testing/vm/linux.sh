@@ -14,7 +14,7 @@ programs="usr/bin/bash usr/bin/busybox usr/bin/ib* usr/bin/ip usr/bin/ndctl usr/
     $libraries/libibverbs/librxe* $libraries/libibverbs/libsiw*"
 files="etc/libibverbs.d/rxe.driver etc/libibverbs.d/siw.driver"
 modules="9p 9pnet_virtio crc32_generic crc32c_generic crc32c_intel dax_pmem device_dax dummy ext4 ib_uverbs
-    libcrc32c nd_pmem nfit rdma_rxe rdma_ucm sch_netem veth virtio_console virtio_net virtio_pci"
+    libcrc32c nd_pmem nfit rdma_rxe rdma_ucm sch_netem veth virtio_blk virtio_console virtio_net virtio_pci"
 
 # copy_modules KERNEL GUEST: the modules that the guest loads, and those that they need, unpacked.
 copy_modules() {

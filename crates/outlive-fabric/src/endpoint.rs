@@ -225,6 +225,12 @@ pub trait Endpoint: Send {
     /// lost, so that a caller can wait for several things. `None` where the provider has none.
     fn readiness(&self) -> Option<BorrowedFd<'_>>;
 
+    /// The socket whose end tells the target that the initiator is gone. By default that is the
+    /// descriptor of [`readiness`](Self::readiness).
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        self.readiness()
+    }
+
     /// The longest single operation in bytes that this endpoint accepts.
     fn max_op_bytes(&self) -> u32;
 }

@@ -62,7 +62,8 @@ pub use ticket::{Terms, Ticket, TicketSecret};
 pub use unpersisted::Unpersisted;
 
 /// Connects to the target at `address` (`host:port`) and redeems `ticket`. The connection uses TCP,
-/// and also RDMA where `options` and both hosts allow it.
+/// and also RDMA where `options` and both hosts allow it. While a target loads the region into its
+/// cache, the connection works over TCP, even if RDMA is required.
 ///
 /// # Errors
 /// As for [`tcp::connect`]; [`FabricError::Adapter`] where RDMA is required and not available.
@@ -103,8 +104,9 @@ pub fn connect_watched(
         (control, verbs::has_adapter().then(|| why.to_owned()))
     } else {
         match verbs::VerbsEndpoint::attach(control, options).map_err(|it| (it.control, it.error)) {
-            Ok(endpoint) => {
-                route.lock().carrier = Carrier::Rdma;
+            Ok(endpoint) => return Ok((Box::new(endpoint), route.watch())),
+            Err((control, error)) if verbs::Upgrading::can_wait(&error, options) => {
+                let endpoint = verbs::Upgrading::new(control, &error, options).map_err(FabricError::Lost)?;
                 return Ok((Box::new(endpoint), route.watch()));
             }
             Err((_, error)) if options.rdma == tcp::Rdma::Require => return Err(FabricError::Adapter(error)),

@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::AtomicU32;
 
@@ -100,6 +101,16 @@ impl Mapping {
     pub(crate) fn checksum(&self, at: usize, len: usize) -> u32 {
         // SAFETY: `range` has checked the bytes, which do not change meanwhile, as callers promise.
         crc32c::crc32c(unsafe { std::slice::from_raw_parts(self.range(at, len), len) })
+    }
+
+    /// Writes `len` bytes at `at`, which no operation in flight may write to, to the same offset of
+    /// `file`. Panics outside of the mapping.
+    pub(crate) fn write_to(&self, file: &File, at: usize, len: usize) -> io::Result<()> {
+        // SAFETY: as in `checksum`.
+        file.write_all_at(
+            unsafe { std::slice::from_raw_parts(self.range(at, len), len) },
+            at as u64,
+        )
     }
 
     /// The word at `at`, which is never copied. Panics outside of the mapping.

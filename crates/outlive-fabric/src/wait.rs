@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, epoll, eventfd};
 
 /// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +97,15 @@ pub(crate) fn poll(
     }
 }
 
+/// An epoll descriptor that is readable while one of `fds` is.
+pub(crate) fn any_of(fds: &[BorrowedFd<'_>]) -> io::Result<OwnedFd> {
+    let any = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+    for fd in fds {
+        epoll::add(&any, fd, epoll::EventData::new_u64(0), epoll::EventFlags::IN)?;
+    }
+    Ok(any)
+}
+
 /// Wakes a thread out of [`await_ready`]. It is never reset, so every later wait ends immediately,
 /// too.
 pub(crate) struct Wake {
@@ -107,6 +116,14 @@ impl Wake {
     pub(crate) fn new() -> io::Result<Self> {
         let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Self { event })
+    }
+
+    /// A wake that ends a wait when this one does, or while `other` is readable. It cannot be woken
+    /// itself.
+    pub(crate) fn or(&self, other: BorrowedFd<'_>) -> io::Result<Self> {
+        Ok(Self {
+            event: any_of(&[self.as_fd(), other])?,
+        })
     }
 
     /// Never blocks: if the counter is full, the thread is woken already.

@@ -2,14 +2,18 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, Weak};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use super::line::Line;
 use super::read_ahead::ReadAhead;
 use super::silence;
 use super::wire::Wire;
+use crate::verbs::Attachment;
+use crate::verbs::requests::Ring;
 use crate::wait::Wake;
 use crate::{Connection, ConnectionId, Pulse, Refusal};
 
@@ -23,6 +27,7 @@ use crate::{Connection, ConnectionId, Pulse, Refusal};
 /// A flush places nothing, and may take seconds. So a thread inside a flush counts as stopped.
 /// After the flush it reads the flag before it does anything else.
 pub(super) struct TcpConnection {
+    this: Weak<Self>,
     id: ConnectionId,
     peer: String,
     stopping: AtomicBool,
@@ -33,6 +38,8 @@ pub(super) struct TcpConnection {
     received: Arc<AtomicU64>,
     /// The connection's line, after admission, and the socket that the line owns.
     line: OnceLock<(Weak<Mutex<Line>>, RawFd)>,
+    /// Where the initiator's adapter puts its requests, if it makes any.
+    ring: OnceLock<Weak<Ring>>,
     wake: Wake,
     state: Mutex<State>,
     changed: Condvar,
@@ -42,18 +49,23 @@ pub(super) struct TcpConnection {
 struct State {
     reason: Option<Refusal>,
     stopped: bool,
+    /// The adapter, while the connection's thread is inside a flush.
+    parked: Option<Attachment>,
 }
 
 impl TcpConnection {
     pub(super) fn new(id: ConnectionId, peer: String) -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self {
+        let wake = Wake::new()?;
+        Ok(Arc::new_cyclic(|this| Self {
+            this: this.clone(),
             id,
             peer,
             stopping: AtomicBool::new(false),
             places_nothing: AtomicBool::new(false),
             received: Arc::default(),
             line: OnceLock::new(),
-            wake: Wake::new()?,
+            ring: OnceLock::new(),
+            wake,
             state: Mutex::default(),
             changed: Condvar::new(),
         }))
@@ -85,6 +97,45 @@ impl TcpConnection {
         let done = work();
         self.places_nothing.store(false, Ordering::SeqCst);
         done
+    }
+
+    /// Runs `flush` on the connection's thread. A stop need not wait for it, since another thread
+    /// may end the adapter meanwhile. Returns the adapter unless that has happened.
+    pub(super) fn run_parked(&self, attachment: Attachment, flush: impl FnOnce()) -> Option<Attachment> {
+        self.state().parked = Some(attachment);
+        if self.is_stopping() {
+            self.changed.notify_all();
+        }
+        // Even after a panic, the adapter must be gone before the stop is confirmed.
+        let flushed = catch_unwind(AssertUnwindSafe(flush));
+        let ended = self
+            .changed
+            .wait_while(self.state(), |state| state.parked.is_none() && !state.stopped);
+        let attachment = ended.unwrap_or_else(PoisonError::into_inner).parked.take();
+        flushed.unwrap_or_else(|panic| resume_unwind(panic));
+        attachment
+    }
+
+    /// Ends a parked adapter on a new thread, because its last writes may wait for the medium. If
+    /// there is no thread, the connection's own ends it after the flush.
+    fn end_parked(&self) {
+        let Some(this) = self.this.upgrade() else { return };
+        let _ = thread::Builder::new()
+            .name("outlive-fence".into())
+            .spawn(move || {
+                let Some(parked) = this.state().parked.take() else {
+                    return;
+                };
+                // A panic in an exposure must not block the fence for ever.
+                let _ = catch_unwind(AssertUnwindSafe(|| drop(parked)));
+                this.confirm_stopped();
+            });
+    }
+
+    /// From now on, requests in `ring` count as signs of life.
+    pub(super) fn watch_ring(&self, ring: &Arc<Ring>) {
+        // Set only once, because a connection gets only one adapter.
+        let _ = self.ring.set(Arc::downgrade(ring));
     }
 
     /// Creates the line of an admitted connection. Other threads service it while the connection's
@@ -134,8 +185,9 @@ impl Connection for TcpConnection {
             line.read_ahead();
             line.left()
         });
+        let ring = self.ring.get().and_then(Weak::upgrade);
         Pulse {
-            received: self.received.load(Ordering::Relaxed),
+            received: self.received.load(Ordering::Relaxed) + ring.map_or(0, |ring| ring.signs_of_life()),
             waits_for: waits_for.unwrap_or(0),
         }
     }
@@ -160,6 +212,9 @@ impl Connection for TcpConnection {
         // The order matters: the thread clears `places_nothing` before it reads the stop flag.
         let is_as_good = || self.is_stopping() && self.places_nothing.load(Ordering::SeqCst);
         while !state.stopped && !is_as_good() {
+            if state.parked.is_some() && self.is_stopping() {
+                self.end_parked();
+            }
             let Some(left) = timeout
                 .checked_sub(begun.elapsed())
                 .filter(|left| !left.is_zero())

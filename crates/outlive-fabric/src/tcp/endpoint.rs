@@ -16,7 +16,7 @@ use self::unsent::Unsent;
 use super::ConnectOptions;
 use super::answers::{Answers, Failure};
 use super::arrivals::{self, SendTimes};
-use super::frame::{AttachStep, Op, OpFrame};
+use super::frame::{AttachStep, MAKES_REQUESTS, Op, OpFrame};
 use super::handshake::initiator;
 use super::handshake::messages::{Extras, HelloError, Reply};
 use super::redeem;
@@ -60,6 +60,8 @@ pub fn connect(address: &str, ticket: &Ticket, options: &ConnectOptions) -> Resu
         extras: established.extras,
         answers_local: established.answers_local,
         reports_arrivals: established.reports_arrivals,
+        caches: established.caches,
+        receives: 0,
         sent_bytes: 0,
         send_times: None,
         answers: Answers::new(),
@@ -92,6 +94,8 @@ pub struct TcpEndpoint {
     extras: Extras,
     answers_local: bool,
     reports_arrivals: bool,
+    caches: bool,
+    receives: u64,
     /// Bytes that the wire has accepted since the handshake.
     sent_bytes: u64,
     /// Present once the target was asked to report arrivals.
@@ -126,6 +130,16 @@ impl TcpEndpoint {
         self.wire.stream().peer_addr()
     }
 
+    /// Whether bytes wait for room in the socket.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full || self.wire.has_unsent()
+    }
+
+    /// The socket.
+    pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
+        self.wire.as_fd()
+    }
+
     /// Whether the target answers requests for shared memory, and has an address of this host.
     pub(crate) fn may_be_local(&self) -> bool {
         let is_here = |peer: SocketAddr| {
@@ -135,18 +149,32 @@ impl TcpEndpoint {
         self.answers_local && self.peer_addr().is_ok_and(is_here)
     }
 
+    /// Whether the target's adapter reaches a cache of its medium.
+    pub(crate) fn target_caches(&self) -> bool {
+        self.caches
+    }
+
+    /// Changes whenever a poll finds that the target has sent something, such as a keepalive.
+    pub(crate) fn receives(&self) -> u64 {
+        self.receives
+    }
+
     /// The proof that this connection's adapter sends when it connects.
     pub(crate) fn adapter_proof(&self) -> &Proof {
         &self.adapter_proof
     }
 
-    /// Sends one step of attaching an adapter. Nothing else may be outstanding.
+    /// Sends one step of attaching an adapter. It completes like a read.
     pub(crate) fn begin_attach(&mut self, step: AttachStep) -> Result<(), FabricError> {
+        if self.caches && step == AttachStep::Ask {
+            self.unsent.push(&MAKES_REQUESTS);
+        }
         self.post(Op::Attach(step), 0)?;
         self.flush()
     }
 
-    /// Waits for the answer of [`begin_attach`](Self::begin_attach).
+    /// Waits for the answer of [`begin_attach`](Self::begin_attach). Nothing else may be
+    /// outstanding.
     pub(crate) fn end_attach(&mut self) -> Result<Result<Vec<u8>, Refusal>, FabricError> {
         // This takes the target longer than any operation.
         let usual = std::mem::replace(&mut self.options.op_timeout, ATTACHING);

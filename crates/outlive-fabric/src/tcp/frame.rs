@@ -19,6 +19,14 @@ pub const ANSWER_HEADER_BYTES: usize = 16;
 /// The longest payload after one answer header. Replies to reads come in parts no longer than this.
 pub const MAX_ANSWER_PAYLOAD_BYTES: u32 = 1 << 20;
 
+/// Tells a target that caches that the initiator makes [requests](crate::verbs::requests). It has
+/// the form of an operation's header, but no number and no answer.
+pub(super) const MAKES_REQUESTS: [u8; OP_HEADER_BYTES] = {
+    let mut header = [0; OP_HEADER_BYTES];
+    (header[0], header[1], header[2]) = (b'O', b'L', 11);
+    header
+};
+
 const OP_MAGIC: u16 = u16::from_le_bytes(*b"OL");
 const ANSWER_MAGIC: u16 = u16::from_le_bytes(*b"LO");
 const FLAG_LAST: u8 = 1;

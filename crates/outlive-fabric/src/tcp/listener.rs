@@ -314,7 +314,7 @@ impl<'a> Incoming<'a> {
         }
         let told = match challenged {
             None => responder.refuse(refusal),
-            Some(challenged) => responder.conclude(challenged, &Reply::Refused(refusal)),
+            Some(challenged) => responder.conclude(challenged, &Reply::Refused(refusal), false),
         };
         if told.is_ok() {
             target::linger(&mut responder.wire, Some(self.connection));
@@ -364,7 +364,8 @@ impl<'a> Incoming<'a> {
             session: authenticated.admitted.session.clone(),
             max_op_bytes: hub.limits.max_op_bytes,
         };
-        let welcomed = responder.conclude(challenged, &welcome);
+        let caches = hub.adapters.as_deref().is_some_and(Adapters::caches);
+        let welcomed = responder.conclude(challenged, &welcome, caches);
         let side = AdapterSide::new(hub.adapters.as_deref(), responder.adapter_proof(challenged));
         let redeemer = Redeemer {
             admission: hub.admission.as_ref(),

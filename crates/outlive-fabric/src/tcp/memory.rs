@@ -42,6 +42,12 @@ impl<'a> Memory<'a> {
         line.leave(|| exposure.write(key, offset, bytes))
     }
 
+    /// As [`Exposure::written`].
+    pub(super) fn written(&mut self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
+        let Self { exposure, line, .. } = self;
+        line.leave(|| exposure.written(key, offset, len))
+    }
+
     /// As [`Exposure::read`].
     pub(super) fn read(&mut self, key: RemoteKey, offset: u64, into: &mut [u8]) -> Result<(), Refusal> {
         let Self { exposure, line, .. } = self;

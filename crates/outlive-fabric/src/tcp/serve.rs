@@ -7,6 +7,7 @@
 
 mod large_writes;
 mod reads;
+mod requests;
 
 use std::io;
 use std::sync::Mutex;
@@ -19,7 +20,8 @@ use super::batch::{Batch, Ready, SmallWrite};
 use super::buffers::{Inbox, Outbox};
 use super::connection::TcpConnection;
 use super::frame::{
-    ANSWER_HEADER_BYTES, Answer, AttachStep, MAX_ANSWER_PAYLOAD_BYTES, OP_HEADER_BYTES, Op, OpFrame,
+    ANSWER_HEADER_BYTES, Answer, AttachStep, MAKES_REQUESTS, MAX_ANSWER_PAYLOAD_BYTES, OP_HEADER_BYTES, Op,
+    OpFrame,
 };
 use super::line::{Attended, Line};
 use super::memory::Memory;
@@ -30,7 +32,7 @@ use crate::local::LocalSide;
 use crate::proof::{PROOF_BYTES, Proof};
 use crate::spin::{Spinner, TARGET_SPINNERS};
 use crate::verbs::AdapterSide;
-use crate::wait::Interest;
+use crate::wait::{Interest, Wake};
 use crate::{Admitted, CloseReason, PersistMethod, Refusal, Rights, TicketId};
 
 /// The most that one receive takes: thousands of small frames in one system call.
@@ -89,6 +91,7 @@ pub(super) fn serve(
         last_op: 0,
         spinner: Spinner::new(limits.spin, &TARGET_SPINNERS),
         adapter,
+        doorbell: None,
         local: LocalSide::default(),
         redeemer,
     };
@@ -130,6 +133,8 @@ struct Server<'a> {
     adapter: AdapterSide<'a>,
     /// Dropped with the server for the same reason.
     local: LocalSide,
+    /// Ends a wait at a stop or a doorbell. Present if the initiator's adapter makes requests.
+    doorbell: Option<Wake>,
     redeemer: &'a Redeemer<'a>,
 }
 
@@ -140,6 +145,7 @@ impl Server<'_> {
     fn run(&mut self) -> Result<std::convert::Infallible, CloseReason> {
         loop {
             self.carry_out()?;
+            self.carry_out_requests()?;
             self.report_arrivals()?;
             // The answer of a large write is delayed, so that it shares a send with the answers of
             // operations that came directly after it.
@@ -169,6 +175,12 @@ impl Server<'_> {
             if self.inbox.bytes().starts_with(&arrivals::REQUEST) {
                 self.inbox.consume(OP_HEADER_BYTES);
                 self.memory.line.begin_reports();
+                continue;
+            }
+            if self.inbox.bytes().starts_with(&MAKES_REQUESTS) {
+                self.inbox.consume(OP_HEADER_BYTES);
+                let address = self.memory.line.wire.stream().local_addr().map_err(lost)?;
+                self.adapter.allow_cache(address.ip());
                 continue;
             }
             let frame = OpFrame::decode(self.inbox.bytes()).map_err(|error| broken(&error))?;
@@ -306,11 +318,17 @@ impl Server<'_> {
         self.answer_batch()?;
         let exposure = self.memory.exposure.as_ref();
         let answer = match step {
-            AttachStep::Ask | AttachStep::Take => self.adapter.answer(step, exposure, self.connection.wake()),
+            AttachStep::Ask | AttachStep::Take => {
+                let (exposure, stop) = (&self.memory.exposure, self.connection.wake());
+                self.memory
+                    .line
+                    .leave(|| self.adapter.answer(step, exposure, stop))
+            }
             AttachStep::LocalReads => self.local.answer(Rights::Read, exposure),
             AttachStep::LocalWrites => self.local.answer(Rights::ReadWrite, exposure),
         };
-        self.memory.is_bypassed = self.adapter.is_attached() || self.local.lets_write();
+        self.memory.is_bypassed = self.adapter.attachment.is_some() || self.local.lets_write();
+        self.listen_for_doorbells()?;
         self.check_stop()?;
         match answer {
             Ok(bytes) => {
@@ -327,7 +345,7 @@ impl Server<'_> {
     /// before.
     fn redeem(&mut self, op: u64, ticket: TicketId, proof: &Proof) -> Step<()> {
         self.answer_batch()?;
-        if self.memory.is_bypassed {
+        if self.memory.is_bypassed || self.adapter.is_attached() {
             // The initiator could keep its access to the memory that the old ticket granted.
             let refusal = Refusal::Protocol("a connection with an adapter takes no other ticket".into());
             return self.push_refusal(op, &refusal);
@@ -433,7 +451,7 @@ impl Server<'_> {
             .map_err(lost)?
         {
             Received::Bytes(_) => Ok(true),
-            Received::Nothing => Ok(false),
+            Received::Nothing => self.has_requests(),
             Received::End => Err(CloseReason::Closed),
         }
     }
@@ -452,7 +470,7 @@ impl Server<'_> {
         loop {
             let inside_frame = self.body.is_some() || !self.inbox.is_empty();
             let timeout = inside_frame.then_some(self.limits.frame_timeout);
-            if !self.await_ready(Interest::Input, timeout)? {
+            if !self.arm_doorbell()? && !self.await_ready(Interest::Input, timeout)? {
                 return Err(broken(&"the initiator fell silent inside a frame"));
             }
             if self.receive()? {
@@ -463,7 +481,8 @@ impl Server<'_> {
     }
 
     fn await_ready(&mut self, interest: Interest, timeout: Option<Duration>) -> Step<bool> {
-        let wake = Some(self.connection.wake());
+        let doorbell = self.doorbell.as_ref().filter(|_| interest == Interest::Input);
+        let wake = doorbell.or(Some(self.connection.wake()));
         let ready = self
             .memory
             .line

@@ -14,8 +14,9 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::IoSlice;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, sendmsg};
@@ -25,7 +26,7 @@ use self::placed::Placed;
 pub use self::random::{Random, noise};
 use crate::access::check_access;
 use crate::local::LocalMemory;
-use crate::verbs::{ExposedRange, SharedMemory};
+use crate::verbs::{CacheMemory, Cached, ExposedRange, Pin, SharedMemory, Uncached};
 use crate::{
     AccessInfo, Admission, Admitted, CloseReason, Connection, ConnectionId, ExposedPart, Exposure,
     PersistMethod, Refusal, RegionId, RemoteKey, Rights, SessionInfo, Terms, Ticket, TicketId, TicketSecret,
@@ -47,6 +48,9 @@ pub struct Memory {
     /// The file of shared memory.
     file: Option<Arc<File>>,
     images: Mutex<Images>,
+    /// The cache for adapters, once one has asked for it.
+    cache: OnceLock<Arc<CacheMemory>>,
+    withheld: Mutex<Option<Uncached>>,
     /// Whether `receive` takes bytes directly from the socket.
     direct: bool,
     failed: AtomicBool,
@@ -92,6 +96,8 @@ impl Memory {
                 persistent: vec![0; placed.len()],
                 placed,
             }),
+            cache: OnceLock::new(),
+            withheld: Mutex::default(),
             direct,
             failed: AtomicBool::new(false),
             flushes_fail: AtomicBool::new(false),
@@ -146,6 +152,11 @@ impl Memory {
     /// From now on writes and persists fail, as on a broken medium.
     pub fn fail(&self) {
         self.failed.store(true, Ordering::SeqCst);
+    }
+
+    /// From now on, requests for its cache get this answer. With `None` they succeed again.
+    pub fn withhold_cache(&self, why: Option<Uncached>) {
+        *self.withheld.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
     /// The next flush fails, and with it the medium.
@@ -235,6 +246,49 @@ impl Exposure for Table {
         self.memory.check_medium()?;
         self.memory.writes.fetch_add(1, Ordering::SeqCst);
         images.placed.write(range.start, bytes);
+        if let Some(cache) = self.memory.cache.get() {
+            cache.file().write_all_at(bytes, offset).expect("it is memory");
+        }
+        Ok(())
+    }
+
+    fn cache(&self, pin: &Pin) -> Result<Cached, Uncached> {
+        if let Some(why) = &*self
+            .memory
+            .withheld
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
+            return Err(why.clone());
+        }
+        let (ranges, images) = (self.ranges(), self.memory.images());
+        let cache = self
+            .memory
+            .cache
+            .get_or_init(|| Arc::new(images.placed.to_cache()));
+        pin(cache).map_err(|error| Uncached::Refused(error.to_string()))?;
+        Ok(Cached {
+            ranges: ranges
+                .into_iter()
+                .map(|range| (Arc::clone(cache), range))
+                .collect(),
+            lease: Box::new(()),
+        })
+    }
+
+    fn written(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
+        let mut images = self.memory.images();
+        let range = self.range(&images, key, true, offset, len)?;
+        self.memory.check_medium()?;
+        let (cache, mut bytes) = (
+            self.memory.cache.get().expect("it was asked for"),
+            vec![0; range.len()],
+        );
+        cache
+            .file()
+            .read_exact_at(&mut bytes, offset)
+            .expect("it is memory");
+        images.placed.write(range.start, &bytes);
         Ok(())
     }
 

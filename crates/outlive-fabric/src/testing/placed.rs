@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
+use crate::verbs::CacheMemory;
+
 /// The current content.
 pub(super) enum Placed {
     /// Only this process can access them.
@@ -21,15 +23,27 @@ impl Placed {
     }
 
     pub(super) fn shared(len: usize) -> Self {
+        Self::Shared {
+            file: Self::new_file(len),
+            len,
+        }
+    }
+
+    /// A copy that an adapter can access.
+    pub(super) fn to_cache(&self) -> CacheMemory {
+        let file = Self::new_file(self.len());
+        file.write_all_at(&self.to_vec(0..self.len()), 0)
+            .expect("it is memory");
+        CacheMemory::new(file, self.len() as u64)
+    }
+
+    fn new_file(len: usize) -> Arc<File> {
         let file = memfd_create("outlive-test", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)
             .expect("memory can be had");
         let file = File::from(file);
         file.set_len(len as u64).expect("memory can be had");
         fcntl_add_seals(&file, SealFlags::SHRINK).expect("it allows seals");
-        Self::Shared {
-            file: Arc::new(file),
-            len,
-        }
+        Arc::new(file)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -1,14 +1,21 @@
 //! The adapter of one connection, on the target's side.
 
+mod write_through;
+
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::memory::{ExposedRange, Pool};
+use self::write_through::WriteThrough;
+use super::cache::Cached;
+use super::memory::{Binding, Device, ExposedRange, Pool};
 use super::offer::{MAX_RANGES, Offer, Remote, RemoteRange};
+use super::requests::SLOTS;
 use super::sys::cm::Id;
 use super::sys::domain::{Purpose, Window};
 use super::sys::{Domain, Queue, Registration};
+use super::target::Served;
+use crate::Exposure;
 use crate::wait::{Interest, Wake, await_ready};
 
 /// The queue's capacity for operations that the target itself posts: each window is bound once and
@@ -20,6 +27,14 @@ const INVALIDATION: Duration = Duration::from_millis(200);
 /// The timeout of one wait for completions of the adapter.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// What a connection's adapter gets access to.
+pub(super) enum Source {
+    /// Ranges of the target's memory.
+    Memory(Vec<ExposedRange>),
+    /// A cache, and the exposure that is told of writes to it.
+    Cache(Cached, Arc<dyn Exposure>),
+}
+
 /// A connection's adapter, and the ranges that it may reach. Once this is dropped, not one byte
 /// that the adapter sent can land.
 pub(crate) struct Attachment {
@@ -29,46 +44,76 @@ pub(crate) struct Attachment {
     posted: u64,
     /// Must be dropped after the queue pair, which may use these registrations until then.
     own: Vec<Registration>,
-    pool: Arc<Pool>,
+    ranges: Vec<(Arc<Pool>, ExposedRange)>,
+    /// Present for a writer of a cache. Must be dropped after the queue pair, when nothing can
+    /// land any more.
+    write_through: Option<WriteThrough>,
+    /// Must be dropped last.
+    _lease: Option<Box<dyn Send + Sync>>,
     offer: Offer,
 }
 
 impl Attachment {
-    /// Accepts the connection of `id`, and gives it access to `ranges`.
+    /// Accepts the connection of `id`, and gives it access to `source`.
     pub(super) fn new(
         id: Id,
-        pool: Arc<Pool>,
-        ranges: &[ExposedRange],
+        Served { device, pool }: &Served,
+        source: Source,
         (deadline, stop): (Instant, &Wake),
     ) -> io::Result<Self> {
-        // Without windows, the ranges of the connection are registered a second time, in a
-        // protection domain that only this connection uses.
-        let (domain, own) = match &pool.windowed {
-            Some(_) => (Arc::clone(&pool.domain), Vec::new()),
-            None => {
-                let domain = Domain::new(pool.adapter)?;
-                let own = ranges.iter().map(|range| register(&domain, &pool, range));
-                let own = own.collect::<io::Result<_>>()?;
-                (domain, own)
+        let (ranges, writer, lease): (Vec<_>, _, _) = match source {
+            Source::Memory(ranges) => {
+                let pool = pool.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+                (
+                    ranges
+                        .into_iter()
+                        .map(|range| (Arc::clone(pool), range))
+                        .collect(),
+                    None,
+                    None,
+                )
+            }
+            Source::Cache(Cached { ranges, lease }, exposure) => {
+                let writes = ranges.iter().any(|(_, range)| range.rights.allows_write());
+                let pooled = ranges
+                    .iter()
+                    .map(|(memory, range)| Ok((memory.pool(device)?, *range)));
+                (
+                    pooled.collect::<io::Result<_>>()?,
+                    writes.then_some(exposure),
+                    Some(lease),
+                )
             }
         };
+        let domain = match device.binding {
+            Binding::Windows => Arc::clone(&device.domain),
+            Binding::Domain => Domain::new(device.domain.adapter())?,
+        };
+        let messages = if writer.is_some() { SLOTS } else { 0 };
         let mut attachment = Self {
             windows: Vec::new(),
-            queue: Queue::new(id, &domain, DEPTH)?,
+            queue: Queue::new(id, &domain, DEPTH + messages, messages)?,
             posted: 0,
             offer: Offer {
                 ranges: Vec::new(),
-                flush: pool.flush.as_ref().map(Registration::remote_key),
-                read_back: pool.kept,
-                publish: pool.adapter.capabilities().can_publish(),
-                windows: pool.windowed.is_some(),
+                flush: pool
+                    .as_ref()
+                    .and_then(|pool| Some(pool.flush.as_ref()?.remote_key())),
+                read_back: pool.as_ref().is_some_and(|pool| pool.kept),
+                publish: domain.adapter().capabilities().can_publish(),
+                windows: device.binding == Binding::Windows,
             },
-            own,
-            pool,
+            own: Vec::new(),
+            ranges,
+            write_through: None,
+            _lease: lease,
         };
+        if let Some(exposure) = writer {
+            attachment.add_ring(device, exposure)?;
+        }
         attachment.queue.id().accept()?;
         attachment.queue.id().await_established(deadline, Some(stop))?;
-        attachment.open(ranges, deadline)?;
+        attachment.open(device, deadline)?;
         Ok(attachment)
     }
 
@@ -78,30 +123,34 @@ impl Attachment {
     }
 
     /// Gives the initiator access to its ranges, and records their keys.
-    fn open(&mut self, ranges: &[ExposedRange], deadline: Instant) -> io::Result<()> {
-        let pool = Arc::clone(&self.pool);
-        let Some(registered) = &pool.windowed else {
-            let own = ranges.iter().zip(&self.own);
-            let offered = own.map(|(range, own)| offered(range, &pool, own.remote_key()));
-            self.offer.ranges = offered.collect::<io::Result<_>>()?;
-            return Ok(());
-        };
-        for range in ranges.iter().flat_map(|range| range.split(pool.window_bytes)) {
-            if self.windows.len() == MAX_RANGES {
-                return Err(io::Error::other(format!(
-                    "the region needs more than {MAX_RANGES} memory windows"
-                )));
+    fn open(&mut self, device: &Device, deadline: Instant) -> io::Result<()> {
+        for (pool, range) in &self.ranges {
+            let Some(registered) = &pool.windowed else {
+                // Without windows, the range is registered in the connection's own domain.
+                let own = register(self.queue.domain(), pool, range)?;
+                self.offer.ranges.push(offered(range, pool, own.remote_key())?);
+                self.own.push(own);
+                continue;
+            };
+            for range in range.split(device.window_bytes) {
+                if self.windows.len() == MAX_RANGES {
+                    return Err(io::Error::other(format!(
+                        "the region needs more than {MAX_RANGES} memory windows"
+                    )));
+                }
+                let window = Window::new(&device.domain)?;
+                let (key, (at, len)) = (window.next_key(), place(&range)?);
+                self.posted += 1;
+                let writable = range.rights.allows_write();
+                self.queue
+                    .bind(&window, (registered, at, len), writable, self.posted)?;
+                self.windows.push(window);
+                self.offer.ranges.push(offered(&range, pool, key)?);
             }
-            let window = Window::new(&pool.domain)?;
-            let (key, (at, len)) = (window.next_key(), place(&range)?);
-            self.posted += 1;
-            let writable = range.rights.allows_write();
-            self.queue
-                .bind(&window, (registered, at, len), writable, self.posted)?;
-            self.windows.push(window);
-            self.offer.ranges.push(offered(&range, &pool, key)?);
         }
-        self.await_posted(deadline)?;
+        if !self.windows.is_empty() {
+            self.await_posted(deadline)?;
+        }
         for (window, range) in self.windows.iter_mut().zip(&self.offer.ranges) {
             window.set_key(range.remote.key);
         }
@@ -139,7 +188,9 @@ impl Attachment {
 
 impl Drop for Attachment {
     fn drop(&mut self) {
-        if !self.windows.is_empty()
+        // An invalidation would wait behind answers that a dead initiator never acknowledges.
+        if self.write_through.is_none()
+            && !self.windows.is_empty()
             && let Err(error) = self.invalidate()
         {
             // A queue pair in the error state accepts no more operations. Freeing windows and queue

@@ -4,13 +4,14 @@
 //! adapters. After that it only posts work requests, and spins on the completion queue.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::VerbsError;
 use super::connect::Attached;
 use super::offer::{Offer, Remote};
+use super::requests::Mailbox;
 use super::sys::chain::Local;
 use super::sys::cm::Id;
 use super::sys::domain::Purpose;
@@ -23,14 +24,13 @@ use crate::{Endpoint, ExposedPart, RemoteKey};
 const MOST_BYTES: usize = 64 << 20;
 /// Bytes are read back in steps of this size, so that one is summed while the next travels.
 const STEP_BYTES: usize = 1 << 20;
-/// Bound on the wait for one completion.
+/// Bound on the wait for one completion, and for a target that loads the region.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The name of the adapter that has this address of the host, if any.
 pub fn adapter_at(address: IpAddr) -> Option<String> {
     let library = library().ok()?;
-    let id = Id::listen(library, SocketAddr::new(address, 0)).ok()?;
-    Some(id.adapter()?.name(library))
+    Some(Id::adapter_at(library, address)?.name(library))
 }
 
 /// A queue pair that overwrites a region's data with a pattern. It is useless after an error, or
@@ -40,6 +40,8 @@ pub struct Baseline {
     queue: Queue,
     /// The pattern, and as much room for reads after it.
     memory: Registration,
+    /// The queue has its buffers, if the target caches. No request is made.
+    _mailbox: Option<Mailbox>,
     pattern_bytes: usize,
     offer: Offer,
     key: RemoteKey,
@@ -62,7 +64,12 @@ impl Baseline {
             .filter(|_| pattern_bytes <= MOST_BYTES)
             .map(|data| (data.key, data.len))
             .ok_or_else(|| VerbsError::Adapter(io::ErrorKind::InvalidInput.into()))?;
-        let Attached { queue, mut offer, .. } = Attached::new(control)?;
+        let Attached {
+            queue,
+            mut offer,
+            requests,
+            ..
+        } = Attached::new(control, PATIENCE)?;
         offer.flush = offer.flush.filter(|_| !offer.read_back && queue.can_flush());
         let mapping = Arc::new(Mapping::anonymous(2 * pattern_bytes).map_err(VerbsError::Adapter)?);
         mapping.store(0, &Vec::from_iter((1..=u8::MAX).cycle().take(pattern_bytes)));
@@ -70,6 +77,7 @@ impl Baseline {
         Ok(Self {
             memory: memory.map_err(VerbsError::Adapter)?,
             queue,
+            _mailbox: requests.map(|(mailbox, _)| mailbox),
             pattern_bytes,
             offer,
             key,

@@ -5,14 +5,16 @@
 
 use std::fs::File;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use super::memory::ExposedRange;
+use super::memory::{Device, ExposedRange, Pool, SharedMemory};
 
 /// The memory that caches a part of a region. Dropping it unpins the memory.
 pub struct CacheMemory {
     file: Arc<File>,
     len: u64,
+    /// One for each adapter through which an initiator has asked for it.
+    pools: Mutex<Vec<(Device, Arc<Pool>)>>,
 }
 
 /// Registers a memory with the adapter, which pins it. That takes long for a large memory. The
@@ -39,12 +41,36 @@ pub enum Uncached {
 impl CacheMemory {
     /// The first `len` bytes of `file`, which must be a file in memory. Nothing is pinned yet.
     pub fn new(file: Arc<File>, len: u64) -> Self {
-        Self { file, len }
+        Self {
+            file,
+            len,
+            pools: Mutex::default(),
+        }
     }
 
     /// The file that holds the bytes.
     pub fn file(&self) -> &File {
         &self.file
+    }
+
+    /// Its registration with `device`, which is made at the first call.
+    pub(super) fn pool(&self, device: &Device) -> io::Result<Arc<Pool>> {
+        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, pool)) = pools
+            .iter()
+            .find(|(known, _)| Arc::ptr_eq(&known.domain, &device.domain))
+        {
+            return Ok(Arc::clone(pool));
+        }
+        let memory = SharedMemory {
+            file: Arc::clone(&self.file),
+            len: self.len,
+            flushable: false,
+            kept: false,
+        };
+        let pool = Arc::new(Pool::new(device, &memory)?);
+        pools.push((device.clone(), Arc::clone(&pool)));
+        Ok(pool)
     }
 }
 

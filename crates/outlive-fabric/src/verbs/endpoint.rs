@@ -7,11 +7,15 @@
 //! method that the target offers: an RDMA FLUSH, the read itself, or a request that the target's
 //! processor carries out.
 //!
+//! If the target [caches](super::cache), a doorbell takes the place of that read. Writes and
+//! persists then complete with the target's answer, which comes on the queue pair.
+//!
 //! While the adapter answers within the time for spinning, nothing here enters the kernel. The TCP
 //! connection is read, and the queue armed again, only when an answer is late or none is due.
 
 mod held;
 mod reads;
+mod requester;
 mod writes;
 
 use std::collections::VecDeque;
@@ -20,22 +24,26 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use self::held::{Held, HeldOp};
+use self::requester::Requester;
+use super::PathSettings;
 use super::connect::{Attached, DEPTH, Unattached};
 use super::lending::{Borrowed, Buffer, Pinner};
 use super::offer::{Offer, Remote};
+use super::requests::{Request, RequestKind};
 use super::staging::Staging;
 use super::sys::chain::Local;
 use super::sys::{Queue, Work};
 use crate::access::{AccessInfo, check_access};
 use crate::spin::{INITIATOR_SPINNERS, Spinner};
-use crate::tcp::{ConnectOptions, Failure, TcpEndpoint};
+use crate::tcp::{ConnectOptions, Failure, KEEPALIVE_EVERY, Rdma, TcpEndpoint};
 use crate::wait::{Interest, await_ready};
 use crate::{
-    Completion, Endpoint, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal, RemoteKey, SessionInfo,
+    Carrier, Completion, Endpoint, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal, RemoteKey,
+    Route, SessionInfo,
 };
 
 /// The longest operation. Longer ones would delay later operations and occupy the staging memory.
-const MAX_OP_BYTES: u32 = 1 << 20;
+pub(super) const MAX_OP_BYTES: u32 = 1 << 20;
 /// A write of this size is atomic if both adapters support it: no reader sees half of a heartbeat.
 const WORD: usize = 8;
 /// A longer write goes to the adapter immediately, so that it travels while the next is copied.
@@ -50,6 +58,8 @@ pub struct VerbsEndpoint {
     /// Must be dropped first: the adapter must not use staging or borrowed memory once it is freed.
     queue: Queue,
     staging: Staging,
+    /// Present for a writer of a cache.
+    requester: Option<Requester>,
     /// What the adapter may read until the operation with that number has completed.
     borrowed: VecDeque<(u64, Borrowed)>,
     /// `None` if all data passes through the staging memory.
@@ -61,6 +71,8 @@ pub struct VerbsEndpoint {
     /// Combines both descriptors.
     readiness: OwnedFd,
     pending: VecDeque<Pending>,
+    /// Operations that the adapter has finished, each with the request whose answer it awaits.
+    transferred: VecDeque<(Completion, Option<u64>)>,
     ready: VecDeque<Completion>,
     /// Empty unless `keeps_unsent`.
     held: Held,
@@ -95,6 +107,8 @@ pub struct Counts {
     pub inline_writes: u64,
     /// Polls of the TCP connection, which are system calls. Each arming of the queue has one too.
     pub tcp_polls: u64,
+    /// Messages with which the target of a cache has answered.
+    pub answers: u64,
 }
 
 struct Pending {
@@ -102,6 +116,8 @@ struct Pending {
     kind: Kind,
     /// Its buffer in the staging memory.
     place: Option<(usize, usize)>,
+    /// The number of its request, if the target caches.
+    request: Option<u64>,
 }
 
 enum Kind {
@@ -124,22 +140,31 @@ enum Kind {
 }
 
 impl VerbsEndpoint {
-    /// Connects the adapters for an admitted connection.
+    /// Connects the adapters for an admitted connection. If RDMA is required, it waits up to the
+    /// connect timeout for a target that is loading the region.
     ///
     /// # Errors
     /// The unchanged connection, and why it has no adapter.
     pub fn attach(mut control: TcpEndpoint, options: &ConnectOptions) -> Result<Self, Box<Unattached>> {
-        match Attached::new(&mut control) {
+        let patience = match options.rdma {
+            Rdma::Require => options.connect_timeout,
+            Rdma::Auto | Rdma::Off => Duration::ZERO,
+        };
+        match Attached::new(&mut control, patience) {
             Ok(attached) => Ok(Self::new(attached, control, options.clone())),
             Err(error) => Err(Box::new(Unattached { control, error })),
         }
     }
 
-    fn new(attached: Attached, control: TcpEndpoint, options: ConnectOptions) -> Self {
+    pub(super) fn new(attached: Attached, control: TcpEndpoint, options: ConnectOptions) -> Self {
         // Keep only the features that both adapters support.
         let mut offer = attached.offer;
         offer.flush = offer.flush.filter(|_| attached.queue.can_flush());
         offer.publish &= attached.queue.can_publish();
+        *control.route.lock() = Route {
+            carrier: Carrier::Rdma,
+            fallback: None,
+        };
         let mut session = control.session().clone();
         session.persist = session.persist.map(|method| match method {
             PersistMethod::Declared => PersistMethod::Declared,
@@ -150,6 +175,7 @@ impl VerbsEndpoint {
         Self {
             queue: attached.queue,
             staging: attached.staging,
+            requester: attached.requests.map(Requester::new),
             borrowed: VecDeque::new(),
             pinner: attached.pinner,
             control,
@@ -157,6 +183,7 @@ impl VerbsEndpoint {
             offer,
             readiness: attached.readiness,
             pending: VecDeque::new(),
+            transferred: VecDeque::new(),
             ready: VecDeque::new(),
             held: Held::default(),
             keeps_unsent: false,
@@ -184,6 +211,14 @@ impl VerbsEndpoint {
         }
     }
 
+    /// The settings of the connection between the adapters.
+    ///
+    /// # Errors
+    /// The adapter's.
+    pub fn settings(&self) -> io::Result<PathSettings> {
+        self.queue.settings()
+    }
+
     fn next_op(&mut self) -> OpId {
         self.last_op += 1;
         OpId(self.last_op)
@@ -209,7 +244,13 @@ impl VerbsEndpoint {
 
     fn push(&mut self, kind: Kind, place: Option<(usize, usize)>) -> OpId {
         let op = self.next_op();
-        self.pending.push_back(Pending { op, kind, place });
+        let request = self.requester.as_mut().and_then(Requester::complete);
+        self.pending.push_back(Pending {
+            op,
+            kind,
+            place,
+            request,
+        });
         op
     }
 
@@ -222,7 +263,7 @@ impl VerbsEndpoint {
     /// Allocates `len` bytes of staging memory. Waits for space if necessary.
     fn place(&mut self, len: usize) -> Result<usize, FabricError> {
         loop {
-            if self.pending.len() < self.options.window_ops.max(1)
+            if self.has_window()
                 && let Some(at) = self.staging.take(len)
             {
                 return Ok(at);
@@ -231,8 +272,24 @@ impl VerbsEndpoint {
         }
     }
 
+    /// Posted operations that have not completed.
+    fn in_flight(&self) -> usize {
+        self.pending.len() + self.transferred.len()
+    }
+
+    fn has_window(&self) -> bool {
+        self.in_flight() < self.options.window_ops.max(1)
+            && self.requester.as_ref().is_none_or(Requester::has_room)
+    }
+
+    /// Since when the target or its adapter has owed an answer without a sign of life.
+    fn silent_since(&self) -> Option<Instant> {
+        let target = self.requester.as_ref().and_then(Requester::silent_since);
+        self.waiting_since.into_iter().chain(target).min()
+    }
+
     fn await_window(&mut self) -> Result<(), FabricError> {
-        while self.pending.len() >= self.options.window_ops.max(1) {
+        while !self.has_window() {
             self.exchange()?;
         }
         Ok(())
@@ -247,7 +304,7 @@ impl VerbsEndpoint {
         Ok(())
     }
 
-    /// Waits until the queue has room for `count` operations and a read after them.
+    /// Waits until the queue has room for `count` operations, and for what covers them.
     fn reserve(&mut self, count: usize) -> Result<(), FabricError> {
         while self.posted - self.ended + count as u64 >= u64::from(DEPTH) {
             self.exchange()?;
@@ -296,9 +353,11 @@ impl VerbsEndpoint {
         Ok(pieces)
     }
 
-    /// Posts a read after the writes that none covers yet, and hands everything to the adapter.
+    /// Posts a doorbell or a read after the writes that nothing covers yet, and hands everything to
+    /// the adapter.
     fn cover(&mut self) -> Result<(), FabricError> {
         self.check_alive()?;
+        self.ring_doorbell();
         if let Some(remote) = self.uncovered {
             // One byte is enough, and every written range has at least one.
             self.read_into(self.staging.local(self.staging.spare(), 1), remote);
@@ -362,13 +421,21 @@ impl VerbsEndpoint {
             Ok(None) => {}
         }
         self.ask()?;
+        moved |= self.take_answers()?;
+        // A target that waits for its disk sends keepalives there.
+        let unanswered = self.requester.as_ref().and_then(Requester::silent_since);
+        let is_late =
+            unanswered.is_some_and(|since| since.elapsed() >= KEEPALIVE_EVERY.max(self.options.spin));
         let mut answers = std::mem::take(&mut self.answers);
-        let polled = if reads_tcp || self.control.outstanding() > 0 {
+        let polled = if reads_tcp || is_late || self.control.outstanding() > 0 {
             self.counts.tcp_polls += 1;
             self.control.poll(&mut answers)
         } else {
             Ok(0)
         };
+        if let Some(requester) = &mut self.requester {
+            requester.note_receives(self.control.receives());
+        }
         moved |= !answers.is_empty();
         for answer in answers.drain(..) {
             self.take_answer(answer.result);
@@ -382,7 +449,7 @@ impl VerbsEndpoint {
         if !self.held.is_empty() {
             moved |= self.release()?;
         }
-        match self.waiting_since {
+        match self.silent_since() {
             Some(since) if since.elapsed() >= self.options.op_timeout => {
                 Err(self.fail(Failure::TimedOut(self.options.op_timeout)))
             }
@@ -435,6 +502,24 @@ impl VerbsEndpoint {
 
     /// Delivers finished operations in the order of posting. Returns whether there were any.
     fn deliver_finished(&mut self) -> bool {
+        let (has_transferred, before) = (self.finish_transfers(), self.ready.len());
+        while let Some((completion, request)) = self.transferred.front_mut() {
+            if let (Some(request), Some(requester)) = (request, &mut self.requester) {
+                match requester.result_of(*request) {
+                    None => break,
+                    Some(Ok(())) => {}
+                    Some(Err(refusal)) => completion.result = Err(refusal),
+                }
+            }
+            self.ready
+                .extend(self.transferred.pop_front().map(|(completion, _)| completion));
+        }
+        has_transferred || self.ready.len() > before
+    }
+
+    /// Frees the staging memory of what the adapter has finished, so that heartbeats find room
+    /// while the target waits for its disk. Returns whether there was anything.
+    fn finish_transfers(&mut self) -> bool {
         let before = self.pending.len();
         while let Some(pending) = self.pending.front_mut() {
             let over = |number: &u64| *number <= self.ended;
@@ -459,7 +544,8 @@ impl VerbsEndpoint {
                 self.staging.give_back();
             }
             let op = pending.op;
-            self.ready.push_back(Completion { op, result });
+            self.transferred
+                .push_back((Completion { op, result }, pending.request));
             self.pending.pop_front();
         }
         self.pending.len() < before
@@ -490,10 +576,10 @@ impl VerbsEndpoint {
 
     /// Waits for an event, up to `timeout`.
     fn block(&mut self, timeout: Duration) -> Result<(), FabricError> {
-        if self.advance_for_wait()? || !self.ready.is_empty() || timeout.is_zero() {
+        if self.advance_for_wait()? || timeout.is_zero() {
             return Ok(());
         }
-        let left = self.waiting_since.map_or(timeout, |since| {
+        let left = self.silent_since().map_or(timeout, |since| {
             timeout.min(self.options.op_timeout.saturating_sub(since.elapsed()))
         });
         let waited = await_ready(&self.readiness, Interest::Input, None, Some(left));
@@ -522,7 +608,7 @@ impl VerbsEndpoint {
         if !self.ready.is_empty() {
             return Ok(());
         }
-        if !self.pending.is_empty()
+        if self.in_flight() > 0
             && let Some(turn) = self.spinner.turn(begun, timeout)
         {
             while let Some(now) = turn.next_look() {
@@ -625,6 +711,15 @@ impl Endpoint for VerbsEndpoint {
             Ok(method) => method,
         };
         match self.offer.flush {
+            _ if self.requester.is_some() => {
+                self.post_request(Request {
+                    kind: RequestKind::Persist,
+                    key,
+                    offset,
+                    len,
+                })?;
+                Ok(self.push(Kind::Kept(self.placed(), method), None))
+            }
             _ if self.offer.read_back => {
                 let placed = self.placed();
                 Ok(self.push(Kind::Kept(placed, method), None))
@@ -667,7 +762,7 @@ impl Endpoint for VerbsEndpoint {
         // A caller that gets no completions may wait for the descriptor next. That is safe at any
         // time, since the queue is armed or has signalled. In the latter case the caller spins.
         let is_early = |since: Instant| since.elapsed() < self.options.spin;
-        if advanced.is_ok() && self.ready.is_empty() && !self.waiting_since.is_some_and(is_early) {
+        if advanced.is_ok() && self.ready.is_empty() && !self.silent_since().is_some_and(is_early) {
             advanced = self.advance_for_wait();
         }
         let advanced = advanced.map(drop);
@@ -684,11 +779,13 @@ impl Endpoint for VerbsEndpoint {
     }
 
     fn outstanding(&self) -> usize {
-        self.held.len() + self.pending.len() + self.ready.len()
+        self.held.len() + self.in_flight() + self.ready.len()
     }
 
     fn silent_for(&self) -> Duration {
-        let adapter = self.waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let adapter = self
+            .silent_since()
+            .map_or(Duration::ZERO, |since| since.elapsed());
         adapter.max(self.control.silent_for())
     }
 
@@ -708,6 +805,10 @@ impl Endpoint for VerbsEndpoint {
 
     fn readiness(&self) -> Option<BorrowedFd<'_>> {
         Some(self.readiness.as_fd())
+    }
+
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        self.control.socket()
     }
 
     fn max_op_bytes(&self) -> u32 {

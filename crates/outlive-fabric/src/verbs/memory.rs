@@ -64,14 +64,31 @@ pub enum Binding {
     Domain,
 }
 
-/// The registration of all memory with one adapter. By itself it grants no access.
-pub(super) struct Pool {
-    pub(super) adapter: Adapter,
-    pub(super) mapping: Arc<Mapping>,
+/// An adapter on which the target accepts connections.
+#[derive(Clone)]
+pub(super) struct Device {
     pub(super) domain: Arc<Domain>,
+    pub(super) binding: Binding,
+    pub(super) window_bytes: NonZeroU64,
+}
+
+impl Device {
+    pub(super) fn new(adapter: Adapter, window_bytes: NonZeroU64) -> io::Result<Self> {
+        let domain = Domain::new(adapter)?;
+        let binding = Window::new(&domain).map_or(Binding::Domain, |_| Binding::Windows);
+        Ok(Self {
+            domain,
+            binding,
+            window_bytes,
+        })
+    }
+}
+
+/// The registration of one memory with one adapter. By itself it grants no access.
+pub(super) struct Pool {
+    pub(super) mapping: Arc<Mapping>,
     /// The registration that windows are bound to; `None` for an adapter without windows.
     pub(super) windowed: Option<Registration>,
-    pub(super) window_bytes: NonZeroU64,
     /// A registration whose key allows to flush, and nothing else.
     pub(super) flush: Option<Registration>,
     pub(super) kept: bool,
@@ -79,36 +96,34 @@ pub(super) struct Pool {
 
 impl Pool {
     /// Maps and registers the memory. This pins every page, which takes seconds for a large memory.
-    pub(super) fn new(adapter: Adapter, memory: &SharedMemory, window_bytes: NonZeroU64) -> io::Result<Self> {
+    pub(super) fn new(device: &Device, memory: &SharedMemory) -> io::Result<Self> {
         let len = usize::try_from(memory.len).map_err(io::Error::other)?;
         let mapping = Arc::new(Mapping::of_file(&memory.file, len)?);
-        let domain = Domain::new(adapter)?;
-        let register = |purpose| Registration::new(&domain, &mapping, (0, len), purpose);
-        let has_windows = Window::new(&domain).is_ok();
-        let windowed = has_windows.then(|| register(Purpose::Windows)).transpose()?;
+        let pool = Self::over(device, &mapping, len)?;
         // The flush key is valid in this protection domain only. A connection without windows has a
         // domain of its own, so the key would not help it.
-        let flush = (has_windows && memory.flushable).then(|| register(Purpose::Flush));
+        let flush = (pool.windowed.is_some() && memory.flushable)
+            .then(|| Registration::new(&device.domain, &mapping, (0, len), Purpose::Flush));
         let flush = flush.transpose().unwrap_or_else(|error| {
             tracing::info!(%error, "the adapter does not flush; the unit does, when it is asked to");
             None
         });
         Ok(Self {
-            adapter,
-            windowed,
-            window_bytes,
             flush,
             kept: memory.kept,
-            domain,
-            mapping,
+            ..pool
         })
     }
 
-    pub(super) fn binding(&self) -> Binding {
-        match self.windowed {
-            Some(_) => Binding::Windows,
-            None => Binding::Domain,
-        }
+    /// Registers the first `len` bytes of volatile memory.
+    pub(super) fn over(device: &Device, mapping: &Arc<Mapping>, len: usize) -> io::Result<Self> {
+        let register = || Registration::new(&device.domain, mapping, (0, len), Purpose::Windows);
+        Ok(Self {
+            mapping: Arc::clone(mapping),
+            windowed: (device.binding == Binding::Windows).then(register).transpose()?,
+            flush: None,
+            kept: false,
+        })
     }
 }
 

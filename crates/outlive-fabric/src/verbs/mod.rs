@@ -10,6 +10,9 @@
 //! Access is bound to the connection by type-2 memory windows, which are valid on its queue pair
 //! only. For an adapter without windows, the connection gets a protection domain of its own. Once a
 //! connection is confirmed stopped, its windows are invalid and its queue pair is destroyed.
+//!
+//! A target whose medium cannot be pinned offers a [cache](CacheMemory) instead. Reads and writes
+//! are still one-sided, but a write completes only when the target has copied it to the medium.
 
 mod adapter_side;
 mod attachment;
@@ -17,27 +20,35 @@ mod baseline;
 mod cache;
 mod connect;
 mod endpoint;
+mod file_baseline;
 mod lending;
 mod memory;
 pub mod offer;
+mod path;
+pub(crate) mod requests;
 mod staging;
 mod survey;
 mod sys;
 mod target;
 mod totals;
+mod upgrading;
 
 pub(crate) use adapter_side::AdapterSide;
+pub(crate) use attachment::Attachment;
 pub use baseline::{Baseline, adapter_at};
 pub use cache::{CacheMemory, Cached, Pin, Uncached};
 pub use connect::Unattached;
 pub use endpoint::{Counts, VerbsEndpoint};
+pub use file_baseline::FileBaseline;
 pub use lending::{Block, Buffer, Lender, Obstacle, Registered, SpareBlocks, obstacle};
 pub use memory::{Binding, ExposedRange, SharedMemory};
 pub(crate) use offer::ANSWER_BYTES;
+pub use path::PathSettings;
 pub use survey::{AdapterInfo, adapters};
 pub use sys::library::has_adapter;
 pub use target::Adapters;
 pub use totals::Totals;
+pub(crate) use upgrading::Upgrading;
 
 use thiserror::Error;
 
@@ -75,6 +86,12 @@ pub enum VerbsError {
     /// The target does not accept connections of adapters, or not this one.
     #[error(transparent)]
     Refused(Refusal),
+    /// The target is still filling the region's cache.
+    #[error("the unit is still loading the region into pinned memory")]
+    Loading,
+    /// The target does not cache the region now, but may do so later.
+    #[error(transparent)]
+    Uncached(Refusal),
     /// The TCP connection was lost while the adapters were being connected.
     #[error(transparent)]
     Lost(Box<FabricError>),

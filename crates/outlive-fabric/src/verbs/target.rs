@@ -15,8 +15,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::VerbsError;
-use super::attachment::Attachment;
-use super::memory::{Binding, ExposedRange, Pool, SharedMemory, WINDOW_BYTES};
+use super::attachment::{Attachment, Source};
+use super::cache::Pin;
+use super::memory::{Binding, Device, Pool, SharedMemory, WINDOW_BYTES};
+use super::sys::adapter::Adapter;
 use super::sys::cm::{Id, Request};
 use super::sys::library;
 use crate::proof::Proof;
@@ -39,7 +41,32 @@ struct Shared {
     closing: Wake,
     /// The expected adapters, by the proof that their connection request must contain.
     expected: Mutex<HashMap<Proof, Arc<Arrival>>>,
-    pools: Vec<Arc<Pool>>,
+    /// Each adapter, or why it cannot be used.
+    devices: Vec<(Adapter, io::Result<Served>)>,
+    caches: bool,
+}
+
+/// A usable adapter.
+pub(super) struct Served {
+    pub(super) device: Device,
+    /// The whole memory, unless the target caches.
+    pub(super) pool: Option<Arc<Pool>>,
+}
+
+impl Served {
+    fn new(adapter: Adapter, memory: Option<&SharedMemory>, window_bytes: NonZeroU64) -> io::Result<Self> {
+        if memory.is_none() && adapter.is_iwarp() {
+            // A payload could land without the request that names its range.
+            return Err(io::Error::other(
+                "iWARP does not place writes in order, which RDMA to a file needs",
+            ));
+        }
+        let device = Device::new(adapter, window_bytes)?;
+        let pool = memory
+            .map(|memory| Pool::new(&device, memory).map(Arc::new))
+            .transpose()?;
+        Ok(Self { device, pool })
+    }
 }
 
 struct Arrival {
@@ -50,7 +77,7 @@ struct Arrival {
 impl Adapters {
     /// Registers `memory` with the adapter that has `address`, or with all adapters for the
     /// unspecified address, and listens there. All of the memory is pinned for as long as this
-    /// value or a connection lives.
+    /// value or a connection lives. An adapter that fails is left out, unless all do.
     ///
     /// # Errors
     /// [`VerbsError`], which names what is missing.
@@ -92,17 +119,29 @@ impl Adapters {
             Some(adapter) => vec![adapter],
             None => library.adapters(),
         };
-        let pools = adapters
-            .into_iter()
-            .filter_map(|adapter| Some(Pool::new(adapter, memory?, window_bytes).map(Arc::new)));
-        let pools = pools
-            .collect::<io::Result<Vec<_>>>()
-            .map_err(VerbsError::Adapter)?;
+        let serve = |adapter: Adapter| {
+            let served = Served::new(adapter, memory, window_bytes);
+            (
+                adapter,
+                served.map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", adapter.name(library)))
+                }),
+            )
+        };
+        let devices: Vec<_> = adapters.into_iter().map(serve).collect();
+        if devices.iter().all(|(_, served)| served.is_err()) {
+            let error = devices.into_iter().find_map(|(_, served)| served.err());
+            return Err(error.map_or(VerbsError::NoAdapter, VerbsError::Adapter));
+        }
+        for error in devices.iter().filter_map(|(_, served)| served.as_ref().err()) {
+            tracing::warn!(%error, "an RDMA adapter is left out, so its clients use TCP");
+        }
         let shared = Arc::new(Shared {
             listening,
             closing: Wake::new().map_err(VerbsError::Adapter)?,
             expected: Mutex::default(),
-            pools,
+            devices,
+            caches: memory.is_none(),
         });
         let taking = Arc::clone(&shared);
         let thread = thread::Builder::new().name("outlive-rdma".into());
@@ -118,7 +157,12 @@ impl Adapters {
 
     /// How access is bound to a connection. If several adapters differ, this is the weaker method.
     pub fn binding(&self) -> Binding {
-        let bindings = self.shared.pools.iter().map(|pool| pool.binding());
+        let bindings = self
+            .shared
+            .devices
+            .iter()
+            .flat_map(|(_, served)| served)
+            .map(|served| served.device.binding);
         let weaker = bindings.into_iter().find(|binding| *binding == Binding::Domain);
         weaker.unwrap_or(Binding::Windows)
     }
@@ -126,6 +170,24 @@ impl Adapters {
     /// The port for connections of adapters. It is a port of the connection manager, not of TCP.
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// Whether connections reach a cache, and not the target's memory itself.
+    pub(crate) fn caches(&self) -> bool {
+        self.shared.caches
+    }
+
+    /// What pins a cache for the adapter that has this address of the host.
+    pub(super) fn pin_at(&self, address: IpAddr) -> io::Result<Pin> {
+        let adapter = self
+            .shared
+            .listening
+            .adapter()
+            .or_else(|| Id::adapter_at(library().ok()?, address));
+        let adapter = adapter
+            .ok_or_else(|| io::Error::other(format!("none of its adapters has the address {address}")))?;
+        let device = self.shared.served(adapter)?.device.clone();
+        Ok(Arc::new(move |memory| memory.pool(&device).map(drop)))
     }
 
     /// Expects the adapter of a connection, which will send `proof`.
@@ -184,11 +246,15 @@ impl Shared {
         }
     }
 
-    fn pool(&self, id: &Id) -> io::Result<Arc<Pool>> {
-        let pool = self.pools.iter().find(|pool| Some(pool.adapter) == id.adapter());
-        let pool =
-            pool.ok_or_else(|| io::Error::other("an adapter that came later; restart the unit to use it"))?;
-        Ok(Arc::clone(pool))
+    fn served(&self, adapter: Adapter) -> io::Result<&Served> {
+        match self.devices.iter().find(|(known, _)| *known == adapter) {
+            Some((_, served)) => served
+                .as_ref()
+                .map_err(|error| io::Error::other(error.to_string())),
+            None => Err(io::Error::other(
+                "an adapter that came later; restart the unit to use it",
+            )),
+        }
     }
 }
 
@@ -200,12 +266,12 @@ pub(crate) struct Expected {
 }
 
 impl Expected {
-    /// Waits for the adapter, connects, and gives it access to `ranges`. Ends early when `stop` is
+    /// Waits for the adapter, connects, and gives it access to `source`. Ends early when `stop` is
     /// woken.
     ///
     /// # Errors
     /// The reason of the failure. The TCP connection is unchanged.
-    pub(crate) fn attach(self, ranges: &[ExposedRange], stop: &Wake) -> io::Result<Attachment> {
+    pub(super) fn attach(self, source: Source, stop: &Wake) -> io::Result<Attachment> {
         let deadline = Instant::now() + ARRIVAL;
         let id = loop {
             let arrived = self
@@ -225,8 +291,8 @@ impl Expected {
                 ));
             }
         };
-        let pool = self.shared.pool(&id)?;
-        Attachment::new(id, pool, ranges, (deadline, stop))
+        let served = self.shared.served(id.adapter().ok_or(io::ErrorKind::NotFound)?)?;
+        Attachment::new(id, served, source, (deadline, stop))
     }
 }
 

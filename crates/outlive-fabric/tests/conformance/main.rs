@@ -32,6 +32,8 @@ fn providers() -> Vec<Provider> {
         Some(_) => providers.extend([
             Provider::of::<verbs::Verbs>("verbs").unable(&verbs::UNABLE),
             Provider::of::<Keeping<verbs::Verbs>>("verbs, keeps").unable(&verbs::UNABLE),
+            Provider::of::<verbs::Verbs<true>>("cached").unable(verbs::UNABLE_WITH_CACHE),
+            Provider::of::<Keeping<verbs::Verbs<true>>>("cached, keeps").unable(verbs::UNABLE_WITH_CACHE),
         ]),
         None => println!(
             "verbs: not run; {} names the address of this host's RDMA adapter, and `cargo xtask vm` has one",

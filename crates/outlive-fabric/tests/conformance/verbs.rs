@@ -1,6 +1,8 @@
 //! RDMA, on a host that has an adapter: a real one, or the kernel's software adapter for RoCE or
 //! iWARP.
 
+mod cached;
+
 use std::io::IoSlice;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::num::NonZeroU64;
@@ -38,10 +40,14 @@ pub(crate) const UNABLE: [&str; 11] = [
     "a_ticket_that_is_not_taken_changes_nothing",
 ];
 
+/// The target of a cache sees each write, so it can show the first two.
+pub(crate) const UNABLE_WITH_CACHE: &[&str] = UNABLE.split_at(2).1;
+
 /// So short that most cases cross from one memory window into the next.
 const WINDOW_BYTES: NonZeroU64 = NonZeroU64::new(256 << 10).expect("it is not zero");
 
-pub(crate) struct Verbs {
+/// With `CACHES`, adapters reach a cache of the target's memory.
+pub(crate) struct Verbs<const CACHES: bool = false> {
     listener: Listener,
     options: ConnectOptions,
 }
@@ -51,7 +57,7 @@ pub(crate) fn address() -> Option<IpAddr> {
     Some(named.parse().expect("an IP address"))
 }
 
-impl Harness for Verbs {
+impl<const CACHES: bool> Harness for Verbs<CACHES> {
     type Endpoint = VerbsEndpoint;
 
     fn memory(len: usize) -> Arc<Memory> {
@@ -61,7 +67,10 @@ impl Harness for Verbs {
     fn serve(target: Arc<TestTarget>, settings: Settings) -> Self {
         let memory = target.memory().share().expect("made to be shared");
         let address = address().expect("it runs where there is one");
-        let adapters = Adapters::listen_with_windows(address, &memory, WINDOW_BYTES);
+        let adapters = match CACHES {
+            true => Adapters::listen_cached(address),
+            false => Adapters::listen_with_windows(address, &memory, WINDOW_BYTES),
+        };
         let adapters = adapters.expect("the adapter takes connections");
         let admission: Arc<dyn Admission> = target;
         let at = SocketAddr::new(address, 0);
@@ -104,12 +113,16 @@ impl Harness for Verbs {
 
 /// A target with so many bytes, or `None` where this host has no adapter.
 fn served(len: usize) -> Option<(Arc<TestTarget>, Verbs)> {
+    served_by(len)
+}
+
+fn served_by<H: Harness>(len: usize) -> Option<(Arc<TestTarget>, H)> {
     if address().is_none() {
         eprintln!("SKIPPED: it needs an RDMA adapter; `cargo xtask vm` has one");
         return None;
     }
-    let target = TestTarget::new(Verbs::memory(len));
-    Some((Arc::clone(&target), Verbs::serve(target, Settings::default())))
+    let target = TestTarget::new(H::memory(len));
+    Some((Arc::clone(&target), H::serve(target, Settings::default())))
 }
 
 #[test]
@@ -136,6 +149,20 @@ fn a_small_commit_is_one_inline_post_and_reads_no_socket() {
 }
 
 #[test]
+fn the_adapter_repeats_a_lost_packet_soon_and_uses_the_chosen_class() {
+    let Some((target, verbs)) = served(4096) else {
+        return;
+    };
+    let endpoint = verbs.connect(&target.issue(Rights::Read)).expect("admitted");
+    let settings = endpoint.settings().expect("the adapter reports them");
+    assert_eq!(settings.ack_timeout.as_millis(), 67);
+    assert!((1..=16).contains(&settings.read_depth));
+    if let Ok(class) = std::env::var("OUTLIVE_RDMA_TRAFFIC_CLASS") {
+        assert_eq!(settings.traffic_class.to_string(), class);
+    }
+}
+
+#[test]
 fn a_region_that_needs_too_many_windows_says_so() {
     let Some((target, verbs)) = served(32 << 20) else {
         return;
@@ -153,7 +180,7 @@ fn post_lent(endpoint: &mut VerbsEndpoint, lender: &mut Lender, state: &Bytes, r
     posted.expect("posted");
 }
 
-fn await_all(endpoint: &mut VerbsEndpoint) {
+fn await_all(endpoint: &mut dyn Endpoint) {
     let mut completions = Vec::new();
     while endpoint.outstanding() > 0 {
         endpoint

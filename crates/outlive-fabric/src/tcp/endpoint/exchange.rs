@@ -141,6 +141,7 @@ impl TcpEndpoint {
             }
         }
         if any {
+            self.receives += 1;
             self.waiting_since = self.answers.waits_for(self.on_way).then(Instant::now);
             if let Some(times) = &mut self.send_times {
                 times.arrived(self.answers.arrived_bytes());

@@ -9,7 +9,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use super::TOO_SLOW;
 use super::messages::{
     Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION,
-    answers_local, reports_arrivals, sealed_parts,
+    answers_local, caches, reports_arrivals, sealed_parts,
 };
 use crate::lookup::Lookup;
 use crate::proof::{ChannelBinding, Handshake, Nonce, Proof, Transcript, UNBOUND};
@@ -28,6 +28,7 @@ pub(in crate::tcp) struct Established {
     pub(in crate::tcp) extras: Extras,
     pub(in crate::tcp) answers_local: bool,
     pub(in crate::tcp) reports_arrivals: bool,
+    pub(in crate::tcp) caches: bool,
     /// The values that both sides keep from the handshake.
     pub(in crate::tcp) handshake: Handshake,
     /// The proof with which this connection's adapter is admitted.
@@ -69,6 +70,7 @@ pub(in crate::tcp) fn connect(
         extras: Extras::default(),
         answers_local: false,
         reports_arrivals: false,
+        caches: false,
     };
     attempt.encrypt()?;
     let challenge = attempt.challenge()?;
@@ -90,6 +92,7 @@ pub(in crate::tcp) fn connect(
             extras,
             answers_local: attempt.answers_local,
             reports_arrivals: attempt.reports_arrivals,
+            caches: attempt.caches,
             handshake,
             adapter_proof,
             wire: attempt.wire,
@@ -111,6 +114,7 @@ struct Attempt<'a> {
     extras: Extras,
     answers_local: bool,
     reports_arrivals: bool,
+    caches: bool,
 }
 
 impl Attempt<'_> {
@@ -167,6 +171,7 @@ impl Attempt<'_> {
         let head = head.ok_or_else(|| broken(HelloError::Field))?;
         (self.extras, self.answers_local) = (Extras::offered(&bytes), answers_local(&bytes));
         self.reports_arrivals = reports_arrivals(&bytes);
+        self.caches = caches(&bytes);
         let mut body = vec![0; head.body_len];
         receive_exactly(&mut self.wire, &mut body, deadline).map_err(|error| failed(address, error))?;
         if let Some(transcript) = sealed {

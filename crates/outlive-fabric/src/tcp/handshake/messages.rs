@@ -55,6 +55,14 @@ const SIGNS_OF_LIFE: u16 = 1;
 const ANSWERS_LOCAL: u16 = 2;
 /// The target sends [arrival reports](crate::tcp::arrivals) to an initiator that asks for them.
 const REPORTS_ARRIVALS: u16 = 4;
+/// The target's adapter reaches a [cache](crate::verbs::CacheMemory) of its medium.
+const CACHES: u16 = 8;
+
+/// Whether the target says in this head that it caches.
+pub(super) fn caches(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
+    let raw: &RawReply = zerocopy::transmute_ref!(head);
+    raw.extras.get() & CACHES != 0
+}
 
 /// Whether the target says in this head that it answers requests for shared memory.
 pub(super) fn answers_local(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
@@ -317,6 +325,10 @@ impl Response {
 impl Reply {
     /// Head and body, not sealed. Contains at most [`MAX_ACCESS_INFOS`] ranges.
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_offering(0)
+    }
+
+    fn encode_offering(&self, more: u16) -> Vec<u8> {
         let mut head = RawReply {
             magic: REPLY_MAGIC,
             version: VERSION.into(),
@@ -325,7 +337,7 @@ impl Reply {
             body_len: 0.into(),
             incarnation: 0.into(),
             max_op_bytes: 0.into(),
-            extras: (Extras::ALL.bits() | ANSWERS_LOCAL | REPORTS_ARRIVALS).into(),
+            extras: (Extras::ALL.bits() | ANSWERS_LOCAL | REPORTS_ARRIVALS | more).into(),
             reserved: [0; 26],
             connection: 0.into(),
             nonce: [0; 32],
@@ -359,7 +371,12 @@ impl Reply {
     /// As [`encode`](Self::encode), sealed with the result of `prove` for the [sealed
     /// parts](sealed_parts).
     pub fn encode_sealed(&self, prove: impl FnOnce([&[u8]; 2]) -> Proof) -> Vec<u8> {
-        let mut bytes = self.encode();
+        self.seal(false, prove)
+    }
+
+    /// As [`encode_sealed`](Self::encode_sealed), and says whether the target `caches`.
+    pub(super) fn seal(&self, caches: bool, prove: impl FnOnce([&[u8]; 2]) -> Proof) -> Vec<u8> {
+        let mut bytes = self.encode_offering(if caches { CACHES } else { 0 });
         let (head, body) = bytes.split_at(REPLY_HEAD_BYTES);
         let proof = prove([&head[..PROOF_AT], body]);
         bytes[PROOF_AT..REPLY_HEAD_BYTES].copy_from_slice(&proof);

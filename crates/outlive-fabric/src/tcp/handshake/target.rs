@@ -135,9 +135,10 @@ impl<'a> Responder<'a> {
         &mut self,
         challenged: &Challenged,
         reply: &Reply,
+        caches: bool,
     ) -> Result<(), Unproven> {
         let transcript = self.transcript(challenged);
-        self.send(&reply.encode_sealed(|parts| transcript.reply_proof(parts)))
+        self.send(&reply.seal(caches, |parts| transcript.reply_proof(parts)))
     }
 
     /// The proof that the adapter of this connection will send.

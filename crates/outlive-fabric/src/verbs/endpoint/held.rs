@@ -69,10 +69,11 @@ impl VerbsEndpoint {
     }
 
     fn has_room(&self, staged: usize) -> bool {
-        // A read or write is cut only where a range ends, and around what it borrows.
-        let queued = self.posted - self.ended + (MAX_RANGES + BORROWING_SOURCES) as u64;
+        // A read or write is cut only where a range ends, and around what it borrows. Its request
+        // takes another place.
+        let queued = self.posted - self.ended + (MAX_RANGES + BORROWING_SOURCES + 1) as u64;
         queued < u64::from(DEPTH)
-            && self.pending.len() < self.options.window_ops.max(1)
+            && self.has_window()
             // A longer operation is refused, and stages nothing.
             && self.staging.has_room(staged.min(MAX_OP_BYTES as usize))
     }
@@ -81,7 +82,7 @@ impl VerbsEndpoint {
     pub(super) fn hold(&mut self, op: HeldOp) -> Result<OpId, FabricError> {
         self.check_alive()?;
         let written = op.written();
-        while self.pending.len() + self.held.len() >= self.options.window_ops.max(1)
+        while self.in_flight() + self.held.len() >= self.options.window_ops.max(1)
             || (self.held.bytes > 0 && self.held.bytes + written > self.options.window_bytes)
         {
             self.exchange()?;

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::io::{self, IoSlice};
 
 use super::held::HeldOp;
-use super::{CHAINED_BYTES, Kind, VerbsEndpoint, WORD};
+use super::{CHAINED_BYTES, Kind, Requester, VerbsEndpoint, WORD};
 use crate::verbs::lending::{Borrowed, Buffer};
+use crate::verbs::requests::{Request, RequestKind};
 use crate::verbs::sys::Work;
 use crate::verbs::sys::chain::Local;
 use crate::verbs::totals::count_copy;
@@ -92,6 +93,12 @@ impl VerbsEndpoint {
             return Ok(self.push(Kind::Refused(refusal), None));
         }
         let place = (staged > 0).then(|| self.place(staged)).transpose()?;
+        self.post_request(Request {
+            kind: RequestKind::Write,
+            key,
+            offset,
+            len: len as u64,
+        })?;
         // The staged bytes that are not posted yet. Neighbours go in one operation.
         let (mut start, mut end) = (place.unwrap_or(0), place.unwrap_or(0));
         for source in sources {
@@ -109,10 +116,13 @@ impl VerbsEndpoint {
             }
         }
         self.write_staged(key, offset, start, end - start)?;
-        if len > CHAINED_BYTES {
+        let op = self.push(Kind::Write(self.placed()), place.map(|at| (at, staged)));
+        if self.requester.as_ref().is_some_and(Requester::is_doorbell_due) {
+            self.cover()?;
+        } else if len > CHAINED_BYTES {
             self.submit()?;
         }
-        Ok(self.push(Kind::Write(self.placed()), place.map(|at| (at, staged))))
+        Ok(op)
     }
 
     /// See [`Endpoint::end_loans`](crate::Endpoint::end_loans).

@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::CStr;
+use std::ffi::{CStr, c_int};
 use std::ptr::{self, NonNull};
 
 use super::ffi::{self, Context, DeviceAttr};
@@ -41,10 +41,21 @@ impl Adapter {
 
     /// The capabilities that it reports; none if it reports nothing.
     pub(crate) fn capabilities(self) -> Capabilities {
+        Capabilities(self.attributes().map_or(0, |attr| attr.capabilities))
+    }
+
+    /// How many reads of one connection it can answer at a time, and how many it can have in
+    /// flight itself.
+    pub(super) fn read_limits(self) -> Option<[c_int; 2]> {
+        self.attributes()
+            .map(|attr| [attr.max_qp_rd_atom, attr.max_qp_init_rd_atom])
+    }
+
+    fn attributes(self) -> Option<DeviceAttr> {
         let context = self.context();
         // SAFETY: the context is open.
         if unsafe { (*context).abi_compat } != ffi::EXTENDED {
-            return Capabilities(0);
+            return None;
         }
         let mut attr = DeviceAttr::zeroed();
         // SAFETY: an extended context has its newer functions in front of it. This one has been at
@@ -53,12 +64,9 @@ impl Adapter {
             let query = context
                 .byte_sub(ffi::QUERY_DEVICE_BEFORE)
                 .cast::<Option<ffi::QueryDevice>>();
-            let Some(query) = *query else {
-                return Capabilities(0);
-            };
-            query(context, ptr::null(), &raw mut attr, size_of::<DeviceAttr>())
+            (*query)?(context, ptr::null(), &raw mut attr, size_of::<DeviceAttr>())
         };
-        Capabilities(if code == 0 { attr.capabilities } else { 0 })
+        (code == 0).then_some(attr)
     }
 }
 

@@ -1,4 +1,4 @@
-//! One-sided operations that are handed to the adapter together.
+//! Operations that are handed to the adapter together.
 //!
 //! Each call of the adapter's library rings a doorbell across the PCIe bus. So a small commit's
 //! write, flush and read share one call.
@@ -58,6 +58,7 @@ enum Action {
     Read(Sge),
     Publish([u8; 8]),
     Flush(usize),
+    Send(Sge),
 }
 
 impl Chain {
@@ -84,6 +85,23 @@ impl Chain {
             flags,
             remote,
             action,
+        });
+    }
+
+    /// Adds a message, which the other side receives after the writes before it are placed.
+    pub(super) fn push_message(&mut self, message: Local, reports: Option<u64>) {
+        let piece = message.piece();
+        let inline = if piece.length <= self.inline_bytes {
+            ffi::INLINE
+        } else {
+            0
+        };
+        self.links.push(Link {
+            number: reports.unwrap_or(0),
+            flags: inline | reports.map_or(0, |_| ffi::SIGNALED),
+            // The receiver chooses the address.
+            remote: Remote { address: 0, key: 0 },
+            action: Action::Send(piece),
         });
     }
 
@@ -115,6 +133,7 @@ impl Chain {
             let (opcode, piece) = match &mut link.action {
                 Action::Write(piece) => (opcode::RDMA_WRITE, piece),
                 Action::Read(piece) => (opcode::RDMA_READ, piece),
+                Action::Send(piece) => (opcode::SEND, piece),
                 Action::Publish(_) | Action::Flush(_) => return false,
             };
             let mut request = SendRequest::zeroed();
@@ -148,6 +167,14 @@ impl Chain {
                     }
                     (Action::Write(piece), ..) => {
                         (qp.wr_rdma_write)(qp, key, address);
+                        (qp.wr_set_sge)(qp, piece.lkey, piece.addr, piece.length);
+                    }
+                    (Action::Send(piece), ..) if link.flags & ffi::INLINE != 0 => {
+                        (qp.wr_send)(qp);
+                        (qp.wr_set_inline_data)(qp, piece.start(), piece.length as usize);
+                    }
+                    (Action::Send(piece), ..) => {
+                        (qp.wr_send)(qp);
                         (qp.wr_set_sge)(qp, piece.lkey, piece.addr, piece.length);
                     }
                     (Action::Read(piece), ..) => {
@@ -185,7 +212,7 @@ impl Local {
     }
 
     /// Panics for 4 GiB or more.
-    fn piece(self) -> Sge {
+    pub(super) fn piece(self) -> Sge {
         Sge {
             addr: self.address as u64,
             length: u32::try_from(self.len).expect("operations are far shorter"),

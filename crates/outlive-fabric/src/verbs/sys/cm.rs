@@ -4,7 +4,7 @@
 
 use std::ffi::{c_int, c_uint};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::{self, NonNull};
 use std::time::Instant;
@@ -12,16 +12,14 @@ use std::time::Instant;
 use socket2::SockAddr;
 
 use super::adapter::Adapter;
-use super::ffi::{self, CmId, ConnParam, EventChannel, Qp, event};
+use super::ffi::{self, CmId, ConnParam, EventChannel, Qp, event, option};
 use super::last;
 use super::library::Library;
+use crate::verbs::path;
 use crate::wait::{Interest, Wake, poll};
 
 /// Connection requests that the system queues until they are accepted.
 const BACKLOG: c_int = 128;
-/// Reads that may be in flight on one connection, in either role. An adapter with a lower limit
-/// uses that.
-const READS_UNDER_WAY: u8 = 16;
 /// Retries of unacknowledged packets: the maximum, because this code has its own time-outs.
 const RETRIES: u8 = 7;
 
@@ -82,6 +80,11 @@ impl Id {
         Ok(id)
     }
 
+    /// The adapter that has this address of the host, if any.
+    pub(crate) fn adapter_at(library: &'static Library, address: IpAddr) -> Option<Adapter> {
+        Self::listen(library, SocketAddr::new(address, 0)).ok()?.adapter()
+    }
+
     /// The port it is bound to.
     pub(crate) fn port(&self) -> u16 {
         // SAFETY: the identifier lives.
@@ -133,6 +136,11 @@ impl Id {
         };
         check(code, "no adapter reaches the unit's address")?;
         id.await_event(event::ADDR_RESOLVED, deadline, None)?;
+        // The route takes both values from the identifier, so they are set first.
+        id.shorten_ack_timeout();
+        if let Some(class) = path::traffic_class()? {
+            id.set_option(option::TOS, class, "the traffic class cannot be set")?;
+        }
         // SAFETY: the address is resolved.
         let code = unsafe { (library.rdma_resolve_route)(id.raw(), milliseconds(deadline)) };
         check(code, "no route between adapters")?;
@@ -143,7 +151,9 @@ impl Id {
     /// Requests the connection from the other side. [`await_established`](Self::await_established)
     /// must follow. The queue pair must exist.
     pub(crate) fn connect(&self, private: &[u8]) -> io::Result<()> {
-        let mut param = self.param(private)?;
+        let limits = self.adapter().and_then(Adapter::read_limits);
+        let depths = limits.map_or([ffi::HIGHEST_DEPTH; 2], |limits| limits.map(path::read_depth));
+        let mut param = Self::param(private, depths)?;
         // SAFETY: the parameters and the private data live during the call.
         let code = unsafe { (self.library.rdma_connect)(self.raw(), &raw mut param) };
         check(code, "cannot connect the adapters")
@@ -152,7 +162,9 @@ impl Id {
     /// Accepts the connection. [`await_established`](Self::await_established) must follow. The
     /// queue pair must exist.
     pub(crate) fn accept(&self) -> io::Result<()> {
-        let mut param = self.param(&[])?;
+        self.shorten_ack_timeout();
+        // The library takes the depths of the request, and lowers them to this adapter's limits.
+        let mut param = Self::param(&[], [ffi::HIGHEST_DEPTH; 2])?;
         // SAFETY: the parameters live during the call.
         let code = unsafe { (self.library.rdma_accept)(self.raw(), &raw mut param) };
         check(code, "cannot take a connection between adapters")
@@ -185,11 +197,30 @@ impl Id {
         self.raw.as_ptr()
     }
 
-    fn param(&self, private: &[u8]) -> io::Result<ConnParam> {
+    /// An old kernel lacks the option. The connection then works with the default.
+    fn shorten_ack_timeout(&self) {
+        if let Err(error) = self.set_option(
+            option::ACK_TIMEOUT,
+            path::ACK_TIMEOUT,
+            "the ACK timeout cannot be set",
+        ) {
+            tracing::info!(%error, "a lost RDMA packet will be repeated late");
+        }
+    }
+
+    fn set_option(&self, name: c_int, mut value: u8, failure: &str) -> io::Result<()> {
+        // SAFETY: the identifier lives, and the call only reads the one byte.
+        let code = unsafe {
+            (self.library.rdma_set_option)(self.raw(), option::LEVEL_ID, name, (&raw mut value).cast(), 1)
+        };
+        check(code, failure)
+    }
+
+    fn param(private: &[u8], read_depths: [u8; 2]) -> io::Result<ConnParam> {
         let mut param = ConnParam::zeroed();
         param.private_data = private.as_ptr().cast();
         param.private_data_len = u8::try_from(private.len()).map_err(io::Error::other)?;
-        (param.responder_resources, param.initiator_depth) = (READS_UNDER_WAY, READS_UNDER_WAY);
+        [param.responder_resources, param.initiator_depth] = read_depths;
         (param.retry_count, param.rnr_retry_count) = (RETRIES, RETRIES);
         Ok(param)
     }

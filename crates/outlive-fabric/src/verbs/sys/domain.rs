@@ -7,6 +7,8 @@ use std::io;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
+use rustix::process::{Resource, getrlimit};
+
 use super::adapter::Adapter;
 use super::chain::Local;
 use super::ffi::{self, Context, Mr, Mw, Pd, access};
@@ -111,7 +113,7 @@ impl Registration {
         let flags = c_int::try_from(purpose.flags(domain)).map_err(io::Error::other)?;
         // SAFETY: the range is mapped, and stays so for as long as this value holds the mapping.
         let mr = unsafe { (domain.library.ibv_reg_mr)(domain.pd(), start, len, flags) };
-        let mr = NonNull::new(mr).ok_or_else(|| last("memory cannot be registered with the adapter"))?;
+        let mr = NonNull::new(mr).ok_or_else(|| not_registered(len))?;
         Ok(Self {
             mr,
             mapping: Arc::clone(mapping),
@@ -146,6 +148,23 @@ impl Drop for Registration {
         // SAFETY: queue pairs and windows that use it hold a reference to it, so nothing is left.
         let code = unsafe { (self.domain.library.ibv_dereg_mr)(self.mr()) };
         report(code, "registered memory");
+    }
+}
+
+/// The error of `ibv_reg_mr`. The kernel reports its limit as ENOMEM, or as EPERM if that is 0.
+fn not_registered(len: usize) -> io::Error {
+    let error = last("memory cannot be registered with the adapter");
+    match (error.kind(), getrlimit(Resource::Memlock).current) {
+        (kind @ (io::ErrorKind::OutOfMemory | io::ErrorKind::PermissionDenied), Some(limit)) => {
+            let (wanted, limit) = (len.div_ceil(1024), limit / 1024);
+            io::Error::new(
+                kind,
+                format!(
+                    "another {wanted} KiB cannot be pinned, and the limit on locked memory is {limit} KiB: raise it with `ulimit -l`, or with LimitMEMLOCK in a service"
+                ),
+            )
+        }
+        _ => error,
     }
 }
 

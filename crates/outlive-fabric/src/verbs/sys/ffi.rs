@@ -31,10 +31,14 @@ pub(crate) type QueryDevice = unsafe extern "C" fn(
     len: usize,
 ) -> c_int;
 
-/// A device's properties, of which one is used.
+/// A device's properties, of which a few are used.
 #[repr(C)]
 pub(crate) struct DeviceAttr {
-    before: [u64; 35],
+    before: [u64; 18],
+    pub(crate) max_qp_rd_atom: c_int,
+    other_read_limits: [c_int; 2],
+    pub(crate) max_qp_init_rd_atom: c_int,
+    between: [u64; 15],
     pub(crate) capabilities: u64,
     after: [u64; 14],
 }
@@ -64,7 +68,9 @@ pub(crate) struct ContextOps {
     before_post: [usize; 12],
     pub(crate) post_send:
         unsafe extern "C" fn(qp: *mut Qp, request: *mut SendRequest, bad: *mut *mut SendRequest) -> c_int,
-    behind_post: [usize; 6],
+    pub(crate) post_recv:
+        unsafe extern "C" fn(qp: *mut Qp, request: *mut RecvRequest, bad: *mut *mut RecvRequest) -> c_int,
+    behind_post: [usize; 5],
 }
 
 /// A protection domain.
@@ -139,6 +145,30 @@ pub(crate) struct SendRequest {
     pub(crate) bind: Bind,
 }
 
+/// A buffer for one message of the other side.
+#[repr(C)]
+pub(crate) struct RecvRequest {
+    pub(crate) wr_id: u64,
+    pub(crate) next: *mut RecvRequest,
+    pub(crate) sg_list: *mut Sge,
+    pub(crate) num_sge: c_int,
+}
+
+/// The attributes of a queue pair, of which a few are used.
+#[repr(C, align(8))]
+pub(crate) struct QpAttr {
+    before_class: [u8; 78],
+    pub(crate) traffic_class: u8,
+    before_reads: [u8; 47],
+    pub(crate) max_rd_atomic: u8,
+    before_timeout: [u8; 3],
+    pub(crate) timeout: u8,
+    after: [u8; 13],
+}
+
+/// Selects those attributes: `IBV_QP_AV`, `IBV_QP_TIMEOUT` and `IBV_QP_MAX_QP_RD_ATOMIC`.
+pub(crate) const QP_ATTRIBUTES: c_int = 1 << 7 | 1 << 9 | 1 << 13;
+
 /// The parameters for binding a window.
 #[repr(C)]
 pub(crate) struct Bind {
@@ -211,7 +241,9 @@ pub(crate) struct QpEx {
     before_read: [usize; 4],
     pub(crate) wr_rdma_read: unsafe extern "C" fn(qp: *mut QpEx, rkey: u32, remote_addr: u64),
     pub(crate) wr_rdma_write: unsafe extern "C" fn(qp: *mut QpEx, rkey: u32, remote_addr: u64),
-    before_inline: [usize; 7],
+    write_imm: usize,
+    pub(crate) wr_send: unsafe extern "C" fn(qp: *mut QpEx),
+    before_inline: [usize; 5],
     pub(crate) wr_set_inline_data: unsafe extern "C" fn(qp: *mut QpEx, addr: *const c_void, length: usize),
     set_inline_data_list: usize,
     pub(crate) wr_set_sge: unsafe extern "C" fn(qp: *mut QpEx, lkey: u32, addr: u64, length: u32),
@@ -286,7 +318,7 @@ macro_rules! zeroed {
         })+
     };
 }
-zeroed!(DeviceAttr SendRequest WorkCompletion QpInitAttr ConnParam);
+zeroed!(DeviceAttr SendRequest WorkCompletion QpAttr QpInitAttr ConnParam);
 
 pub(crate) const PS_TCP: c_int = 0x0106;
 pub(crate) const QPT_RC: c_uint = 2;
@@ -295,6 +327,18 @@ pub(crate) const MW_TYPE_2: c_int = 2;
 /// A flag of `QpInitAttr::comp_mask`: `pd` and `send_ops_flags` are set.
 pub(crate) const ATTR_PD: u32 = 1;
 pub(crate) const ATTR_SEND_OPS: u32 = 1 << 6;
+
+/// A read depth that librdmacm replaces by the highest possible one.
+pub(crate) const HIGHEST_DEPTH: u8 = 0xff;
+
+/// Options of a connection.
+pub(crate) mod option {
+    use std::ffi::c_int;
+
+    pub(crate) const LEVEL_ID: c_int = 0;
+    pub(crate) const TOS: c_int = 0;
+    pub(crate) const ACK_TIMEOUT: c_int = 3;
+}
 
 /// Access rights of registered memory.
 pub(crate) mod access {
@@ -314,6 +358,7 @@ pub(crate) mod opcode {
     use std::ffi::c_uint;
 
     pub(crate) const RDMA_WRITE: c_uint = 0;
+    pub(crate) const SEND: c_uint = 2;
     pub(crate) const RDMA_READ: c_uint = 4;
     pub(crate) const LOCAL_INV: c_uint = 7;
     pub(crate) const BIND_MW: c_uint = 8;
@@ -330,6 +375,7 @@ pub(crate) const INLINE: c_uint = 1 << 3;
 /// Operations that a queue pair is created for.
 pub(crate) mod send_ops {
     pub(crate) const RDMA_WRITE: u64 = 1;
+    pub(crate) const SEND: u64 = 1 << 2;
     pub(crate) const RDMA_READ: u64 = 1 << 4;
     pub(crate) const FLUSH: u64 = 1 << 11;
     pub(crate) const ATOMIC_WRITE: u64 = 1 << 12;
@@ -367,7 +413,10 @@ const MUTEX_EXTRA: usize = match cfg!(all(target_arch = "aarch64", target_env = 
 #[cfg(target_pointer_width = "64")]
 placed! {
     Context { ops.alloc_mw at 64, ops.dealloc_mw at 80, ops.poll_cq at 96, ops.req_notify_cq at 104, ops.post_send at 208, }
-    Context { abi_compat at 320 + MUTEX_EXTRA, }
+    DeviceAttr { max_qp_rd_atom at 144, max_qp_init_rd_atom at 156, }
+    RecvRequest { sg_list at 16, num_sge at 24, }
+    QpAttr { traffic_class at 78, max_rd_atomic at 126, timeout at 130, }
+    Context { ops.post_recv at 216, abi_compat at 320 + MUTEX_EXTRA, }
     Mr { addr at 16, length at 24, lkey at 36, rkey at 40, }
     Mw { rkey at 16, }
     CompChannel { fd at 8, }
@@ -376,6 +425,7 @@ placed! {
     QpInitAttr { cap at 32, qp_type at 52, comp_mask at 60, pd at 64, send_ops_flags at 128, }
     QpEx { wr_id at 168 + MUTEX_EXTRA, wr_flags at 176 + MUTEX_EXTRA, }
     QpEx { wr_rdma_read at 216 + MUTEX_EXTRA, wr_rdma_write at 224 + MUTEX_EXTRA, }
+    QpEx { wr_send at 240 + MUTEX_EXTRA, }
     QpEx { wr_set_inline_data at 288 + MUTEX_EXTRA, wr_set_sge at 304 + MUTEX_EXTRA, }
     QpEx { wr_start at 320 + MUTEX_EXTRA, wr_complete at 328 + MUTEX_EXTRA, }
     QpEx { wr_abort at 336 + MUTEX_EXTRA, wr_atomic_write at 344 + MUTEX_EXTRA, }
@@ -392,6 +442,7 @@ const _: () = assert!(
         && size_of::<Sge>() == 16
         && size_of::<SendRequest>() == 128
         && size_of::<WorkCompletion>() == 48
+        && size_of::<QpAttr>() == 144
         && size_of::<QpInitAttr>() == 136
         && size_of::<ConnParam>() == 24
 );

@@ -13,7 +13,8 @@ use std::ptr::NonNull;
 use std::sync::OnceLock;
 
 use super::ffi::{
-    CmEvent, CmId, CompChannel, ConnParam, Context, Cq, Device, EventChannel, Mr, Pd, Qp, QpEx, QpInitAttr,
+    CmEvent, CmId, CompChannel, ConnParam, Context, Cq, Device, EventChannel, Mr, Pd, Qp, QpAttr, QpEx,
+    QpInitAttr,
 };
 use crate::verbs::VerbsError;
 
@@ -126,6 +127,7 @@ functions! {
         ibv_get_cq_event: fn(*mut CompChannel, *mut *mut Cq, *mut *mut c_void) -> c_int;
         ibv_ack_cq_events: fn(*mut Cq, c_uint);
         ibv_get_device_name: fn(*mut Device) -> *const c_char;
+        ibv_query_qp: fn(*mut Qp, *mut QpAttr, c_int, *mut QpInitAttr) -> c_int;
         ibv_qp_to_qp_ex: fn(*mut Qp) -> *mut QpEx;
     }
     "librdmacm.so.1" {
@@ -135,6 +137,7 @@ functions! {
         rdma_create_id: fn(*mut EventChannel, *mut *mut CmId, *mut c_void, c_int) -> c_int;
         rdma_destroy_id: fn(*mut CmId) -> c_int;
         rdma_migrate_id: fn(*mut CmId, *mut EventChannel) -> c_int;
+        rdma_set_option: fn(*mut CmId, c_int, c_int, *mut c_void, usize) -> c_int;
         rdma_bind_addr: fn(*mut CmId, *mut libc::sockaddr) -> c_int;
         rdma_listen: fn(*mut CmId, c_int) -> c_int;
         rdma_get_src_port: fn(*mut CmId) -> u16;

@@ -1,4 +1,4 @@
-//! A queue pair and its completion queue, for posting one-sided operations.
+//! A queue pair and its completion queue, for one-sided operations and short messages.
 
 #![allow(unsafe_code)]
 
@@ -7,12 +7,17 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::chain::{Chain, Work};
+use super::chain::{Chain, Local, Work};
 use super::cm::Id;
 use super::domain::{Registration, Window};
-use super::ffi::{self, CompChannel, Cq, QpEx, QpInitAttr, SendRequest, WorkCompletion, opcode, send_ops};
+use super::ffi::{
+    self, CompChannel, Cq, QpAttr, QpEx, QpInitAttr, RecvRequest, SendRequest, WorkCompletion, opcode,
+    send_ops,
+};
 use super::{Domain, last, told};
+use crate::verbs::PathSettings;
 use crate::verbs::offer::Remote;
 
 /// The most completions that one call takes.
@@ -22,6 +27,8 @@ const EVENTS: u32 = 64;
 /// The lengths of inline writes to ask for, until the adapter accepts one. The first holds a set's
 /// header and a small update. No call tells an adapter's limit.
 const INLINE_BYTES: [u32; 3] = [256, 96, 0];
+/// The number that tells the completion of a receive from those of operations.
+const RECEIVE: u64 = u64::MAX;
 
 /// An operation has completed, and with it all operations posted before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +52,7 @@ pub(crate) struct Queue {
     /// The interface to the newer operations, if both library and adapter support them.
     extended: Option<NonNull<QpEx>>,
     chain: Chain,
+    received: u64,
     /// Must be dropped after everything that was created in it.
     domain: Arc<Domain>,
 }
@@ -53,13 +61,13 @@ pub(crate) struct Queue {
 unsafe impl Send for Queue {}
 
 impl Queue {
-    /// Creates the queue pair of `id`, with room for `depth` operations.
-    pub(crate) fn new(id: Id, domain: &Arc<Domain>, depth: u32) -> io::Result<Self> {
+    /// Creates the queue pair of `id`, with room for `depth` operations and `receives` buffers.
+    pub(crate) fn new(id: Id, domain: &Arc<Domain>, depth: u32, receives: u32) -> io::Result<Self> {
         let library = id.library;
         // SAFETY: the adapter is open.
         let events = unsafe { (library.ibv_create_comp_channel)(domain.context()) };
         let events = NonNull::new(events).ok_or_else(|| last("no channel for completions"))?;
-        let entries = c_int::try_from(depth).map_err(io::Error::other)?;
+        let entries = c_int::try_from(depth + receives).map_err(io::Error::other)?;
         // SAFETY: adapter and channel live; there is no context to give along.
         let cq = unsafe {
             (library.ibv_create_cq)(domain.context(), entries, ptr::null_mut(), events.as_ptr(), 0)
@@ -77,20 +85,25 @@ impl Queue {
             unacknowledged: 0,
             extended: None,
             chain: Chain::default(),
+            received: 0,
             domain: Arc::clone(domain),
         };
         rustix::io::ioctl_fionbio(queue.as_fd(), true)?;
-        queue.make(domain, depth)?;
+        queue.make(domain, depth, receives)?;
         Ok(queue)
     }
 
-    fn make(&mut self, domain: &Arc<Domain>, depth: u32) -> io::Result<()> {
-        let newer = send_ops::RDMA_WRITE | send_ops::RDMA_READ | send_ops::FLUSH | send_ops::ATOMIC_WRITE;
+    fn make(&mut self, domain: &Arc<Domain>, depth: u32, receives: u32) -> io::Result<()> {
+        let newer = send_ops::RDMA_WRITE
+            | send_ops::RDMA_READ
+            | send_ops::SEND
+            | send_ops::FLUSH
+            | send_ops::ATOMIC_WRITE;
         let wishes = [newer, 0].map(|send_ops| INLINE_BYTES.map(|inline_bytes| (send_ops, inline_bytes)));
         for &(send_ops, inline_bytes) in wishes.as_flattened() {
             let mut attr = QpInitAttr::zeroed();
             (attr.send_cq, attr.recv_cq) = (self.cq.as_ptr(), self.cq.as_ptr());
-            (attr.cap.max_send_wr, attr.cap.max_recv_wr) = (depth, 1);
+            (attr.cap.max_send_wr, attr.cap.max_recv_wr) = (depth, receives.max(1));
             (attr.cap.max_send_sge, attr.cap.max_recv_sge) = (1, 1);
             attr.cap.max_inline_data = inline_bytes;
             attr.qp_type = ffi::QPT_RC;
@@ -134,6 +147,66 @@ impl Queue {
     /// with `number`. A completion also covers all operations before it.
     pub(crate) fn post(&mut self, work: Work, remote: Remote, number: u64) {
         self.chain.push(work, remote, number);
+    }
+
+    /// Notes a message for the next [`submit`](Self::submit). It `reports` its completion with that
+    /// number. The other side must have a buffer for it.
+    pub(crate) fn send(&mut self, message: Local, reports: Option<u64>) {
+        self.chain.push_message(message, reports);
+    }
+
+    /// Gives the adapter a buffer for one message. Buffers are filled in this order.
+    pub(crate) fn receive_into(&mut self, buffer: Local) -> io::Result<()> {
+        let qp = NonNull::new(self.id.qp())
+            .ok_or(io::ErrorKind::NotConnected)?
+            .as_ptr();
+        let (mut piece, mut bad) = (buffer.piece(), ptr::null_mut());
+        let mut request = RecvRequest {
+            wr_id: RECEIVE,
+            next: ptr::null_mut(),
+            sg_list: &raw mut piece,
+            num_sge: 1,
+        };
+        // SAFETY: the queue pair lives, and the call copies the request. The buffer is registered,
+        // and outlives the queue pair, as this type demands.
+        match unsafe { ((*(*qp).context).ops.post_recv)(qp, &raw mut request, &raw mut bad) } {
+            0 => Ok(()),
+            code => Err(told("the adapter takes no buffer for a message", code)),
+        }
+    }
+
+    /// How many messages had arrived at the last [`take_ended`](Self::take_ended).
+    pub(crate) fn received(&self) -> u64 {
+        self.received
+    }
+
+    /// As [`take_ended`](Self::take_ended), for a caller that only wants messages.
+    pub(crate) fn poll_messages(&mut self) -> io::Result<()> {
+        match self.take_ended()?.and_then(|ended| ended.failure) {
+            Some(status) => Err(io::Error::other(format!(
+                "the adapter ended the connection (status {status})"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> io::Result<PathSettings> {
+        let qp = NonNull::new(self.id.qp())
+            .ok_or(io::ErrorKind::NotConnected)?
+            .as_ptr();
+        let (mut attr, mut initial) = (QpAttr::zeroed(), QpInitAttr::zeroed());
+        // SAFETY: the queue pair lives. Both structures are at least as long as ibv_query_qp(3)
+        // expects.
+        match unsafe {
+            (self.id.library.ibv_query_qp)(qp, &raw mut attr, ffi::QP_ATTRIBUTES, &raw mut initial)
+        } {
+            0 => Ok(PathSettings {
+                ack_timeout: Duration::from_nanos(4096 << attr.timeout.min(31)),
+                read_depth: attr.max_rd_atomic,
+                traffic_class: attr.traffic_class,
+            }),
+            code => Err(told("the adapter does not report its settings", code)),
+        }
     }
 
     /// Hands the noted operations to the adapter, in one call. Returns whether there were any.
@@ -236,7 +309,10 @@ impl Queue {
                 if ended.failure.is_some() {
                     return Ok(Some(ended));
                 }
-                last = Some(ended);
+                match ended.number {
+                    RECEIVE => self.received += 1,
+                    _ => last = Some(ended),
+                }
             }
             if count < TAKEN.into() {
                 return Ok(last);
