@@ -5,22 +5,24 @@ work=$(mktemp -d)
 # The next test finds neither our processes nor our regions.
 trap 'jobs -p | xargs -r kill -9' EXIT
 unset OUTLIVE_CONTEXT OUTLIVE_RDMA
+mount_disk
 
 # serve NAME MEDIUM WHEN: starts a unit with `--rdma WHEN`, for the commands that follow.
 serve() {
     export OUTLIVE_CONTEXT=$work/$1.json
     mkfifo "$work/$1.ready"
     "$outlive" serve --media "$2" --rdma "$3" --control 10.1.1.1:0 --data 10.1.1.1:0 --data-tls off \
-        --trust "$work/$1" --json > "$work/$1.ready" &
+        --rdma-memory 64MiB --trust "$work/$1" --json > "$work/$1.ready" &
     unit=$!
     read -r _ < "$work/$1.ready"
 }
 
-# compares ROWS: the benchmark gives so many rows against raw verbs.
+# compares RAW TCP: the benchmark gives so many rows against raw verbs, and against TCP.
 compares() {
-    "$outlive" bench rdma --touch > "$work/rows"
+    "$outlive" bench rdma --touch --folder /mnt/disk > "$work/rows"
     cat "$work/rows"
     [ "$(grep -c 'raw verbs' "$work/rows")" = "$1" ]
+    [ "$(grep -c 'Outlive over TCP' "$work/rows")" = "$2" ]
 }
 
 # member PORT WHEN PATTERN: starts a member with `--rdma WHEN`, and waits for a line of the status.
@@ -32,12 +34,20 @@ member() {
     done
 }
 
-# Three commits, and two saves with two baselines each, on a unit that the benchmark starts.
-compares 7
+# Three commits, and two saves with two baselines each, on a unit that the benchmark starts in
+# memory. Then three commits and a save on a file.
+compares 11 4
+
+# Raw verbs cannot flush the file of an existing unit.
+serve file file:/mnt/disk/bench.media,size=64MiB on
+compares 7 4
+kill $unit
+wait $unit
+rm /mnt/disk/bench.media
 
 # Persistent memory has them for both levels.
 serve dax dax:/dev/dax0.0,format on
-compares 14
+compares 14 0
 kill $unit
 wait $unit
 

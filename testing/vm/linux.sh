@@ -11,10 +11,10 @@ source "$here/packages.sh"
 # What the guest gets of the system, along with the libraries that these need.
 programs="usr/bin/bash usr/bin/busybox usr/bin/ib* usr/bin/ip usr/bin/ndctl usr/bin/rdma* usr/bin/rping usr/bin/ss
     usr/bin/strace usr/sbin/mke2fs usr/sbin/tc $libraries/libgcc_s.so.1 $libraries/libpthread.so.0 $libraries/librt.so.1
-    $libraries/libibverbs/librxe* $libraries/libibverbs/libsiw*"
+    usr/bin/fallocate $libraries/libibverbs/librxe* $libraries/libibverbs/libsiw*"
 files="etc/libibverbs.d/rxe.driver etc/libibverbs.d/siw.driver"
 modules="9p 9pnet_virtio crc32_generic crc32c_generic crc32c_intel dax_pmem device_dax dummy ext4 ib_uverbs
-    libcrc32c nd_pmem nfit rdma_rxe rdma_ucm sch_netem veth virtio_blk virtio_console virtio_net virtio_pci"
+    libcrc32c nd_pmem nfit rdma_rxe rdma_ucm sch_netem tcp_diag veth virtio_blk virtio_console virtio_net virtio_pci"
 
 # copy_modules KERNEL GUEST: the modules that the guest loads, and those that they need, unpacked.
 copy_modules() {

@@ -49,6 +49,15 @@ bring_up_memory() {
     esac
 }
 
+# The disk as an ext4 file system. What an earlier machine left there is kept.
+mount_disk() {
+    modprobe -a crc32c_generic ext4 virtio_blk
+    mkdir -p /mnt/disk
+    grep -q ' /mnt/disk ' /proc/mounts || mount -t ext4 /dev/vda /mnt/disk 2> /dev/null ||
+        { mke2fs -q -F -t ext4 -m 0 /dev/vda && mount -t ext4 /dev/vda /mnt/disk; }
+}
+export -f mount_disk
+
 trap finish EXIT
 ulimit -l unlimited
 bring_up_network

@@ -9,7 +9,7 @@ source "$(dirname "$0")/packages.sh"
 # Debian 13: programs built on older systems run there, and it knows RDMA FLUSH.
 suite=trixie
 packages="qemu-system-x86 bash busybox-static e2fsprogs ibverbs-providers ibverbs-utils iproute2 kmod ndctl perftest
-    rdmacm-utils strace"
+    rdmacm-utils strace util-linux"
 
 rm -rf "$system"
 mkdir "$system"

@@ -34,6 +34,7 @@ mod progress;
 mod quantity;
 mod rdma;
 mod reaper;
+mod receipts;
 #[cfg(test)]
 mod reference;
 mod running;

@@ -23,7 +23,7 @@ static SOCKETS: [AtomicU64; DESCRIPTORS] = [const { AtomicU64::new(0) }; DESCRIP
 static USED: AtomicUsize = AtomicUsize::new(0);
 
 pub(crate) fn record(endpoint: &dyn Endpoint) {
-    if let Some(descriptor) = endpoint.readiness()
+    if let Some(descriptor) = endpoint.socket()
         && let Ok(index) = usize::try_from(descriptor.as_raw_fd())
         && let (Some(entry), Ok(found)) = (SOCKETS.get(index), rustix::fs::fstat(descriptor))
     {

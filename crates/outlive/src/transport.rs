@@ -99,6 +99,33 @@ pub trait Transport: Send + Sync + 'static {
     }
 }
 
+/// A transport whose reads reach a unit's medium. By RDMA they may only reach the pinned memory in
+/// front of it, which hides damage.
+pub(crate) fn without_rdma(transport: &Arc<dyn Transport>) -> Arc<dyn Transport> {
+    Arc::new(WithoutRdma(Arc::clone(transport)))
+}
+
+struct WithoutRdma(Arc<dyn Transport>);
+
+impl Transport for WithoutRdma {
+    fn control(&self, timeout: Duration) -> Connecting {
+        self.0.control(timeout)
+    }
+
+    fn data(
+        &self,
+        address: &str,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<Box<dyn Endpoint>, FabricError> {
+        let options = ConnectOptions {
+            rdma: Rdma::Off,
+            ..options.clone()
+        };
+        self.0.data(address, ticket, &options)
+    }
+}
+
 /// Mutual TLS to the manager and TCP to the units. Adds RDMA if both hosts have adapters.
 pub(crate) struct Sockets {
     tls: ClientTls,
@@ -149,7 +176,11 @@ impl Sockets {
         options: &ConnectOptions,
     ) -> Result<(Box<dyn Endpoint>, RouteWatch), FabricError> {
         let options = ConnectOptions {
-            rdma: self.rdma,
+            rdma: if options.rdma == Rdma::Off {
+                Rdma::Off
+            } else {
+                self.rdma
+            },
             ..options.clone()
         };
         outlive_fabric::connect_watched(address, ticket, &options, self.shares_memory)

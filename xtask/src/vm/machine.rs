@@ -14,6 +14,9 @@ use super::running::{End, Running, broken};
 /// Two addresses of one guest, so that both ends of a connection can be in the same guest.
 pub(super) const ADDRESSES: [&str; 2] = ["10.1.1.1", "10.1.1.2"];
 
+/// The size of the disk. Its image is sparse.
+const DISK_BYTES: u64 = 1 << 30;
+
 /// The software RDMA adapter in the guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Net {
@@ -66,6 +69,8 @@ pub(super) struct Machine {
     pub(super) net: Net,
     pub(super) dax: Dax,
     pub(super) persistent: Persistent,
+    /// The image of the disk `/dev/vda`, if that is to outlast the machine.
+    pub(super) disk: Option<PathBuf>,
     /// The cable to another machine, if any. The RDMA adapter then uses it, and has only one
     /// address.
     pub(super) cable: Option<Cable>,
@@ -84,6 +89,7 @@ impl Default for Machine {
             net: Net::None,
             dax: Dax::None,
             persistent: Persistent::default(),
+            disk: None,
             cable: None,
             memory: 1536,
             limit: Duration::from_secs(300),
@@ -184,6 +190,18 @@ impl Machine {
         if let Some(cable) = &self.cable {
             command.args(cable.options());
         }
+        let disk = self.disk.clone().unwrap_or_else(|| run.join("disk"));
+        fs::File::options()
+            .append(true)
+            .create(true)
+            .open(&disk)?
+            .set_len(DISK_BYTES)?;
+        // Only the guest loses power, so the host need not flush.
+        command.arg("-drive").arg(format!(
+            "file={},if=none,id=disk,format=raw,cache=unsafe",
+            disk.display()
+        ));
+        command.args(["-device", "virtio-blk-pci,drive=disk"]);
         command.args(share("machine", run));
         for (number, path) in self.shared.iter().enumerate() {
             command.args(share(&format!("share{number}"), path));

@@ -3,6 +3,7 @@
 
 mod bed;
 mod cuts;
+mod file_cuts;
 mod flushes;
 mod host_lost;
 mod list;

@@ -15,6 +15,7 @@ A virtual machine with software RDMA and persistent memory.
 
 Usage:
   cargo xtask vm                                 the short list of tests, which `cargo verify --all` runs, too
+  cargo xtask vm demo                            commit by RDMA to a file on a disk, through kills and a power cut
   cargo xtask vm --all                           all tests
   cargo xtask vm NAME...                         these tests
   cargo xtask vm --list                          the tests, and what each proves
@@ -49,7 +50,10 @@ pub(super) enum Asked<'a> {
     List,
     Tests(Vec<&'static Test>),
     PowerCuts(PowerCuts),
-    Run { machine: Machine, command: Vec<&'a str> },
+    Run {
+        machine: Box<Machine>,
+        command: Vec<&'a str>,
+    },
 }
 
 pub(super) fn parse<'a>(arguments: &[&'a str]) -> Result<Asked<'a>, String> {
@@ -94,7 +98,10 @@ fn run<'a>(arguments: &[&'a str]) -> Result<Asked<'a>, String> {
         if *option == "--" {
             let command = rest.copied().collect();
             machine.shared = outermost(shared);
-            return Ok(Asked::Run { machine, command });
+            return Ok(Asked::Run {
+                machine: Box::new(machine),
+                command,
+            });
         }
         if *option == "--lossy" {
             machine.persistent.lossy = true;

@@ -12,6 +12,7 @@ use crate::invocation::Invocation;
 use crate::mirrors::Demand;
 use crate::open_args::OpenArgs;
 use crate::pipeline::Pipeline;
+use crate::receipts::Receipts;
 use crate::{progress, views};
 
 const EXAMPLES: &str = "\
@@ -50,20 +51,33 @@ impl Append {
         if self.lines {
             let lines = input.lines(target.region.size, &limit)?;
             let primary = self.opening.open(&target)?;
-            return self.append_lines(invocation, lines, primary);
+            return self.append_lines(
+                invocation,
+                lines,
+                primary,
+                Receipts::new(&target.session, &self.name),
+            );
         }
         let bytes = input.read_all(target.region.size, &limit)?;
         let primary = self.opening.open(&target)?;
+        let mut receipts = Receipts::new(&target.session, &self.name);
         let mut receipt = progress::committed(&primary.append(bytes)?)?;
         let demanded = self.demand.wait(invocation, &primary, &mut receipt);
+        receipts.check_transport();
         primary.close()?;
-        print(invocation, &receipt)?;
+        receipts.print(invocation.output, &receipt)?;
         demanded
     }
 
-    fn append_lines(&self, invocation: &Invocation, lines: Lines, primary: Primary) -> Result<(), Failure> {
+    fn append_lines(
+        &self,
+        invocation: &Invocation,
+        lines: Lines,
+        primary: Primary,
+        receipts: Receipts<'_>,
+    ) -> Result<(), Failure> {
         let mut appended = Pipeline::default();
-        let result = self.append_all(invocation, lines, &primary, &mut appended);
+        let result = self.append_all(invocation, lines, &primary, &mut appended, receipts);
         let demanded = match &mut appended.last {
             Some(last) => self.demand.wait(invocation, &primary, last),
             None => Ok(()),
@@ -100,11 +114,13 @@ impl Append {
         lines: Lines,
         primary: &Primary,
         commits: &mut Pipeline,
+        mut receipts: Receipts<'_>,
     ) -> Result<(), Failure> {
-        let tell = |mut receipt: Receipt| match self.receipts {
+        let mut tell = |mut receipt: Receipt| match self.receipts {
             true => {
                 self.demand.wait(invocation, primary, &mut receipt)?;
-                print(invocation, &receipt)
+                receipts.check_transport();
+                receipts.print(invocation.output, &receipt)
             }
             false => Ok(()),
         };
@@ -123,7 +139,7 @@ impl Append {
                     let commit = line.and_then(|line| Ok(primary.append(line)?));
                     appended = commit.map(|commit| commits.add(commit));
                 }
-                Err(TryRecvError::Empty) => commits.next()?.map_or(Ok(()), tell)?,
+                Err(TryRecvError::Empty) => commits.next()?.map_or(Ok(()), &mut tell)?,
                 Err(TryRecvError::Disconnected) => break,
             }
         }
@@ -132,10 +148,4 @@ impl Append {
         }
         appended
     }
-}
-
-fn print(invocation: &Invocation, receipt: &Receipt) -> Result<(), Failure> {
-    invocation
-        .output
-        .result(&views::receipt(receipt), || receipt.to_string())
 }

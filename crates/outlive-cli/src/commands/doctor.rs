@@ -167,10 +167,20 @@ impl Findings {
             self.obstacle(len)
                 .map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"))
         };
+        let only_iwarp = self.adapters.iter().flatten().all(|adapter| adapter.is_iwarp);
+        let through_memory = match (self.obstacle(None), self.pinned) {
+            (Some(why), _) => format!("no: {why}"),
+            _ if only_iwarp => "no: a file needs InfiniBand or RoCE, and not iWARP".to_owned(),
+            (None, Some(limit)) => format!(
+                "with --rdma-memory, below the limit of {} on locked memory",
+                size(limit)
+            ),
+            (None, None) => "with --rdma-memory".to_owned(),
+        };
         let file = Promise {
             medium: "file:PATH".to_owned(),
             level: "persistent, by a flush to the device",
-            rdma: "no: the page cache cannot be pinned".to_owned(),
+            rdma: through_memory.clone(),
         };
         let memory = Promise {
             medium: "memory:".to_owned(),
@@ -186,7 +196,7 @@ impl Findings {
             },
             rdma: match found.len {
                 Some(len) => by_rdma(Some(len)),
-                None => "no: files on DAX cannot be pinned; use the device".to_owned(),
+                None => through_memory.clone(),
             },
         });
         [file, memory].into_iter().chain(dax).collect()
@@ -316,6 +326,13 @@ mod tests {
         assert_eq!(rdma(None), "yes");
         assert_eq!(rdma(Some(1 << 30)), "yes");
         assert!(rdma(Some(8 << 20)).contains("8 MiB may be pinned, and the medium has 1 GiB"));
+    }
+
+    #[test]
+    fn a_file_needs_pinned_memory_in_front_of_it() {
+        let rdma = |pinned| findings(pinned).promises().remove(0).rdma;
+        assert_eq!(rdma(None), "with --rdma-memory");
+        assert!(rdma(Some(8 << 20)).contains("below the limit of 8 MiB"));
     }
 
     #[test]

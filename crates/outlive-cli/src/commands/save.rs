@@ -11,8 +11,9 @@ use crate::invocation::Invocation;
 use crate::mirrors::Demand;
 use crate::open_args::OpenArgs;
 use crate::output::Output;
+use crate::progress;
+use crate::receipts::Receipts;
 use crate::scratch::Scratch;
-use crate::{progress, views};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,12 +57,12 @@ impl Save {
         let (name, bytes) = self.read(target.region.max_snapshot, invocation.output)?;
         let primary = self.opening.open(&target)?;
         self.check_unchanged(&target.session, invocation.output)?;
+        let mut receipts = Receipts::new(&target.session, &self.name);
         let mut receipt = store(&primary, &name, bytes)?;
         let demanded = self.demand.wait(invocation, &primary, &mut receipt);
+        receipts.check_transport();
         primary.close()?;
-        invocation
-            .output
-            .result(&views::receipt(&receipt), || receipt.to_string())?;
+        receipts.print(invocation.output, &receipt)?;
         demanded
     }
 

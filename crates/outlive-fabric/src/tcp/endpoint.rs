@@ -135,6 +135,15 @@ impl TcpEndpoint {
         self.is_full || self.wire.has_unsent()
     }
 
+    /// If contact is tracked, the next poll sends a few bytes whose arrival the target reports.
+    /// Returns whether it is.
+    pub(crate) fn probe_contact(&mut self) -> bool {
+        if self.send_times.is_some() && self.unsent.is_empty() {
+            self.unsent.push(&arrivals::REQUEST);
+        }
+        self.send_times.is_some()
+    }
+
     /// The socket.
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
         self.wire.as_fd()

@@ -38,8 +38,8 @@ use crate::spin::{INITIATOR_SPINNERS, Spinner};
 use crate::tcp::{ConnectOptions, Failure, KEEPALIVE_EVERY, Rdma, TcpEndpoint};
 use crate::wait::{Interest, await_ready};
 use crate::{
-    Carrier, Completion, Endpoint, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal, RemoteKey,
-    Route, SessionInfo,
+    Carrier, Completion, Contact, Endpoint, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal,
+    RemoteKey, Route, SessionInfo,
 };
 
 /// The longest operation. Longer ones would delay later operations and occupy the staging memory.
@@ -422,12 +422,14 @@ impl VerbsEndpoint {
         }
         self.ask()?;
         moved |= self.take_answers()?;
-        // A target that waits for its disk sends keepalives there.
+        // Over TCP, a target that waits for its disk sends keepalives.
         let unanswered = self.requester.as_ref().and_then(Requester::silent_since);
         let is_late =
             unanswered.is_some_and(|since| since.elapsed() >= KEEPALIVE_EVERY.max(self.options.spin));
+        let probes =
+            self.requester.as_mut().is_some_and(Requester::take_probe) && self.control.probe_contact();
         let mut answers = std::mem::take(&mut self.answers);
-        let polled = if reads_tcp || is_late || self.control.outstanding() > 0 {
+        let polled = if reads_tcp || is_late || probes || self.control.outstanding() > 0 {
             self.counts.tcp_polls += 1;
             self.control.poll(&mut answers)
         } else {
@@ -797,6 +799,15 @@ impl Endpoint for VerbsEndpoint {
     fn keep_unsent(&mut self) {
         self.keeps_unsent = true;
         self.control.keep_unsent();
+    }
+
+    /// Only the target of a cache lets writes wait for its disk.
+    fn track_contact(&mut self, contact: &Contact) {
+        if self.requester.is_some() {
+            self.control.track_contact(contact);
+            // The target must have the request before it gets busy. A poll reports an error.
+            let _ = self.control.flush();
+        }
     }
 
     fn has_unsent(&self) -> bool {

@@ -61,15 +61,18 @@ impl<const CACHES: bool> Harness for Verbs<CACHES> {
     type Endpoint = VerbsEndpoint;
 
     fn memory(len: usize) -> Arc<Memory> {
-        Memory::shared(len)
+        if CACHES {
+            Memory::new(len, false)
+        } else {
+            Memory::shared(len)
+        }
     }
 
     fn serve(target: Arc<TestTarget>, settings: Settings) -> Self {
-        let memory = target.memory().share().expect("made to be shared");
         let address = address().expect("it runs where there is one");
-        let adapters = match CACHES {
-            true => Adapters::listen_cached(address),
-            false => Adapters::listen_with_windows(address, &memory, WINDOW_BYTES),
+        let adapters = match target.memory().share() {
+            None => Adapters::listen_cached(address),
+            Some(memory) => Adapters::listen_with_windows(address, &memory, WINDOW_BYTES),
         };
         let adapters = adapters.expect("the adapter takes connections");
         let admission: Arc<dyn Admission> = target;

@@ -15,6 +15,7 @@ use super::staleness::{self, is_named, is_stale};
 use super::timeouts::{ASK_AGAIN, FOR_INTACT_MIRROR};
 use super::view_check::ViewCheck;
 use crate::link::{FirstReads, Link, LinkError};
+use crate::transport::without_rdma;
 use crate::{Error, RegionView, Result, Session, Transport};
 
 /// How often a read is repeated with patches. A writer can make patches obsolete meanwhile.
@@ -148,8 +149,8 @@ impl Copies {
             std::thread::sleep(ASK_AGAIN);
             opened = session.scrubber_grant(name, Duration::ZERO)?;
         }
-        let copies =
-            connect_each(session.control().transport(), opened).map_err(|error| link.error(error))?;
+        let copies = connect_each(&without_rdma(session.control().transport()), opened)
+            .map_err(|error| link.error(error))?;
         if copies.region.id != link.data.region {
             return Err(Error::another_region(name, link.data.region));
         }

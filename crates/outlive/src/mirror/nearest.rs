@@ -37,7 +37,7 @@ impl Distance {
     }
 
     fn over(endpoint: &dyn Endpoint, read: Duration) -> Self {
-        let wire = endpoint.readiness().and_then(shortest_round_trip);
+        let wire = endpoint.socket().and_then(shortest_round_trip);
         Self { wire, read }
     }
 

@@ -184,6 +184,10 @@ impl Endpoint for TimedEndpoint {
         self.inner.readiness()
     }
 
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        self.inner.socket()
+    }
+
     fn max_op_bytes(&self) -> u32 {
         self.inner.max_op_bytes()
     }

@@ -10,6 +10,7 @@ use outlive_proto::v1;
 use super::Session;
 use crate::control::{Answer, Backoff};
 use crate::link::{self, Granted, Link};
+use crate::transport::without_rdma;
 use crate::{Error, RegionId, Result};
 
 impl Session {
@@ -73,7 +74,7 @@ impl Session {
 
     /// Connects as a reader whose reads are to reach the units' devices.
     pub(crate) fn open_scrubber(&self, name: &str, retry_for: Duration) -> Result<Granted> {
-        link::connect(self.control.transport(), name, retry_for, |left| {
+        link::connect(&without_rdma(self.control.transport()), name, retry_for, |left| {
             self.scrubber_grant(name, left)
         })
     }
@@ -210,7 +211,7 @@ impl Session {
     /// Connects to the catalog, read-only.
     pub(crate) fn open_catalog(&self) -> Result<Granted> {
         link::connect(
-            self.control.transport(),
+            &without_rdma(self.control.transport()),
             "the catalog",
             self.options.retry_for,
             |left| {

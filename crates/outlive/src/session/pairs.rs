@@ -53,6 +53,12 @@ pub struct Directed {
 }
 
 impl Session {
+    /// Whether this session has the region open, and reaches all its mirrors by RDMA.
+    pub fn uses_rdma(&self, region: &str) -> bool {
+        let routes = self.control.transport().routes(region);
+        !routes.is_empty() && routes.iter().all(|route| route.kind() == v1::TransportKind::Rdma)
+    }
+
     /// Gives an order to all members of a pair, and waits until those that report have obeyed.
     ///
     /// # Errors

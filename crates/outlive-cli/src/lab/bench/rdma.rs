@@ -1,15 +1,17 @@
 //! A commit and a save by RDMA, against raw verbs that write to a unit, too.
 //!
-//! Both sides require RDMA, so no figure here can come from a fallback to TCP. No case has a
+//! Both sides wait for RDMA, so no figure here comes from a fallback to TCP. No case has a
 //! target, because none was measured on a real adapter.
 
+mod durable;
 mod raw_verbs;
 
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use outlive::{Bytes, Level, OpenOptions, Primary, Rdma, RegionSpec};
+use outlive::{Bytes, Level, OpenOptions, Primary, Rdma, RegionSpec, Session};
 use outlive_fabric::verbs;
 use outlive_harness::{Row, Unit};
 use outlive_layout::set::SET_HEADER_BYTES;
@@ -17,30 +19,61 @@ use outlive_layout::set::SET_HEADER_BYTES;
 use self::raw_verbs::RawVerbs;
 use super::commit::{PAYLOADS_BYTES, commits_of, time_each};
 use super::race::{Baseline, Case, rate_of};
-use super::rig::{Rig, write_first_lap};
+use super::rig::{Region, Rig, in_memory, on_file, write_first_lap};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::size;
 
 /// Holds a round of commits. It is small, because the unit pins all its memory.
 const JOURNAL_BYTES: u64 = 8 << 20;
+/// Bound on the time that a unit takes to load a region into pinned memory, and how often to look.
+const LOADING: Duration = Duration::from_secs(120);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
     if rig.rdma == Rdma::Off {
         rig.tell("rdma: left out, it is switched off (--rdma off)");
         return Ok(());
     }
-    verbs::adapters().map_err(|error| Failure::from_error(Exit::Failure, &error))?;
+    let adapters = verbs::adapters().map_err(|error| Failure::from_error(Exit::Failure, &error))?;
     let state = Bytes::from(vec![1; rig.effort.pick(64 << 20, 16 << 20, 2 << 20)]);
     let state_bytes = state.len() as u64;
     let region_bytes = 2 * state_bytes + JOURNAL_BYTES;
-    let unit = rig.unit_by_rdma(2 * region_bytes, || adapter_address(rig))?;
-    let ours = unit.region(
-        &RegionSpec::checkpoint(region_bytes)
-            .max_snapshot(state_bytes)
-            .copies(1),
-    )?;
-    let theirs = unit.region(&RegionSpec::raw(2 * state_bytes))?;
+    let spec = RegionSpec::checkpoint(region_bytes)
+        .max_snapshot(state_bytes)
+        .copies(1);
+    let mut address = None;
+    let mut unit = rig.unit_by_rdma(in_memory, 2 * region_bytes, || {
+        Ok(*address.insert(adapter_address(rig)?))
+    })?;
+    let unit_flushes = without_the_unit(rig, &unit, &spec, &state, rows)?;
+    if let Some(address) = address {
+        let name = verbs::adapter_at(address);
+        if adapters
+            .iter()
+            .any(|it| it.is_iwarp && Some(&it.name) == name.as_ref())
+        {
+            rig.tell("rdma, persistent: left out, iWARP cannot reach a file");
+            return Ok(());
+        }
+        drop(unit);
+        unit = rig.unit_by_rdma(on_file, 2 * region_bytes, || Ok(address))?;
+    } else if !unit_flushes {
+        return Ok(());
+    }
+    durable::measure(rig, &unit, address, (&spec, &state), rows)
+}
+
+/// Measures the levels that raw verbs reach by themselves. Returns whether the unit has another.
+fn without_the_unit(
+    rig: &Rig<'_>,
+    unit: &super::rig::Unit,
+    spec: &RegionSpec,
+    state: &Bytes,
+    rows: &mut Vec<Row>,
+) -> Result<bool, Failure> {
+    let ours = unit.region(spec)?;
+    let theirs = unit.region(&RegionSpec::raw(2 * state.len() as u64))?;
     let host_of = |name| {
         unit.session
             .describe(name)
@@ -54,26 +87,45 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     let raw = RawVerbs::open(&unit.context, theirs.name(), state.len())?;
     let probe = unit.session.primary(ours.name(), &OpenOptions::default())?;
     let mut levels = vec![Level::Placed];
-    match probe.level() {
-        Level::Placed => {}
-        Level::Persistent if raw.can_persist() => levels.push(Level::Persistent),
-        Level::Persistent => {
-            rig.tell("rdma, persistent: left out, these adapters cannot persist without the unit")
-        }
+    let persists = probe.level() == Level::Persistent;
+    if persists && raw.can_persist() {
+        levels.push(Level::Persistent);
     }
     probe.close()?;
     for level in levels {
-        let primary = ours.primary(level)?;
+        let primary = primary_by_rdma(rig, &unit.session, &ours, level)?;
         write_first_lap(&primary)?;
         for payload_bytes in PAYLOADS_BYTES {
             rows.extend(commit(rig, &primary, &raw, &state[..payload_bytes])?);
         }
-        rows.extend(save(rig, &primary, &raw, &state, "")?);
-        let _registered = verbs::Registered::new(&state);
-        rows.extend(save(rig, &primary, &raw, &state, ", kept registered")?);
+        rows.extend(save(rig, &primary, &raw, state, "")?);
+        let _registered = verbs::Registered::new(state);
+        rows.extend(save(rig, &primary, &raw, state, ", kept registered")?);
         primary.close()?;
     }
-    Ok(())
+    Ok(persists && !raw.can_persist())
+}
+
+/// Opens the region, and waits until the connection has moved to RDMA.
+fn primary_by_rdma(
+    rig: &Rig<'_>,
+    session: &Session,
+    region: &Region<'_>,
+    level: Level,
+) -> Result<Primary, Failure> {
+    let (primary, began) = (region.primary(level)?, Instant::now());
+    while !session.uses_rdma(region.name()) {
+        if began.elapsed() >= LOADING {
+            return Err(Failure::new(
+                Exit::Failure,
+                "the unit has not pinned the region in time (see `outlive status`)",
+            ));
+        }
+        rig.interrupt.check()?;
+        primary.save(Vec::new())?.wait()?;
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(primary)
 }
 
 fn commit(rig: &Rig<'_>, primary: &Primary, raw: &RawVerbs, payload: &[u8]) -> Result<Vec<Row>, Failure> {

@@ -168,7 +168,7 @@ impl<'a> Rig<'a> {
 
     /// The existing unit if there is one, else a new unit in memory with `bytes` for regions.
     pub(super) fn unit_on_memory(&self, bytes: u64) -> Result<Unit, Failure> {
-        self.unit(|size, _| format!("memory:size={size}").into(), bytes)
+        self.unit(in_memory, bytes)
     }
 
     /// A new unit in memory that its session writes directly. Only if
@@ -181,27 +181,32 @@ impl<'a> Rig<'a> {
 
     /// As [`unit_on_memory`](Self::unit_on_memory), but on a file.
     pub(super) fn unit_on_file(&self, bytes: u64) -> Result<Unit, Failure> {
-        let media = |size, folder: &Path| {
-            let mut media = OsString::from("file:");
-            media.push(folder.join("unit.media"));
-            media.push(format!(",size={size}"));
-            media
-        };
-        self.unit(media, bytes)
+        self.unit(on_file, bytes)
     }
 
-    /// As [`unit_on_memory`](Self::unit_on_memory), with a session that connects by RDMA or not at
-    /// all. A new unit listens at the address that `adapter` returns.
+    /// The existing unit or a new one, with a session that requires RDMA. A new unit listens at the
+    /// address that `adapter` returns.
     pub(super) fn unit_by_rdma(
         &self,
+        media: Media,
         bytes: u64,
         adapter: impl FnOnce() -> Result<IpAddr, Failure>,
     ) -> Result<Unit, Failure> {
         let (context, started) = match &self.named {
             Some(named) => (named.context.clone(), None),
             None => {
-                let media = format!("memory:size={}", size_with_catalog(bytes)).into();
-                let (more, folder) = (["--rdma".into(), "on".into()], self.new_folder()?);
+                let (size, folder) = (size_with_catalog(bytes), self.new_folder()?);
+                let media = media(size, &folder);
+                // RDMA does not encrypt, so the TCP that it is compared with must not either.
+                let more = [
+                    "--rdma",
+                    "on",
+                    "--data-tls",
+                    "off",
+                    "--rdma-memory",
+                    &size.to_string(),
+                ]
+                .map(OsString::from);
                 let server = ServerProcess::start(media, adapter()?, more, &folder, self.interrupt)?;
                 (server.context.clone(), Some(server))
             }
@@ -267,6 +272,20 @@ impl<'a> Rig<'a> {
     }
 }
 
+/// Names a medium of a size, which may lie in a folder.
+pub(super) type Media = fn(u64, &Path) -> OsString;
+
+pub(super) fn in_memory(size: u64, _: &Path) -> OsString {
+    format!("memory:size={size}").into()
+}
+
+pub(super) fn on_file(size: u64, folder: &Path) -> OsString {
+    let mut media = OsString::from("file:");
+    media.push(folder.join("unit.media"));
+    media.push(format!(",size={size}"));
+    media
+}
+
 /// Size of a medium with so much space for regions.
 pub(super) fn size_with_catalog(bytes: u64) -> u64 {
     (bytes + BESIDE_REGIONS_BYTES).next_multiple_of(1 << 20)
@@ -311,12 +330,16 @@ impl Region<'_> {
     }
 
     pub(super) fn primary(&self, level: Level) -> Result<Primary, Failure> {
+        self.primary_in(&self.unit.session, level)
+    }
+
+    pub(super) fn primary_in(&self, session: &Session, level: Level) -> Result<Primary, Failure> {
         let options = OpenOptions {
             level: Some(level),
             owner: "outlive bench".to_owned(),
             ..OpenOptions::default()
         };
-        Ok(self.unit.session.primary(&self.name, &options)?)
+        Ok(session.primary(&self.name, &options)?)
     }
 
     /// Opens a session for a new identity that may read the region, since the resources of one

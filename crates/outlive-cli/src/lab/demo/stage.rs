@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use outlive::{Context, Rdma, Session};
+use outlive::{Context, MemberView, Rdma, Session, TransportKind};
 use outlive_harness::DiskSpeed;
 use outlive_media::MediaSpec;
 
@@ -17,6 +17,7 @@ use super::report::{Figures, Report, SecondAct, Takeover};
 use super::slow_disk::{Saving, SlowDiskOptions, slow_down};
 use super::teller::Teller;
 use super::{disaster, hosts, mirrored};
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::lab::child_process::ServerProcess;
@@ -30,6 +31,8 @@ pub(super) const MEDIUM_BYTES: u64 = 256 << 20;
 /// The catalog takes 1/32 of the size of a second region, in addition to it.
 const CATALOG_SHARE: u64 = 32;
 pub(super) const REGION_BYTES: u64 = 192 << 20;
+/// Bound on the time that the unit takes to load the region into pinned memory.
+const REACHES_RDMA: Duration = Duration::from_secs(120);
 /// When a host that died is up again, if it is needed.
 const HOST_IS_BACK: Duration = Duration::from_secs(5);
 
@@ -154,6 +157,13 @@ fn start_server(
         "--rdma".into(),
         rdma.into(),
     ];
+    if demo.rdma == Rdma::Require {
+        // Only a file needs it, and only what is used gets pinned.
+        more.extend([
+            "--rdma-memory".into(),
+            (MEDIUM_BYTES + beside_bytes).to_string().into(),
+        ]);
+    }
     if let Some((_, disk)) = slow_disk {
         more.extend(["--rehearse-disk".into(), disk.file().into()]);
     }
@@ -221,6 +231,7 @@ impl<'a> Play<'a> {
     }
 
     fn both_acts(&mut self, slow_disk: Option<(SlowDiskOptions, &DiskSpeed)>) -> Result<Figures, Failure> {
+        self.await_rdma()?;
         let takeovers = self.first_act()?;
         let second_act = slow_disk.map(|(options, disk)| {
             let played = self.second_act(options, disk);
@@ -234,6 +245,41 @@ impl<'a> Play<'a> {
             second_act: second_act.transpose()?,
             ..Figures::default()
         })
+    }
+
+    /// If RDMA is required, waits until the status shows it for both members.
+    fn await_rdma(&mut self) -> Result<(), Failure> {
+        if self.options.rdma != Rdma::Require {
+            return Ok(());
+        }
+        let (session, began) = (
+            Session::connect(&Context::load(self.members.context)?)?,
+            Instant::now(),
+        );
+        let uses_rdma = |member: &&MemberView| matches!(&member.transports[..], [only] if only.kind == TransportKind::Rdma);
+        loop {
+            let members: Vec<_> = session
+                .status()?
+                .pairs
+                .into_iter()
+                .flat_map(|pair| pair.members)
+                .collect();
+            if members.iter().filter(uses_rdma).count() >= 2 {
+                self.teller.say("the primary writes and the backup reads by RDMA");
+                return Ok(());
+            }
+            if began.elapsed() >= REACHES_RDMA {
+                let mut transports = members.iter().flat_map(|member| &member.transports);
+                let why = transports
+                    .find_map(|it| it.fallback.as_deref())
+                    .unwrap_or("they report no reason");
+                return Err(Failure::new(
+                    Exit::Failure,
+                    format!("the members do not use RDMA: {why}"),
+                ));
+            }
+            self.load.work_for(NOTICE_INTERRUPT)?;
+        }
     }
 
     /// Kills the primary repeatedly. At the end every client waits at the gate.

@@ -1,7 +1,7 @@
 //! The initiator's side of the [requests](crate::verbs::requests) to a target that caches.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::VerbsEndpoint;
 use crate::tcp::Failure;
@@ -12,6 +12,8 @@ use crate::{FabricError, Refusal};
 
 /// A doorbell follows at least so many bytes, so that the target copies while more of them travel.
 const DOORBELL_BYTES: u64 = 256 << 10;
+/// How often a writer that awaits answers renews its [contact](crate::Contact) over TCP.
+const PROBE_EVERY: Duration = Duration::from_millis(50);
 
 /// The state of a writer's requests.
 pub(super) struct Requester {
@@ -30,6 +32,8 @@ pub(super) struct Requester {
     silent_since: Option<Instant>,
     /// The last known count of the TCP connection's receives.
     receives: u64,
+    /// The last probe, or the start of the present wait for answers.
+    probed: Instant,
 }
 
 impl Requester {
@@ -45,6 +49,7 @@ impl Requester {
             answers: VecDeque::new(),
             silent_since: None,
             receives: 0,
+            probed: Instant::now(),
         }
     }
 
@@ -81,6 +86,15 @@ impl Requester {
         if std::mem::replace(&mut self.receives, receives) != receives {
             self.note_life();
         }
+    }
+
+    /// Whether a probe of the contact is due. It then counts as made.
+    pub(super) fn take_probe(&mut self) -> bool {
+        let is_due = self.silent_since.is_some() && self.probed.elapsed() >= PROBE_EVERY;
+        if is_due {
+            self.probed = Instant::now();
+        }
+        is_due
     }
 
     fn note_life(&mut self) {
@@ -124,7 +138,9 @@ impl VerbsEndpoint {
             return;
         };
         (requester.rung, requester.unrung_bytes) = (requester.complete, 0);
-        requester.silent_since.get_or_insert_with(Instant::now);
+        if requester.silent_since.is_none() {
+            requester.probed = *requester.silent_since.insert(Instant::now());
+        }
         self.posted += 1;
         requester
             .mailbox

@@ -10,7 +10,7 @@ use outlive_fabric::tcp::frame::{AttachStep, Op, OpFrame};
 use outlive_fabric::tcp::{ConnectOptions, Rdma};
 use outlive_fabric::testing::{KEY, TestTarget, noise, raw};
 use outlive_fabric::verbs::{FileBaseline, Uncached};
-use outlive_fabric::{Carrier, Endpoint, FabricError, Refusal, Rights, RouteWatch, connect_watched};
+use outlive_fabric::{Carrier, Contact, Endpoint, FabricError, Refusal, Rights, RouteWatch, connect_watched};
 
 use super::{Verbs, address, await_all, served_by};
 
@@ -153,6 +153,24 @@ fn both_sides_give_signs_of_life_during_a_long_flush() {
         2,
         "those that waited share a flush"
     );
+}
+
+#[test]
+fn the_holder_of_a_lease_keeps_contact_during_a_long_flush() {
+    let Some((target, verbs)) = served() else { return };
+    let mut endpoint = verbs.connect(&target.issue(Rights::ReadWrite)).expect("admitted");
+    let contact = Contact::default();
+    endpoint.track_contact(&contact);
+    post_commit(&mut endpoint, 0, b"first");
+    await_all(&mut endpoint);
+    target.memory().hold_flushes(true);
+    post_commit(&mut endpoint, 0, b"set");
+    target.memory().await_flushing();
+    for _ in 0..3 {
+        let now = Instant::now();
+        until(|| endpoint.poll(&mut Vec::new()).is_ok() && contact.last() > Some(now));
+    }
+    target.memory().hold_flushes(false);
 }
 
 #[test]

@@ -88,6 +88,6 @@ impl Transport for Attaching {
     }
 }
 
-fn failed(error: io::Error) -> Failure {
+pub(super) fn failed(error: io::Error) -> Failure {
     Failure::new(Exit::Failure, format!("raw verbs: {error}"))
 }
