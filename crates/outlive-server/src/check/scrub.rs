@@ -10,6 +10,8 @@
 //! those that a client has reported, are verified out of turn.
 
 mod ledger;
+#[cfg(test)]
+mod pinned_tests;
 mod verifier;
 
 use std::sync::Arc;

@@ -114,7 +114,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "written-is-not-copied",
         what: "what an RDMA client wrote stays in pinned memory, and never reaches the medium",
-        seed: 800,
+        seed: 804,
     },
 ];
 

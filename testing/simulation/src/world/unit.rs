@@ -255,6 +255,8 @@ fn serve(
     if let Some(pinning) = &pinning {
         unit.allow_rdma_memory(pinning.budget_bytes)
             .expect("a thread can be started");
+        // After a kill, another process would drop the unit, and wait for the killed loader.
+        std::mem::forget(unit.clone());
     }
     networks.judge.incarnation(number, unit.incarnation());
     machine::trace(|| format!("serves as incarnation {}", unit.incarnation()));

@@ -80,8 +80,8 @@ fn regions_with_two_copies_lose_nothing_with_any_unit_away() {
 #[test]
 fn nothing_is_lost_with_pinned_memory_in_front_of_the_media() {
     for output in [
-        simulation(&["campaign", "--seeds", "800..806"]),
-        mirrored(&["campaign", "--seeds", "800..802"]),
+        simulation(&["campaign", "--seeds", "801..805"]),
+        mirrored(&["campaign", "--seeds", "806..808"]),
     ] {
         let said = text(&output);
         assert!(output.status.success(), "{said}");

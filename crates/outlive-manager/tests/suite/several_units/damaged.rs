@@ -107,3 +107,22 @@ async fn a_repair_that_failed_without_the_other_mirror_is_tried_again_when_that_
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_unit_that_pins_memory_verifies_a_reported_mirror_itself() {
+    let mut site = Site::in_memory(3).await;
+    site.unit(B).allow_rdma_memory(1 << 20).unwrap();
+    site.restart_manager(A).await;
+    site.attached().await;
+    site.create("r").await.unwrap();
+    site.all_granted("r", site.open("r", "p").await).await;
+    for place in [A, B] {
+        site.unit(place).scrub_on(std::thread::current());
+        site.report_damage(ADMINISTRATOR, "r", place).await.unwrap();
+    }
+    site.until("the unit is asked", async || {
+        site.unit(B).scrub_requests().len() == 1
+    })
+    .await;
+    assert_eq!(site.unit(A).scrub_requests(), []);
+}

@@ -4,7 +4,7 @@
 //! repair is requested. A repair only rewrites a copy that does not verify from the one that does.
 
 #[cfg(test)]
-mod power;
+pub(super) mod power;
 mod regions;
 mod report;
 

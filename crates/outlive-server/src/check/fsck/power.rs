@@ -22,19 +22,19 @@ const EXHAUSTIVE: u64 = 64;
 /// Random outcomes for each larger cut, in addition to the adversarial ones. Those mostly differ in
 /// words that a repair does not change, because it writes whole blocks.
 const SAMPLES: u64 = 64;
-const REGION: RegionId = RegionId([7; 16]);
-const REGION_BYTES: u64 = 256 << 10;
+pub(crate) const REGION: RegionId = RegionId([7; 16]);
+pub(crate) const REGION_BYTES: u64 = 256 << 10;
 const PAGE: u64 = 4096;
 
 /// Offsets of the control blocks on the medium.
 #[derive(Clone, Copy, Debug)]
-struct Places {
+pub(crate) struct Places {
     catalog: u64,
-    region: u64,
+    pub(crate) region: u64,
 }
 
 /// Creates a medium with one region, which holds one set.
-fn medium() -> (SimulatedMedia, Places) {
+pub(crate) fn medium() -> (SimulatedMedia, Places) {
     let media = SimulatedMedia::new(MIN_MEDIA_LEN);
     let volume = Volume::start(media.medium(), Stored::New).expect("a volume");
     let geometry = volume.geometry();
