@@ -378,6 +378,8 @@ impl Exposure for ConnectionExposure {
     }
 
     fn persist(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
+        let writes = || self.cache.as_ref().map(|_| self.gauges.counters.totals().writes);
+        let writes_before = writes();
         let persisted = self.await_may_change().and_then(|()| {
             let pieces = self.table.translate(key, offset, len, Access::Write)?;
             if let Some(cache) = &self.cache {
@@ -392,6 +394,11 @@ impl Exposure for ConnectionExposure {
         self.counted(persisted, Act::Persist, offset, len)?;
         if let Some(unflushed) = &self.unflushed {
             unflushed.persisted(&(offset..offset + len));
+            // A fence copies an adapter's last writes on its own thread, so this flush can miss
+            // them.
+            if writes() != writes_before {
+                unflushed.placed(offset..offset + len);
+            }
         }
         Ok(())
     }

@@ -142,6 +142,21 @@ fn a_persist_takes_one_flush_and_a_placed_write_reaches_the_device_without_one()
 }
 
 #[test]
+fn a_write_that_is_copied_during_a_persist_of_its_range_gets_a_later_flush() {
+    let (media, rig, region) = simulated();
+    let rdma = adapter(&rig, region, true).attached();
+    media.hold_flushes(true);
+    std::thread::scope(|scope| {
+        scope.spawn(|| rdma.persist().unwrap());
+        media.await_flushing();
+        let written = rdma.write(AT, b"last set");
+        media.hold_flushes(false);
+        written.unwrap();
+    });
+    poll(|| holds(&media.persistent(), address(&rig, AT), b"last set").then_some(()));
+}
+
+#[test]
 fn a_declared_write_is_checked_like_any_other() {
     let (_media, rig, region) = simulated();
     let [writer, reader] = [true, false].map(|writable| adapter(&rig, region, writable).attached());
