@@ -2,9 +2,6 @@
 set -eEu
 mount_disk
 work=$(mktemp -d)
-# It starts much faster from the guest's own memory.
-cp "$outlive" "$work/outlive"
-outlive=$work/outlive
 disk=/mnt/disk/unit
 mkdir -p $disk
 export OUTLIVE_CONTEXT=$work/context.json OUTLIVE_RDMA=on

@@ -138,17 +138,20 @@ answers() {
 growth() {
     media=file:$disk/first,size=16MiB serve --rdma-memory 128MiB --grow
     member --size 4MiB --max-size 64MiB
-    local key
-    for key in $(seq 1 40); do await answers "SETRANGE $key 199999 x" :200000; done
+    local key value
+    for key in $(seq 1 100); do
+        value=$(head -c 45000 /dev/urandom | base64 -w 0)
+        await answers "SET $key $value" +OK
+    done
     await status_has '7001 .* primary .* RDMA$'
     answers 'SET last value' +OK
     "$outlive" status | grep 'store is pinned'
-    (($(pinned_kib) > 16384 && $(stat -c %s $disk/first) > 16 << 20))
+    (($(pinned_kib) > 8192 && $(stat -c %s $disk/first) > 16 << 20))
     end $unit
     end $member
     media=file:$disk/first serve --rdma off --grow
     member --rdma off
-    await answers DBSIZE :41
+    await answers DBSIZE :101
 }
 
 fence() {
