@@ -1,7 +1,12 @@
 # Tests of RDMA to a file, one in each function. They run in the guest with $outlive.
 . testing/vm/file-unit.sh
 # The next test finds neither our processes nor our files.
-trap 'jobs -p | xargs -r kill -9 || true; wait; rm -rf $disk "$work"' EXIT
+clean_up() {
+    jobs -p | xargs -r kill -9 2> /dev/null || true
+    wait
+    rm -rf $disk "$work"
+}
+trap clean_up EXIT
 
 # fails CODE PATTERN COMMAND...: the command ends with this code, and says this.
 fails() {
@@ -303,11 +308,11 @@ guide() {
     unset OUTLIVE_CONTEXT OUTLIVE_RDMA
     PATH=$(dirname "$outlive"):$PATH
     mkdir "$work/server" "$work/client"
+    # Detached processes are no jobs of this shell.
+    trap 'HOME=$work/client outlive stop cache || true; HOME=$work/server outlive stop --server || true; clean_up' EXIT
     HOME=$work/server bash -ec "cd $work; $(steps 1; steps 2)"
     export HOME=$work/client
     bash -ec "cd $work; $(steps 3; steps 4)" | tee "$work/said"
     grep -q 'is persistent.*by RDMA' "$work/said"
     await status_has 'primary .* RDMA$'
-    outlive stop cache
-    HOME=$work/server outlive stop --server
 }
