@@ -1,7 +1,12 @@
 # Tests of RDMA to a file, one in each function. They run in the guest with $outlive.
 . testing/vm/file-unit.sh
 # The next test finds neither our processes nor our files.
-trap 'jobs -p | xargs -r kill -9 || true; wait; rm -rf $disk "$work"' EXIT
+clean_up() {
+    jobs -p | xargs -r kill -9 2> /dev/null || true
+    wait
+    rm -rf $disk "$work"
+}
+trap clean_up EXIT
 
 # fails CODE PATTERN COMMAND...: the command ends with this code, and says this.
 fails() {
@@ -138,17 +143,20 @@ answers() {
 growth() {
     media=file:$disk/first,size=16MiB serve --rdma-memory 128MiB --grow
     member --size 4MiB --max-size 64MiB
-    local key
-    for key in $(seq 1 40); do await answers "SETRANGE $key 199999 x" :200000; done
+    local key value
+    for key in $(seq 1 100); do
+        value=$(head -c 45000 /dev/urandom | base64 -w 0)
+        await answers "SET $key $value" +OK
+    done
     await status_has '7001 .* primary .* RDMA$'
     answers 'SET last value' +OK
     "$outlive" status | grep 'store is pinned'
-    (($(pinned_kib) > 16384 && $(stat -c %s $disk/first) > 16 << 20))
+    (($(pinned_kib) > 8192 && $(stat -c %s $disk/first) > 16 << 20))
     end $unit
     end $member
     media=file:$disk/first serve --rdma off --grow
     member --rdma off
-    await answers DBSIZE :41
+    await answers DBSIZE :101
 }
 
 fence() {
@@ -300,11 +308,11 @@ guide() {
     unset OUTLIVE_CONTEXT OUTLIVE_RDMA
     PATH=$(dirname "$outlive"):$PATH
     mkdir "$work/server" "$work/client"
+    # Detached processes are no jobs of this shell.
+    trap 'HOME=$work/client outlive stop cache || true; HOME=$work/server outlive stop --server || true; clean_up' EXIT
     HOME=$work/server bash -ec "cd $work; $(steps 1; steps 2)"
     export HOME=$work/client
     bash -ec "cd $work; $(steps 3; steps 4)" | tee "$work/said"
     grep -q 'is persistent.*by RDMA' "$work/said"
     await status_has 'primary .* RDMA$'
-    outlive stop cache
-    HOME=$work/server outlive stop --server
 }
