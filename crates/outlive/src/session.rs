@@ -76,7 +76,8 @@ impl Session {
     /// Connects with default options.
     ///
     /// # Errors
-    /// [`Error::Unreachable`], [`Error::NoAccess`].
+    /// [`Error::Unreachable`], [`Error::NoAccess`]; [`Error::Invalid`] for a mistake in
+    /// `OUTLIVE_RDMA_TRAFFIC_CLASS`.
     pub fn connect(context: &Context) -> Result<Self> {
         Self::connect_with(context, SessionOptions::default())
     }
@@ -86,6 +87,10 @@ impl Session {
     /// # Errors
     /// As for [`connect`](Self::connect).
     pub fn connect_with(context: &Context, options: SessionOptions) -> Result<Self> {
+        // Later, a mistake in it would only make connections fall back to TCP.
+        outlive_fabric::verbs::traffic_class().map_err(|error| Error::Invalid {
+            reason: error.to_string(),
+        })?;
         Self::connect_over(context.transport(), context.control(), options)
     }
 

@@ -31,6 +31,19 @@ fn rdma_that_was_asked_for_and_cannot_be_had_is_an_error_that_says_why() {
 }
 
 #[test]
+fn a_mistyped_traffic_class_is_refused() {
+    let world = World::new();
+    let _serve = world.serve();
+    for (class, code) in [("104", 0), ("", 0), ("1O4", 2), ("300", 2)] {
+        let mut command = world.command(["region", "ls"]);
+        let output = command.env("OUTLIVE_RDMA_TRAFFIC_CLASS", class).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        assert_eq!(said.contains("a number from 0 to 255"), code != 0, "{said}");
+    }
+}
+
+#[test]
 fn a_client_that_wants_rdma_from_a_unit_without_is_told() {
     let world = World::new();
     let _serve = world.serve();

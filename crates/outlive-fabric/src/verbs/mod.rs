@@ -43,7 +43,7 @@ pub use file_baseline::FileBaseline;
 pub use lending::{Block, Buffer, Lender, Obstacle, Registered, SpareBlocks, obstacle};
 pub use memory::{Binding, ExposedRange, SharedMemory};
 pub(crate) use offer::ANSWER_BYTES;
-pub use path::PathSettings;
+pub use path::{PathSettings, traffic_class};
 pub use survey::{AdapterInfo, adapters};
 pub use sys::library::has_adapter;
 pub use target::Adapters;

@@ -31,7 +31,10 @@ pub(super) fn read_depth(limit: c_int) -> u8 {
 }
 
 /// The traffic class that the environment selects. `None` leaves it to the system.
-pub(super) fn traffic_class() -> io::Result<Option<u8>> {
+///
+/// # Errors
+/// If the variable holds no number from 0 to 255.
+pub fn traffic_class() -> io::Result<Option<u8>> {
     parse_class(
         &std::env::var_os(TRAFFIC_CLASS)
             .unwrap_or_default()
