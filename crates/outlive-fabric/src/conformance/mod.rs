@@ -37,6 +37,9 @@ pub trait Harness: Sized + Send + Sync + 'static {
     /// The provider's endpoint.
     type Endpoint: Endpoint + 'static;
 
+    /// Whether reads reach a cache, in which a write lands before the medium can refuse it.
+    const READS_CACHE: bool = false;
+
     /// Memory for a target that this provider can serve.
     fn memory(len: usize) -> Arc<Memory> {
         Memory::new(len, true)

@@ -66,10 +66,9 @@ pub(super) fn a_failed_medium_refuses_and_says_so<H: Harness>() -> Result<(), Un
             "{completion:?}"
         );
     }
-    assert_eq!(
-        read(&mut endpoint, KEY, 0, 6),
-        Ok(Outcome::Read(b"before".to_vec()))
-    );
+    assert!(bench.placed().starts_with(b"before"));
+    let seen = if H::READS_CACHE { &[1; 6] } else { b"before" };
+    assert_eq!(read(&mut endpoint, KEY, 0, 6), Ok(Outcome::Read(seen.to_vec())));
     Ok(())
 }
 

@@ -11,6 +11,8 @@ pub(crate) struct Keeping<H>(H);
 impl<H: Harness> Harness for Keeping<H> {
     type Endpoint = H::Endpoint;
 
+    const READS_CACHE: bool = H::READS_CACHE;
+
     fn memory(len: usize) -> Arc<Memory> {
         H::memory(len)
     }

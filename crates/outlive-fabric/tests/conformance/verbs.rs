@@ -60,6 +60,8 @@ pub(crate) fn address() -> Option<IpAddr> {
 impl<const CACHES: bool> Harness for Verbs<CACHES> {
     type Endpoint = VerbsEndpoint;
 
+    const READS_CACHE: bool = CACHES;
+
     fn memory(len: usize) -> Arc<Memory> {
         if CACHES {
             Memory::new(len, false)
