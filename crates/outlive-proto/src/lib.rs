@@ -7,6 +7,7 @@
 mod boot;
 #[cfg(feature = "server")]
 mod causes;
+mod compat;
 #[cfg(feature = "server")]
 mod epoch;
 pub mod error;
