@@ -37,7 +37,7 @@ mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
-pub(crate) use released::{LEVEL_OF_NEWEST, NEWEST, journal_version};
+pub(crate) use released::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
@@ -109,7 +109,7 @@ pub(crate) struct Command {
     pub idle_reply: Option<IdleReply>,
     pub manner: Manner,
     /// The first version of the journal whose readers know it: see [`released`].
-    version: u8,
+    pub version: u8,
     pub is_for_scripts: bool,
     is_internal: bool,
     /// Whether the reply depends on chance. The connection then draws a seed for it.
@@ -198,7 +198,7 @@ impl Command {
             movable_keys: None,
             idle_reply: None,
             manner: Manner::Usual,
-            version: NEWEST,
+            version: released::NEWEST,
             is_for_scripts: true,
             is_internal: false,
             is_random: false,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
-use crate::commands::{Call, Handler, LEVEL_OF_NEWEST, NEWEST, journal_version};
+use crate::commands::{Call, Handler, NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -19,10 +19,6 @@ use crate::stats::Stats;
 use crate::step::{Local, Step};
 use crate::transaction::Transaction;
 use crate::watches::Watches;
-
-pub(crate) const NOT_UPGRADED: CommandError = CommandError::text(
-    "ERR this command needs format level 2, and the site's upgrade is not finished: run `outlive upgrade finish`",
-);
 
 /// The key-value service.
 #[derive(Clone, Debug, Default)]
@@ -59,8 +55,10 @@ impl Kv {
             return Some(Led::new(self.query(request, turn.at), Journalled::Read));
         };
         let (version, changes) = (journal_version(&words, Some(&call)), can_change(&call));
-        if version == NEWEST && turn.format_level < LEVEL_OF_NEWEST && (changes || turn.is_numbered) {
-            return Some(refuse_until_upgraded());
+        if let Err(refusal) = check_level(version, turn.format_level)
+            && (changes || turn.is_numbered)
+        {
+            return Some(self.refuse(call, refusal, turn));
         }
         if !changes {
             let reply = self.databases.read(call, turn.at.unix_ms);
@@ -89,6 +87,17 @@ impl Kv {
         Some(led)
     }
 
+    /// Refuses a request that is too new for the site. If the site allows steps, the refusal is one,
+    /// so that backups of every release remember the same reply to a numbered request.
+    fn refuse(&mut self, call: Call<'_>, refusal: CommandError, turn: Turn) -> Led {
+        if check_level(VERSION_OF_STEPS, turn.format_level).is_err() {
+            return refuse_until_upgraded();
+        }
+        let mut step = Step::new(&mut self.databases, &self.local, turn);
+        step.abort(refusal);
+        step.lead(call)
+    }
+
     /// Carries out a journal entry.
     fn apply_entry(&mut self, call: Result<Call<'_>, CommandError>, at: Moment) -> Vec<u8> {
         self.databases.advance(at.unix_ms);
@@ -107,8 +116,8 @@ impl Kv {
 /// A numbered request is journalled all the same, in a set that is older than itself. There it uses
 /// up its number, and backups get an empty request in its place.
 fn refuse_until_upgraded() -> Led {
-    let mut led = Led::new(Reply::from(NOT_UPGRADED).to_vec(), Journalled::Read);
-    led.journal_version = Some(NEWEST - 1);
+    let mut led = Led::new(Reply::from(NEEDS_LEVEL_2).to_vec(), Journalled::Read);
+    led.journal_version = Some(VERSION_OF_STEPS - 1);
     led
 }
 

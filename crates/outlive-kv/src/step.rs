@@ -10,7 +10,7 @@ use std::collections::{HashSet, VecDeque};
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
-use crate::commands::{Call, Handler, Manner, NEWEST, Outcome, address};
+use crate::commands::{Call, Handler, Manner, Outcome, VERSION_OF_STEPS, address, check_level};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -74,6 +74,8 @@ pub(crate) struct Step<'a> {
     turn: Turn,
     phase: Phase,
     effects: Encoded,
+    /// The version of the journal that the effects need.
+    version: u8,
     /// Bytes that are held beside the effects, and count for their bound.
     charged_bytes: usize,
     /// A write command was admitted, even if it has found nothing to change.
@@ -98,6 +100,7 @@ impl<'a> Step<'a> {
             turn,
             phase: Phase::Running,
             effects: Encoded::default(),
+            version: VERSION_OF_STEPS,
             charged_bytes: 0,
             has_written: false,
             ready: Default::default(),
@@ -130,7 +133,7 @@ impl<'a> Step<'a> {
         let entry = self.effects.into_entry(is_numbered.then_some(&reply[..]));
         let mut led = Led::new(reply, entry.map_or(Journalled::Nothing, Journalled::Instead));
         (led.rolls_back, led.after_commit) = (rolls_back, self.after_commit);
-        led.journal_version = Some(NEWEST);
+        led.journal_version = Some(self.version);
         led
     }
 
@@ -196,6 +199,7 @@ impl<'a> Step<'a> {
     }
 
     fn write(&mut self, call: Call<'_>) -> Outcome {
+        check_level(call.command.version, self.turn.format_level)?;
         if let Some(idle_reply) = call.command.idle_reply
             && let Some(reply) = idle_reply(self.view(call.database), call.args())?
         {
@@ -229,6 +233,7 @@ impl<'a> Step<'a> {
         self.effects.push(&address(call.database, call.seed), call.words);
         self.check_room(0)
             .inspect_err(|_| self.effects.truncate(before))?;
+        self.version = self.version.max(call.command.version);
         if before == End::default() {
             self.databases.advance(self.now_ms());
         }

@@ -13,9 +13,11 @@ const VERSION: u8 = 1;
 /// The same encoding, with requests that builds before this version do not
 /// [know](crate::Service::is_new). They must refuse the set.
 const VERSION_WITH_NEW_REQUESTS: u8 = 2;
-/// The same again, with requests that builds of version 2 do not know. A set of version 4 is no
-/// record, but a [check](crate::deploy::check).
-const NEWEST_VERSION: u8 = 3;
+/// The same again, with requests that builds of version 2 do not know.
+const VERSION_OF_LEVEL_2: u8 = 3;
+/// The same again, with requests that release 0.2.0 does not know. A set of version 4 is no record,
+/// but a [check](crate::deploy::check).
+const VERSION_OF_LEVEL_3: u8 = 5;
 
 /// Upper bound on the bytes of an entry beside its body: tag, session, number, length.
 const ENTRY_OVERHEAD_BYTES: usize = 48;
@@ -193,18 +195,31 @@ pub fn encode_new(record: &Record<'_>) -> Vec<u8> {
 
 /// As [`encode`], for a record whose requests need this [version](crate::Service::journal_version).
 pub(crate) fn encode_as(version: u8, record: &Record<'_>) -> Vec<u8> {
-    let version = version.clamp(VERSION, NEWEST_VERSION);
+    let version = match version {
+        ..=VERSION_OF_LEVEL_2 => version.max(VERSION),
+        _ => VERSION_OF_LEVEL_3,
+    };
     postcard::to_extend(record, vec![version]).expect("encoding into memory does not fail")
 }
 
 /// Whether the set has requests that the first build does not know.
 pub fn is_new(set: &[u8]) -> bool {
-    matches!(set, [VERSION_WITH_NEW_REQUESTS..=NEWEST_VERSION, ..])
+    matches!(
+        set,
+        [
+            VERSION_WITH_NEW_REQUESTS | VERSION_OF_LEVEL_2 | VERSION_OF_LEVEL_3,
+            ..
+        ]
+    )
 }
 
 /// The lowest format level at which a primary writes this set.
 pub(crate) fn format_level(set: &[u8]) -> u32 {
-    1 + u32::from(set.first() > Some(&VERSION_WITH_NEW_REQUESTS))
+    match set.first().copied() {
+        None | Some(..VERSION_OF_LEVEL_2) => 1,
+        Some(VERSION_OF_LEVEL_2) => 2,
+        _ => 3,
+    }
 }
 
 /// Decodes a set.
@@ -213,7 +228,7 @@ pub(crate) fn format_level(set: &[u8]) -> u32 {
 /// [`BatchError`] if the bytes are not exactly one record of this version.
 pub fn decode(set: &[u8]) -> Result<Record<'_>, BatchError> {
     let (&version, rest) = set.split_first().ok_or(BatchError::Empty)?;
-    if !(VERSION..=NEWEST_VERSION).contains(&version) {
+    if !matches!(version, VERSION..=VERSION_OF_LEVEL_2 | VERSION_OF_LEVEL_3) {
         return Err(BatchError::Version(version));
     }
     decode_whole(rest)
@@ -306,6 +321,17 @@ mod tests {
         let set = encode_new(&record);
         assert_eq!(set[0], 2, "builds that know version 1 alone refuse it");
         assert_eq!(decode(&set).expect("this build reads it"), record);
+    }
+
+    #[test]
+    fn a_set_proves_the_level_of_its_requests_and_is_never_taken_for_a_check() {
+        let record = requests(&[], 7);
+        for (asked, version, level) in [(0, 1, 1), (2, 2, 1), (3, 3, 2), (4, 5, 3), (5, 5, 3)] {
+            let set = encode_as(asked, &record);
+            assert_eq!((set[0], format_level(&set)), (version, level));
+            assert_eq!(decode(&set).expect("this build reads it"), record);
+        }
+        assert!(matches!(decode(&[6, 2, 0]), Err(BatchError::Version(6))));
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 1 | 0.1.0 | |
 //! | 2 | 0.2.0 | the level itself and purposes: catalog versions 12 and 13, superblock version 2 |
-//! | 3 | 0.3.0 | pair journal 4, superblock 3, catalog 14, control block 4, heap sets 2 |
+//! | 3 | 0.3.0 | pair journal 4 and 5, superblock 3, catalog 14, control block 4, heap sets 2 |
 //!
 //! A released level never changes. A new format gets the next one, and its writer first asks for
 //! the site's level: `Membership::format_level` in the manager, `Session::format_level` in a

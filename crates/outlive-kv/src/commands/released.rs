@@ -2,6 +2,7 @@
 //! which it would skip, so each set has the version of its newest command.
 
 use super::{Args, Call, Command, Handler};
+use crate::error::CommandError;
 use crate::transaction::Transaction;
 
 /// The commands that every release journals, reads only in numbered requests. Sorted.
@@ -21,14 +22,44 @@ const VERSION_2: &str = "\
     srandmember sscan sunion sunionstore time unwatch zlexcount zrangebylex zremrangebylex \
     zremrangebyrank zremrangebyscore zrevrangebylex zscan";
 
-/// The version of all other commands.
-pub(crate) const NEWEST: u8 = 3;
-/// The format level from which a site may journal that version.
-pub(crate) const LEVEL_OF_NEWEST: u32 = 2;
+/// The other commands of release 0.2.0. Sorted.
+const VERSION_3: &str = "\
+    bitfield bitfield_ro blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin eval \
+    eval_ro evalsha evalsha_ro hrandfield lmpop lpos memory outlive.counts outlive.guarded \
+    outlive.replied outlive.wait publish pubsub script sort sort_ro swapdb wait xack xadd \
+    xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid \
+    xtrim zdiff zdiffstore zinter zintercard zinterstore zmpop zrandmember zrangestore zunion \
+    zunionstore";
+
+const RELEASED: [(u8, &str); 3] = [(1, VERSION_1), (2, VERSION_2), (3, VERSION_3)];
+
+/// The lowest version of a step's entry.
+pub(crate) const VERSION_OF_STEPS: u8 = 3;
+/// The version of all other commands. The pair uses version 4 for sets that hold no requests.
+pub(super) const NEWEST: u8 = 5;
+
+/// Checks that a site at this format level may journal that version.
+///
+/// # Errors
+/// The refusal, which names the first level that the site lacks.
+pub(crate) fn check_level(version: u8, format_level: u32) -> Result<(), CommandError> {
+    match (version, format_level) {
+        (VERSION_OF_STEPS.., ..2) => Err(NEEDS_LEVEL_2),
+        (NEWEST.., ..3) => Err(NEEDS_LEVEL_3),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) const NEEDS_LEVEL_2: CommandError = CommandError::text(
+    "ERR this command needs format level 2, and the site's upgrade is not finished: run `outlive upgrade finish`",
+);
+const NEEDS_LEVEL_3: CommandError = CommandError::text(
+    "ERR this command needs format level 3, and the site's upgrade is not finished: run `outlive upgrade finish`",
+);
 
 pub(super) fn version_of(name: &str) -> u8 {
     let has_it = |(_, names): &(u8, &str)| names.split(' ').any(|known| known == name);
-    let first = [(1, VERSION_1), (2, VERSION_2)].into_iter().find(has_it);
+    let first = RELEASED.into_iter().find(has_it);
     first.map_or(NEWEST, |(version, _)| version)
 }
 
@@ -40,12 +71,14 @@ pub(crate) fn journal_version(words: Args<'_>, call: Option<&Call<'_>>) -> u8 {
         let version = |name: &&[u8]| Command::find(name).map_or(2, |command| command.version.min(2));
         return words.first().map_or(1, version);
     };
+    let newest_inside = |least: u8| {
+        let calls = Transaction::parse(call).map_or(vec![], |transaction| transaction.calls);
+        calls.iter().map(|call| call.command.version).fold(least, u8::max)
+    };
     match call.command.handler {
         // The primary journals a guarded transaction as a plain one.
-        Handler::Transaction | Handler::Guarded => {
-            let calls = Transaction::parse(call).map_or(vec![], |transaction| transaction.calls);
-            calls.iter().map(|call| call.command.version).fold(2, u8::max)
-        }
+        Handler::Transaction | Handler::Guarded => newest_inside(2),
+        Handler::Replied => newest_inside(call.command.version),
         _ if call.words.len() < words.len() => call.command.version.max(2),
         _ => call.command.version,
     }
@@ -57,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_released_commands_are_sorted_and_found() {
-        for (version, names) in [(1, VERSION_1), (2, VERSION_2)] {
+        for (version, names) in RELEASED {
             assert!(names.split(' ').is_sorted());
             for name in names.split(' ') {
                 let command = Command::find(name.to_ascii_uppercase().as_bytes());

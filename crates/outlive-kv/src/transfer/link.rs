@@ -9,8 +9,8 @@ use redis::{Cmd, FromRedisValue, Parser, RedisError, Value, cmd};
 use super::endpoint::{ClientTls, Endpoint, Socket};
 use super::error::{Result, TransferError};
 use crate::client::words;
+use crate::commands::NEEDS_LEVEL_2;
 use crate::request::encoded_bytes;
-use crate::service::NOT_UPGRADED;
 
 /// The keys, or items of one key, that one request asks for.
 pub(super) const PAGE: usize = 256;
@@ -146,7 +146,7 @@ impl Link {
         }
         // This needs the same format level, and changes nothing.
         match self.ask::<()>(cmd("PUBSUB").arg("NUMPAT")) {
-            Err(error) if error.to_string().ends_with(&NOT_UPGRADED.to_string()) => Err(self.unsuitable(
+            Err(error) if error.to_string().ends_with(&NEEDS_LEVEL_2.to_string()) => Err(self.unsuitable(
                 "has no scripts or streams yet: run `outlive upgrade finish` at its site first".into(),
             )),
             // A pair of an earlier release does not know the command.
