@@ -8,7 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
+use self::early::{Early, Renewed};
 use crate::glob;
+
+mod early;
 
 /// Most bytes of messages that wait for one subscriber. Beyond it, the subscriber is disconnected,
 /// because a publisher must not wait for it. Redis's default.
@@ -20,12 +23,17 @@ const MESSAGE_BYTES: usize = 128;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Channels(Arc<Mutex<Table>>);
 
-/// The subscribers of each name, for each [`Kind`].
-type Table = [HashMap<Bytes, Subscribers>; 2];
+#[derive(Debug, Default)]
+struct Table {
+    /// The subscribers of each name, for each [`Kind`].
+    names: [HashMap<Bytes, Subscribers>; 2],
+    early: Early,
+}
+
 /// By the client's id. Copy-on-write, because a publication keeps them until its commit.
 type Subscribers = Arc<BTreeMap<u64, Arc<Mailbox>>>;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Channel,
     Pattern,
@@ -53,6 +61,7 @@ pub(crate) enum Mail {
     Dismissal,
 }
 
+#[derive(Debug)]
 pub(crate) struct Message {
     pub channel: Bytes,
     pub text: Bytes,
@@ -64,16 +73,25 @@ pub(crate) struct Message {
 pub(crate) struct Publication {
     message: Arc<Message>,
     to: Vec<(Option<Bytes>, Subscribers)>,
+    channels: Channels,
+    number: u64,
 }
 
 impl Channels {
     pub(crate) fn add(&self, kind: Kind, name: Bytes, mailbox: &Arc<Mailbox>) {
-        let names = &mut self.lock()[kind as usize];
-        Arc::make_mut(names.entry(name).or_default()).insert(mailbox.client, mailbox.clone());
+        self.lock().add(kind, name, mailbox);
+    }
+
+    /// Adds a subscription that began at an earlier primary. It also gets this primary's first messages.
+    pub(crate) fn renew(&self, kind: Kind, name: Bytes, mailbox: &Arc<Mailbox>) {
+        let mut table = self.lock();
+        table.add(kind, name.clone(), mailbox);
+        let mailbox = mailbox.clone();
+        table.early.renew(Renewed { kind, name, mailbox });
     }
 
     pub(crate) fn remove(&self, kind: Kind, name: &[u8], mailbox: &Mailbox) {
-        let names = &mut self.lock()[kind as usize];
+        let names = &mut self.lock().names[kind as usize];
         if let Some(subscribers) = names.get_mut(name) {
             Arc::make_mut(subscribers).remove(&mailbox.client);
             if subscribers.is_empty() {
@@ -84,7 +102,10 @@ impl Channels {
 
     /// Finds the subscribers of a message, but sends nothing yet.
     pub(crate) fn address(&self, message: Message) -> Publication {
-        let [channels, patterns] = &*self.lock();
+        let Table {
+            names: [channels, patterns],
+            early,
+        } = &mut *self.lock();
         let direct = channels.get(&message.channel).map(|all| (None, all.clone()));
         let matching = patterns
             .iter()
@@ -93,13 +114,16 @@ impl Channels {
         Publication {
             to: direct.into_iter().chain(matching).collect(),
             message: Arc::new(message),
+            channels: self.clone(),
+            number: early.number(),
         }
     }
 
     /// Tells each subscriber that this member is no longer primary.
     pub(crate) fn dismiss(&self) {
-        let table = self.lock();
-        let subscribers = table.iter().flat_map(HashMap::values);
+        let mut table = self.lock();
+        table.early.reset();
+        let subscribers = table.names.iter().flat_map(HashMap::values);
         let distinct: HashMap<_, _> = subscribers.flat_map(|all| all.iter()).collect();
         distinct
             .values()
@@ -108,25 +132,32 @@ impl Channels {
 
     /// Number of channels, or of patterns, that have a subscriber.
     pub(crate) fn count(&self, kind: Kind) -> usize {
-        self.lock()[kind as usize].len()
+        self.lock().names[kind as usize].len()
     }
 
     /// The channels that have a subscriber and match the pattern.
     pub(crate) fn matching(&self, pattern: &[u8]) -> Vec<Bytes> {
-        let [channels, _] = &*self.lock();
+        let [channels, _] = &self.lock().names;
         let names = channels.keys().filter(|name| glob::matches(pattern, name));
         names.cloned().collect()
     }
 
     /// Number of subscribers of a channel, without those of patterns.
     pub(crate) fn subscribers(&self, channel: &[u8]) -> usize {
-        let [channels, _] = &*self.lock();
+        let [channels, _] = &self.lock().names;
         channels.get(channel).map_or(0, |all| all.len())
     }
 
     /// Ignores lock poisoning: no change of the table can fail halfway.
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    fn add(&mut self, kind: Kind, name: Bytes, mailbox: &Arc<Mailbox>) {
+        let subscribers = self.names[kind as usize].entry(name).or_default();
+        Arc::make_mut(subscribers).insert(mailbox.client, mailbox.clone());
     }
 }
 
@@ -143,6 +174,7 @@ impl Publication {
 
     /// Queues the message for each subscriber, without waiting for any.
     pub(crate) fn deliver(self) {
+        self.channels.lock().early.deliver(self.number, &self.message);
         for (pattern, all) in &self.to {
             all.values()
                 .for_each(|mailbox| mailbox.deliver(&self.message, pattern.clone()));

@@ -9,6 +9,7 @@ use hashbrown::HashTable;
 use crate::error::CommandError;
 use crate::number::count;
 use crate::reply::Reply;
+use crate::sessions;
 use crate::step::Step;
 use crate::store::{Entry, Store, View};
 use crate::value::Kind;
@@ -37,7 +38,7 @@ mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
-pub(crate) use released::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
+pub(crate) use released::{NEEDS_LEVEL_2, NEWEST, VERSION_OF_STEPS, check_level, journal_version};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
@@ -72,6 +73,12 @@ pub(crate) enum Handler {
     Guarded,
     /// Reports it when keys change: see [`Watches`](crate::watches::Watches).
     Watch,
+    /// A command whose reply a [session](crate::sessions) keeps.
+    Once,
+    /// A [change](crate::sessions::Change) of the sessions.
+    Sessions,
+    /// Reads the replies that a session keeps.
+    Kept,
 }
 
 /// What steps, transactions and a full pair must know of a command, beyond its [`Handler`].
@@ -143,6 +150,7 @@ const FAMILIES: &[&[Command]] = &[
     server::COMMANDS,
     crate::script::COMMANDS,
     TRANSACTIONS,
+    SESSIONS,
 ];
 
 /// The forms of a transaction, and the command that begins to watch its keys.
@@ -151,6 +159,12 @@ const TRANSACTIONS: &[Command] = &[
     Command::new("outlive.guarded", -2, NO_KEYS, Handler::Guarded).internal(),
     Command::new("outlive.replied", -2, NO_KEYS, Handler::Replied).internal(),
     Command::new("outlive.watch", -3, NO_KEYS, Handler::Watch).internal(),
+];
+
+const SESSIONS: &[Command] = &[
+    Command::new(sessions::ONCE, -2, NO_KEYS, Handler::Once).internal(),
+    Command::new(sessions::CHANGE, 2, NO_KEYS, Handler::Sessions).internal(),
+    Command::new(sessions::KEPT, 2, NO_KEYS, Handler::Kept).internal(),
 ];
 
 const fn read(

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use outlive_pair::Weight;
 
+use crate::commands::blocking::with_key;
 use crate::commands::{Call, DATABASES, Handler, Manner, Outcome};
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::memory::in_slabs;
 use crate::number::count;
 use crate::reply::Reply;
+use crate::sessions::{Sessions, Tag, pack, unpack};
 use crate::stats::Stats;
 use crate::store::{Entry, Store};
 use crate::transaction::{Transaction, stamp};
@@ -19,6 +21,7 @@ use crate::watches::{Name, Watches};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Databases {
     pub stores: [Store; DATABASES],
+    pub sessions: Sessions,
     /// It is told of each change, but is no part of the state.
     pub watches: Watches,
     pub stats: Arc<Stats>,
@@ -38,6 +41,31 @@ impl Databases {
         outcome
     }
 
+    /// As [`apply`](Self::apply), for a whole journal entry. Returns the encoded reply.
+    pub(crate) fn apply_entry(&mut self, call: Call<'_>) -> Result<Vec<u8>, CommandError> {
+        match call.command.handler {
+            Handler::Once => self.apply_once(&call),
+            Handler::Replied => self.apply(call).map(|_| call.args()[0].to_vec()),
+            _ => Ok(self.apply(call)?.to_vec()),
+        }
+    }
+
+    /// Carries out a tagged command, and keeps its reply.
+    fn apply_once(&mut self, whole: &Call<'_>) -> Result<Vec<u8>, CommandError> {
+        let (tag, call) = Tag::split(whole)?;
+        let Some(call) = call else {
+            self.sessions.keep(&tag, None);
+            return Ok(Vec::new());
+        };
+        let reply = match tag.adds_key {
+            true => self.apply(call).map(|reply| with_key(&call, reply).to_vec()),
+            false => self.apply_entry(call),
+        };
+        let reply = reply.unwrap_or_else(|error| Reply::from(error).to_vec());
+        self.sessions.keep(&tag, Some(&reply));
+        Ok(reply)
+    }
+
     /// Publishes the stores' memory and expired keys. A backup could not be asked for them.
     pub(crate) fn update_stats(&mut self) {
         self.stats
@@ -45,6 +73,7 @@ impl Databases {
             .add(self.stores.iter_mut().map(Store::take_expired).sum());
         self.stats
             .set_used(self.stores.iter().map(Store::heap_bytes).sum());
+        self.stats.proxy_sessions.set(self.sessions.len() as u64);
         let deadline_ms = self.stores.iter().filter_map(Store::first_deadline_ms).min();
         self.stats.set_times(self.stores[0].now_ms(), deadline_ms);
     }
@@ -59,7 +88,12 @@ impl Databases {
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
             }
-            Handler::Read(_) | Handler::Step(_) | Handler::Watch => self.read(call, 0),
+            Handler::Once => self.apply_once(&call).map(|_| Reply::OK),
+            Handler::Sessions => {
+                self.sessions.change(unpack(args[0])?);
+                Ok(Reply::OK)
+            }
+            Handler::Read(_) | Handler::Step(_) | Handler::Watch | Handler::Kept => self.read(call, 0),
         }
     }
 
@@ -72,7 +106,14 @@ impl Databases {
                 .stats
                 .run(name, 1, || read(view.counted_in(&self.stats), args)),
             Handler::Shrink(_) | Handler::ShrinkAll(_) => self.on_empty(call, view.now_ms()),
-            Handler::Write(_) | Handler::Step(_) | Handler::Replied => Err(CommandError::NotACommand),
+            Handler::Write(_) | Handler::Step(_) | Handler::Replied | Handler::Sessions => {
+                Err(CommandError::NotACommand)
+            }
+            Handler::Once => self.read(Tag::split(&call)?.1.ok_or(CommandError::Syntax)?, now_ms),
+            Handler::Kept => {
+                let session = args[0].try_into().or(Err(CommandError::Syntax))?;
+                Ok(Reply::Bulk(pack(&self.sessions.kept(session)).into()))
+            }
             Handler::Guarded if !self.passes_watch(&call, now_ms) => Ok(Reply::NilArray),
             Handler::Transaction | Handler::Guarded => Ok(each(self.calls_of(&call, now_ms)?, |call| {
                 self.read(call, now_ms)
@@ -145,7 +186,13 @@ impl Databases {
 
     pub(crate) fn weigh(&self, call: Call<'_>) -> Weight {
         match call.command.handler {
-            Handler::Read(_) | Handler::Watch => Weight::Nothing,
+            Handler::Read(_) | Handler::Watch | Handler::Kept => Weight::Nothing,
+            Handler::Once => match Tag::split(&call) {
+                Ok((_, Some(call))) => self.weigh(call),
+                _ => Weight::Nothing,
+            },
+            // A client needs a session before it can delete anything.
+            Handler::Sessions => Weight::Frees,
             Handler::Write(_) if !call.adds() => Weight::Frees,
             Handler::Write(_) | Handler::Replied => Weight::Adds,
             Handler::Transaction | Handler::Guarded => self.weigh_transaction(&call),
@@ -187,7 +234,11 @@ impl Databases {
 
     fn names_changed(&self, call: &Call<'_>) -> Vec<Name> {
         match call.command.handler {
-            Handler::Read(_) | Handler::Step(_) | Handler::Watch => vec![],
+            Handler::Read(_) | Handler::Step(_) | Handler::Watch | Handler::Kept | Handler::Sessions => {
+                vec![]
+            }
+            // Its command reports its own changes.
+            Handler::Once => vec![],
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 let calls = Transaction::parse(call).map_or(vec![], |transaction| transaction.calls);
                 calls.iter().flat_map(|call| self.names_changed(call)).collect()

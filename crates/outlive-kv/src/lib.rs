@@ -25,6 +25,8 @@
 //! 5. `server.rs`: listens, and passes requests to the pair's [`Member`](outlive_pair::Member).
 //!    `server/connection.rs` shows the path of one command.
 //! 6. `client.rs`: numbered requests for clients that need a request to be executed only once.
+//! 7. `proxy.rs`: keeps the connections of ordinary clients through a takeover. `link.rs` is what it
+//!    and a member say to each other, and `sessions.rs` the replies that the pair keeps for it.
 //!
 //! `transfer.rs` is another client, which copies all keys from or to a Redis.
 //!
@@ -79,7 +81,7 @@
 //! - The Redis protocol gives requests no identity. As with any Redis, a client whose connection
 //!   breaks does not know whether its last command was executed. [`client::SessionClient`] solves
 //!   this: its requests are numbered (`OUTLIVE SESSION`, `OUTLIVE REQ`) and executed only once,
-//!   over any number of takeovers.
+//!   over any number of takeovers. `outlive proxy` does the same for unmodified clients.
 //!
 //! # What it is not
 //!
@@ -108,9 +110,13 @@ mod error;
 mod glob;
 mod items;
 mod limits;
+mod link;
 mod memory;
 mod number;
 mod presence;
+// Only the `outlive` command uses this, so its names may change in any release.
+#[doc(hidden)]
+pub mod proxy;
 mod random;
 mod reply;
 pub mod request;
@@ -118,6 +124,7 @@ mod script;
 mod series;
 mod server;
 mod service;
+mod sessions;
 mod snapshot;
 mod stats;
 mod step;

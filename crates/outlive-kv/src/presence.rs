@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::{Shutdown, shutdown};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
 
@@ -26,6 +27,12 @@ impl Presence {
         let half = self.lock();
         let socket = PollFd::new(half.as_ref(), PollFlags::RDHUP);
         poll(&mut [socket], Some(&Timespec::default())) == Ok(1)
+    }
+
+    /// Lets the reader see the end of the stream, as if the client had closed its sending half.
+    pub(crate) fn stop_reading(&self) {
+        // An error means that the connection has ended already.
+        let _ = shutdown(self.lock().as_ref(), Shutdown::Read);
     }
 
     /// Ignores lock poisoning: the state is in the kernel.

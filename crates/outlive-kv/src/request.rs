@@ -190,6 +190,13 @@ pub(crate) fn prefixed<T: AsRef<[u8]>>(head: &[T], count: usize, encoded: &[u8])
     out
 }
 
+/// The number of words in a request that this process has encoded or checked, and where they begin.
+pub(crate) fn length_of_head(request: &[u8]) -> (usize, usize) {
+    let limits = (ProtocolError::ArrayLength, ProtocolError::ArrayLengthTooBig);
+    let (words, end) = length(request, 0, limits).ok().flatten().expect("a request");
+    (usize::try_from(words).unwrap_or(0), end)
+}
+
 /// The bytes that these words take in a request.
 pub(crate) fn encoded_bytes<'a>(words: impl Iterator<Item = &'a [u8]>) -> usize {
     words

@@ -1,7 +1,8 @@
 //! Lua scripts: `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT`.
 //!
 //! Only the primary runs a script, and the journal has the commands that it called (see
-//! [`Step`]). So a script need not be deterministic, and nothing here is part of the state.
+//! [`Step`]). So a script need not be deterministic, and nothing here is part of the state. Only the
+//! [sessions](crate::sessions) of proxies keep the sources that they use.
 //!
 //! A script that fails keeps its earlier writes, as in Redis. A script that exceeds a bound
 //! (`budget.rs`) aborts its step, and changes nothing.
@@ -37,7 +38,8 @@ mod structs;
 #[cfg(test)]
 mod tests;
 
-use cache::{Cache, Digest, Origin};
+use cache::{Cache, Origin};
+pub(crate) use cache::{Digest, MAX_CODE_BYTES, MAX_SCRIPTS};
 use calls::Caller;
 use shebang::Access;
 use states::States;
@@ -111,7 +113,11 @@ fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
             true => Digest::parse(args[0]).ok_or(NO_SCRIPT)?,
             false => cache.add(args[0], Origin::Eval, states)?,
         };
+        if !cache.contains(&digest) {
+            cache.add(&step.kept_script(&digest).ok_or(NO_SCRIPT)?, Origin::Load, states)?;
+        }
         let (bounds, script) = (cache.bounds, cache.touch(&digest).ok_or(NO_SCRIPT)?);
+        step.use_script(&digest, &script.source);
         let may_write = match (script.access, name.ends_with("_ro")) {
             (Access::Writes, true) => {
                 return Err(CommandError::text(
@@ -138,13 +144,20 @@ fn script(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let name = subcommand::find("SCRIPT", SUBCOMMANDS, call.args())?;
     let args = &call.args()[1..];
     let only = |word| matches!(args, [arg] if is_word(arg, word));
-    step.local.scripts.with(|cache, states| match name {
-        "load" => cache.add(args[0], Origin::Load, states).map(Reply::bulk),
+    let local = step.local;
+    local.scripts.with(|cache, states| match name {
+        "load" => {
+            let digest = cache.add(args[0], Origin::Load, states)?;
+            step.use_script(&digest, &cache.touch(&digest).ok_or(NO_SCRIPT)?.source);
+            Ok(Reply::bulk(digest))
+        }
         "exists" => {
-            let is_known = |text: &&[u8]| Digest::parse(text).is_some_and(|it| cache.contains(&it));
+            let has = |digest| cache.contains(&digest) || step.kept_script(&digest).is_some();
+            let is_known = |text: &&[u8]| Digest::parse(text).is_some_and(has);
             Ok(Reply::Array(args.iter().map(is_known).map(Reply::flag).collect()))
         }
         "flush" if args.is_empty() || only("sync") || only("async") => {
+            step.flush_scripts()?;
             *cache = Cache::default();
             states::discard();
             Ok(Reply::OK)

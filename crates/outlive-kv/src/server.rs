@@ -30,6 +30,7 @@ mod events;
 mod expiry;
 mod failure;
 mod info;
+mod link;
 mod local;
 mod moves;
 mod multi;
@@ -38,6 +39,7 @@ mod others;
 mod password;
 mod peer;
 mod pipeline;
+mod proxies;
 mod pulse;
 mod queued;
 mod replies;
@@ -52,24 +54,29 @@ mod transaction;
 mod usage;
 
 use clients::Clients;
+pub(crate) use connection::KEEPALIVE;
 use door::Door;
 pub(crate) use info::REDIS_VERSION;
 pub(crate) use local::is_local_command;
 use others::Others;
 pub use password::Password;
 use peer::Face;
+pub(crate) use role::split_address;
 use shared::Shared;
+pub(crate) use tls::{Input, Output, open as open_tls};
 pub use tls::{Tls, TlsError};
 
 /// How long a stopping server waits for clients to read their remaining replies. A client that does
 /// not read must not delay the switchover.
-const STOP_GRACE: Duration = Duration::from_secs(2);
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(2);
 /// How long a stopping server goes on serving for a snapshot that its successor needs. Kubernetes
 /// kills a process after 30 s by default.
 const SNAPSHOT_GRACE: Duration = Duration::from_secs(20);
 /// Pause after a failed accept, which avoids a busy loop. The usual cause is a lack of file
 /// descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Redis's reply to a client beyond the limit.
+pub(crate) const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Options of a server.
 #[derive(Clone, Debug)]
@@ -389,7 +396,7 @@ async fn accept(
             Err(_) => {
                 shared.stats.rejected_connections.add(1);
                 // One write into an empty socket buffer does not block. A failure is ignored.
-                let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
+                let _ = stream.try_write(TOO_MANY_CLIENTS);
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
-use crate::commands::{Call, Handler, NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
+use crate::commands::{Args, Call, Handler, NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -14,10 +14,11 @@ use crate::memory::in_slabs;
 use crate::reply::Reply;
 use crate::request::{encode, words};
 use crate::series;
+use crate::sessions::{Change, SUPERSEDED, SessionId, Tag, unpack};
 use crate::snapshot::{self, Snapshot};
 use crate::stats::Stats;
-use crate::step::{Local, Step};
-use crate::transaction::Transaction;
+use crate::step::{CONSUMERS_ROOM_BYTES, FULL, Local, Step};
+use crate::transaction::{ABORTED, Encoded, Transaction};
 use crate::watches::Watches;
 
 /// The key-value service.
@@ -29,7 +30,7 @@ pub struct Kv {
 
 impl PartialEq for Kv {
     fn eq(&self, other: &Self) -> bool {
-        self.databases.stores == other.databases.stores
+        self.databases.stores == other.databases.stores && self.databases.sessions == other.databases.sessions
     }
 }
 
@@ -51,16 +52,29 @@ impl Kv {
     /// Carries out a request as primary.
     fn carry_out(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
         let words = words(request).unwrap_or_default();
-        let Ok(call) = Call::resolve(&words) else {
+        let Ok(whole) = Call::resolve(&words) else {
             return Some(Led::new(self.query(request, turn.at), Journalled::Read));
         };
-        let (version, changes) = (journal_version(&words, Some(&call)), can_change(&call));
+        let (version, changes) = (journal_version(&words, Some(&whole)), can_change(&whole));
         if let Err(refusal) = check_level(version, turn.format_level)
             && (changes || turn.is_numbered)
         {
-            return Some(self.refuse(call, refusal, turn));
+            return Some(self.refuse(whole, refusal, turn));
         }
-        if !changes {
+        let (tag, call) = match whole.command.handler {
+            Handler::Sessions => return Some(self.change_sessions(whole, turn)),
+            Handler::Once => match Tag::split(&whole) {
+                Ok((tag, Some(call))) if self.local.holders.holds(&tag.session, tag.link) => {
+                    (Some(tag), call)
+                }
+                _ => return Some(Led::new(SUPERSEDED.to_vec(), Journalled::Nothing)),
+            },
+            _ => (None, whole),
+        };
+        // Backups must learn such a reply from the journal, even if the request changes nothing.
+        let is_guarded = matches!(call.command.handler, Handler::Guarded);
+        let is_remembered = tag.is_some() && !turn.is_full || turn.is_numbered && is_guarded;
+        if !is_remembered && !tag.map_or(changes, |_| can_change(&call)) {
             let reply = self.databases.read(call, turn.at.unix_ms);
             return Some(Led::new(
                 reply.unwrap_or_else(Reply::from).to_vec(),
@@ -71,20 +85,50 @@ impl Kv {
         if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
             return None;
         }
-        let journalled = match call.command.handler {
-            Handler::Guarded if !self.databases.passes_watch(&call, turn.at.unix_ms) => {
-                return Some(Led::new(Reply::NilArray.to_vec(), Journalled::Nothing));
+        let head = &words[..words.len() - call.words.len()];
+        let instead = match is_guarded && !self.databases.passes_watch(&call, turn.at.unix_ms) {
+            true if !is_remembered => return Some(Led::new(Reply::NilArray.to_vec(), Journalled::Nothing)),
+            true => Some([head, &ABORTED].concat()),
+            false if is_step => {
+                return Some(
+                    Step::new(&mut self.databases, &self.local, turn)
+                        .tagged(tag)
+                        .lead(call),
+                );
             }
-            _ if is_step => return Some(Step::new(&mut self.databases, &self.local, turn).lead(call)),
-            Handler::Guarded => {
-                let passed: [&[u8]; 2] = [b"outlive.exec", b"0"];
-                Journalled::Instead(encode(&[&passed[..], &call.args()[1..]].concat()).into())
-            }
-            _ => Journalled::Request,
+            false => is_guarded.then(|| [head, &[b"outlive.exec", b"0"], &call.args()[1..]].concat()),
         };
-        let mut led = Led::new(self.apply_entry(Ok(call), turn.at), journalled);
+        let mut led = match &instead {
+            Some(entry) => self.lead_with(entry, turn),
+            None => Led::new(self.apply_entry(Ok(whole), turn.at), Journalled::Request),
+        };
         led.journal_version = Some(version);
         Some(led)
+    }
+
+    /// Carries out and journals this entry in place of a request.
+    fn lead_with(&mut self, entry: Args<'_>, turn: Turn) -> Led {
+        let reply = self.apply_entry(Call::resolve(entry), turn.at);
+        Led::new(reply, Journalled::Instead(encode(entry).into()))
+    }
+
+    /// Changes the sessions of proxies. The opening of one also ends those that are abandoned.
+    fn change_sessions(&mut self, call: Call<'_>, turn: Turn) -> Led {
+        let refusal = |error: CommandError| Led::new(Reply::from(error).to_vec(), Journalled::Nothing);
+        // Clients that come and go must leave a full pair's journal to the deletions.
+        if turn.is_full && turn.room_bytes < CONSUMERS_ROOM_BYTES {
+            return refusal(FULL);
+        }
+        let mut change = match unpack(call.args()[0]) {
+            Ok(change) => change,
+            Err(error) => return refusal(error),
+        };
+        if let Change::Open { abandoned, .. } = &mut change {
+            let limit = turn.room_bytes.saturating_sub(Encoded::HEAD_BYTES) / (2 * size_of::<SessionId>());
+            *abandoned = (self.local.holders).abandoned(&self.databases.sessions, turn.at.unix_ms, limit);
+        }
+        let [name, change] = change.words();
+        self.lead_with(&[&name, &change], turn)
     }
 
     /// Refuses a request that is too new for the site. If the site allows steps, the refusal is one,
@@ -101,13 +145,7 @@ impl Kv {
     /// Carries out a journal entry.
     fn apply_entry(&mut self, call: Result<Call<'_>, CommandError>, at: Moment) -> Vec<u8> {
         self.databases.advance(at.unix_ms);
-        let reply = call.and_then(|call| {
-            let reply = self.databases.apply(call)?;
-            Ok(match call.command.handler {
-                Handler::Replied => call.args()[0].to_vec(),
-                _ => reply.to_vec(),
-            })
-        });
+        let reply = call.and_then(|call| self.databases.apply_entry(call));
         self.databases.update_stats();
         reply.unwrap_or_else(|error| Reply::from(error).to_vec())
     }
@@ -123,12 +161,14 @@ fn refuse_until_upgraded() -> Led {
 
 fn can_change(call: &Call<'_>) -> bool {
     match call.command.handler {
-        Handler::Read(_) | Handler::Watch => false,
+        Handler::Read(_) | Handler::Watch | Handler::Kept => false,
         Handler::Write(_)
         | Handler::Shrink(_)
         | Handler::ShrinkAll(_)
         | Handler::Step(_)
-        | Handler::Replied => true,
+        | Handler::Replied
+        | Handler::Once
+        | Handler::Sessions => true,
         Handler::Transaction | Handler::Guarded => {
             Transaction::parse(call).is_ok_and(|transaction| transaction.calls.iter().any(can_change))
         }
@@ -170,6 +210,7 @@ impl Service for Kv {
     fn step_down(&mut self) {
         self.local.waiters.dismiss();
         self.local.channels.dismiss();
+        self.local.holders.dismiss();
         self.databases.watches.report(&self.databases.watches.all());
     }
 
@@ -225,13 +266,13 @@ impl Service for Kv {
 
     fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let written = Snapshot::of(&self.databases.stores).write_to(&mut bytes);
+        let written = Snapshot::of(&self.databases.stores, &self.databases.sessions).write_to(&mut bytes);
         written.expect("a vector takes any number of bytes");
         bytes
     }
 
     fn freeze(&self) -> Option<Frozen> {
-        let snapshot = Snapshot::of(&self.databases.stores);
+        let snapshot = Snapshot::of(&self.databases.stores, &self.databases.sessions);
         Some(Frozen::new(move |to| snapshot.write_to(to)))
     }
 
@@ -244,7 +285,7 @@ impl Service for Kv {
     }
 
     fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
-        self.databases.stores = in_slabs(|| snapshot::read(snapshot, bytes))?;
+        (self.databases.stores, self.databases.sessions) = in_slabs(|| snapshot::read(snapshot, bytes))?;
         self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())

@@ -26,6 +26,7 @@ pub(crate) struct Stats {
     pub output_bytes: Counter,
     pub used_bytes: Counter,
     pub peak_bytes: Counter,
+    pub proxy_sessions: Counter,
     /// The time of the last journal entry.
     pub store_ms: Counter,
     /// The earliest deadline of a key that takes memory, or 0 if there is none.
@@ -152,7 +153,7 @@ impl Counter {
         }
     }
 
-    fn set(&self, value: u64) {
+    pub(crate) fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 }

@@ -7,27 +7,32 @@
 
 use std::collections::{HashSet, VecDeque};
 
+use bytes::Bytes;
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
-use crate::commands::{Call, Handler, Manner, Outcome, VERSION_OF_STEPS, address, check_level};
+use crate::commands::blocking::with_key;
+use crate::commands::{Args, Call, Handler, Manner, NEWEST, Outcome, VERSION_OF_STEPS, address, check_level};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::reply::Reply;
 use crate::script::Scripts;
+use crate::sessions::{Holders, Tag};
 use crate::store::View;
 use crate::transaction::{Encoded, End, Transaction};
 use crate::waiters::Waiters;
 use crate::watches::Name;
 
+mod keep;
+
 /// With less room in the journal of a full pair, a step begins no writes: it would probably have to
 /// be undone.
 const LEAST_ROOM_BYTES: usize = 4 << 10;
 /// The same for a stream's consumers. They free no entries, so they must leave room for trimming.
-const CONSUMERS_ROOM_BYTES: usize = 32 << 10;
+pub(crate) const CONSUMERS_ROOM_BYTES: usize = 32 << 10;
 
-const FULL: CommandError = CommandError::text(
+pub(crate) const FULL: CommandError = CommandError::text(
     "OOM the pair is full: delete something, or let the region grow: `outlive status` says why it does not",
 );
 
@@ -37,6 +42,7 @@ pub(crate) struct Local {
     pub scripts: Scripts,
     pub channels: Channels,
     pub waiters: Waiters,
+    pub holders: Holders,
 }
 
 impl Local {
@@ -45,6 +51,7 @@ impl Local {
         match call.command.handler {
             Handler::Step(_) => true,
             Handler::Read(_) | Handler::Watch | Handler::Replied => false,
+            Handler::Once | Handler::Sessions | Handler::Kept => false,
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => {
                 matches!(call.command.manner, Manner::Consumes) || !self.awaited_among(call).is_empty()
             }
@@ -83,6 +90,13 @@ pub(crate) struct Step<'a> {
     /// The awaited keys that were written, in order and as a set.
     ready: (VecDeque<Name>, HashSet<Name>),
     after_commit: Vec<Box<dyn FnOnce() + Send>>,
+    /// Names the session that keeps the step's reply.
+    tag: Option<Tag>,
+    /// The same for the waiting client that is being served.
+    waiter: Option<Tag>,
+    /// The sources of the scripts that later primaries do not know yet.
+    new_scripts: Vec<Bytes>,
+    has_session_effects: bool,
 }
 
 enum Phase {
@@ -105,6 +119,20 @@ impl<'a> Step<'a> {
             has_written: false,
             ready: Default::default(),
             after_commit: Vec::new(),
+            tag: None,
+            waiter: None,
+            new_scripts: Vec::new(),
+            has_session_effects: false,
+        }
+    }
+
+    /// Lets a session keep the reply.
+    pub(crate) fn tagged(self, tag: Option<Tag>) -> Self {
+        let charged_bytes = tag.map_or(0, |_| keep::NOTE_BYTES);
+        Self {
+            tag,
+            charged_bytes,
+            ..self
         }
     }
 
@@ -120,6 +148,9 @@ impl<'a> Step<'a> {
             let local = self.local;
             local.waiters.serve(&mut self);
         }
+        if let Some(tag) = self.tag.filter(|_| !self.is_aborted()) {
+            self.keep(&tag, &reply);
+        }
         let has_changed = !self.effects.is_empty();
         if is_numbered && !has_changed {
             self.databases.advance(self.now_ms());
@@ -128,9 +159,13 @@ impl<'a> Step<'a> {
         let rolls_back = has_changed && self.is_aborted();
         if let Phase::Aborted(error) = self.phase {
             reply = Reply::from(error).to_vec();
-            (self.effects, self.after_commit) = Default::default();
+            (self.effects, self.after_commit, self.has_session_effects) = Default::default();
         }
-        let entry = self.effects.into_entry(is_numbered.then_some(&reply[..]));
+        let journalled_reply = match is_numbered {
+            true => Some(&reply[..]),
+            false => self.has_session_effects.then_some(&[][..]),
+        };
+        let entry = self.effects.into_entry(journalled_reply);
         let mut led = Led::new(reply, entry.map_or(Journalled::Nothing, Journalled::Instead));
         (led.rolls_back, led.after_commit) = (rolls_back, self.after_commit);
         led.journal_version = Some(self.version);
@@ -190,6 +225,7 @@ impl<'a> Step<'a> {
                 .clone()
                 .run(call.command.name, 1, || run(self, call)),
             Handler::Read(_) | Handler::Watch | Handler::Replied => self.databases.read(call, self.now_ms()),
+            Handler::Once | Handler::Sessions | Handler::Kept => Err(CommandError::NotACommand),
             Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => self.write(call),
             Handler::Transaction | Handler::Guarded => {
                 let calls = self.databases.calls_of(&call, self.now_ms())?;
@@ -229,25 +265,54 @@ impl<'a> Step<'a> {
         } else {
             call
         };
-        let before = self.effects.end();
-        self.effects.push(&address(call.database, call.seed), call.words);
-        self.check_room(0)
-            .inspect_err(|_| self.effects.truncate(before))?;
-        self.version = self.version.max(call.command.version);
-        if before == End::default() {
-            self.databases.advance(self.now_ms());
+        let address = address(call.database, call.seed);
+        match self.waiter {
+            None => self.record(&address, call.words, call.command.version)?,
+            Some(tag) => {
+                self.record(&[&tag.words()[..], &address].concat(), call.words, NEWEST)?;
+                self.has_session_effects = true;
+            }
         }
         for name in self.local.awaited_among(&call) {
             if self.ready.1.insert(name.clone()) {
                 self.ready.0.push_back(name);
             }
         }
-        self.databases.apply(call)
+        let outcome = self.databases.apply(call);
+        if let Some(tag) = self.waiter {
+            let reply = match outcome.clone() {
+                Ok(reply) if tag.adds_key => with_key(&call, reply),
+                other => other.unwrap_or_else(Reply::from),
+            };
+            self.databases.sessions.keep(&tag, Some(&reply.to_vec()));
+        }
+        outcome
+    }
+
+    /// Adds an effect of this version. The caller applies it next.
+    fn record(&mut self, address: &[Bytes], words: Args<'_>, version: u8) -> Result<(), CommandError> {
+        let before = self.effects.end();
+        self.effects.push(address, words);
+        self.check_room(0)
+            .inspect_err(|_| self.effects.truncate(before))?;
+        self.version = self.version.max(version);
+        if before == End::default() {
+            self.databases.advance(self.now_ms());
+        }
+        Ok(())
+    }
+
+    fn limit_bytes(&self) -> usize {
+        self.turn.room_bytes.min(MAX_EFFECT_BYTES)
+    }
+
+    fn used_bytes(&self) -> usize {
+        Encoded::HEAD_BYTES + self.effects.len() + self.charged_bytes
     }
 
     fn check_room(&mut self, bytes: usize) -> Result<(), CommandError> {
-        let limit = self.turn.room_bytes.min(MAX_EFFECT_BYTES);
-        if Encoded::HEAD_BYTES + self.effects.len() + self.charged_bytes + bytes <= limit {
+        let limit = self.limit_bytes();
+        if self.used_bytes() + bytes <= limit {
             return Ok(());
         }
         let error = CommandError::formatted(format!(

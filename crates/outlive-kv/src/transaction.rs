@@ -24,8 +24,11 @@
 //! outlive.replied REPLY (LENGTH COMMAND ARGUMENT…)…
 //! ```
 //!
-//! `WATCHED` is above 0 only in journals of earlier builds. A [stamp] says what a key held when the
-//! client began to watch it. If the key holds anything else, no command is carried out.
+//! That form, with an empty reply if need be, also holds effects on [sessions](crate::sessions).
+//!
+//! `WATCHED` is above 0 only in journals of earlier builds, and in [`ABORTED`]. A [stamp] says what a
+//! key held when the client began to watch it. If the key holds anything else, no command is carried
+//! out.
 
 use std::io::{self, BufWriter, Write};
 
@@ -38,6 +41,10 @@ use crate::number::count;
 use crate::reply::write_bulk;
 use crate::request::prefixed;
 use crate::store::Entry;
+
+/// The entry of a transaction whose watched keys have changed, if backups must know its reply. No key
+/// has this stamp.
+pub(crate) const ABORTED: [&[u8]; 5] = [b"outlive.exec", b"1", b"0", b"", b"-"];
 
 /// Bytes of a stamp. Two different values never have the same stamp in practice.
 const STAMP_BYTES: usize = 16;
@@ -68,7 +75,11 @@ impl<'a> Transaction<'a> {
             let words;
             (words, rest) = split_counted(rest, 1)?;
             let call = Call::resolve_in(whole.database, words)?;
-            if !call.command.is_ordinary() {
+            let is_effect = matches!(
+                (whole.command.handler, call.command.handler),
+                (Handler::Replied, Handler::Once | Handler::Sessions)
+            );
+            if !call.command.is_ordinary() && !is_effect {
                 return Err(CommandError::NotInTransaction);
             }
             calls.push(call);

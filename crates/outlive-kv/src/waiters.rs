@@ -165,6 +165,11 @@ impl Waiters {
         self.lock().is_queued(client)
     }
 
+    /// See [`Blocking::stream_ids`]. `None` if the wait has ended.
+    pub(crate) fn stream_ids(&self, client: u64) -> Option<Vec<Vec<u8>>> {
+        Some(self.lock().waiters.get(&client)?.command.stream_ids())
+    }
+
     /// Whether a client waits for this key.
     pub(crate) fn awaits(&self, database: usize, key: &[u8]) -> bool {
         self.lock().queues[database].contains_key(key)
@@ -203,9 +208,11 @@ impl Waiters {
 }
 
 impl Waiter {
-    /// Carries out what serves the client, unless it has gone.
+    /// Carries out what serves the client, unless it has gone or its proxy has connected anew.
     fn take(&self, step: &mut Step<'_>, plain: Ending) -> Option<Outcome> {
-        (!self.presence.has_gone()).then(|| plain?.run(step, self.database))
+        let tag = self.command.tag;
+        let is_current = tag.is_none_or(|tag| step.local.holders.holds(&tag.session, tag.link));
+        (is_current && !self.presence.has_gone()).then(|| plain?.run(step, self.database, tag))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::cow::Blob;
 use crate::error::CommandError;
 use crate::number::{count, float};
 use crate::reply::Reply;
+use crate::sessions::Tag;
 use crate::step::Step;
 use crate::store::{Store, View};
 use crate::value::List;
@@ -49,6 +50,8 @@ pub(crate) struct Blocking {
     pub keys: Vec<Box<[u8]>>,
     /// `None` is for ever.
     pub timeout: Option<Duration>,
+    /// Names the session that keeps the reply, if the client came through a proxy.
+    pub tag: Option<Tag>,
     /// The words of the plain command, for the first key unless it reads streams.
     words: Vec<Vec<u8>>,
     form: Form,
@@ -84,7 +87,7 @@ pub(crate) struct Plain {
 fn at_once(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let mut command = Blocking::parse(&call)?.ok_or(CommandError::NotACommand)?;
     match (command.attempt(step.view(call.database))?, command.form) {
-        (Some(plain), _) => plain.run(step, call.database),
+        (Some(plain), _) => plain.run(step, call.database, None),
         (None, Form::Move) => Ok(Reply::Nil),
         (None, _) => Ok(Reply::NilArray),
     }
@@ -141,9 +144,31 @@ impl Blocking {
             family,
             keys: keys.into_iter().map(Box::from).collect(),
             timeout: Some(timeout).filter(|timeout| !timeout.is_zero()),
+            tag: None,
             words: words.into_iter().map(Vec::from).collect(),
             form,
         })))
+    }
+
+    /// The ids after which a waiting command reads its streams.
+    pub(crate) fn stream_ids(&self) -> Vec<Vec<u8>> {
+        match &self.form {
+            Form::Read(read) => read.ids().map(Vec::from).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Continues a wait that began at another primary, with the [`stream_ids`](Self::stream_ids) that
+    /// it had there.
+    pub(crate) fn resume(&mut self, waited: Duration, ids: &[Vec<u8>]) {
+        self.timeout = self.timeout.map(|timeout| timeout.saturating_sub(waited));
+        if let Form::Read(read) = &mut self.form
+            && ids.len() == self.keys.len()
+        {
+            let first = self.words.len() - ids.len();
+            self.words[first..].clone_from_slice(ids);
+            read.set_ids(ids);
+        }
     }
 
     /// The first attempt: what serves the client now, if anything. An error is the client's reply.
@@ -185,17 +210,24 @@ impl Blocking {
 }
 
 impl Plain {
-    /// Carries the command out, and returns the reply of the blocking one.
-    pub(crate) fn run(self, step: &mut Step<'_>, database: usize) -> Outcome {
+    /// Carries the command out, and returns the reply of the blocking one. With a `tag`, a session
+    /// keeps that reply.
+    pub(crate) fn run(self, step: &mut Step<'_>, database: usize, tag: Option<Tag>) -> Outcome {
         let words: Vec<&[u8]> = self.words.iter().map(Vec::as_slice).collect();
-        let mut items = match step.run(Call::resolve_in(database, &words)?)? {
-            reply if !self.adds_key => return Ok(reply),
-            Reply::Array(member_and_score) => member_and_score,
-            element => vec![element],
-        };
-        items.insert(0, Reply::bulk(words[1]));
-        Ok(Reply::Array(items))
+        let (call, adds_key) = (Call::resolve_in(database, &words)?, self.adds_key);
+        let reply = step.run_for(tag.map(|tag| Tag { adds_key, ..tag }), call)?;
+        Ok(if adds_key { with_key(&call, reply) } else { reply })
     }
+}
+
+/// Turns the reply of a plain pop into that of the blocking one.
+pub(crate) fn with_key(pop: &Call<'_>, reply: Reply) -> Reply {
+    let mut items = match reply {
+        Reply::Array(member_and_score) => member_and_score,
+        element => vec![element],
+    };
+    items.splice(..0, pop.keys().take(1).map(Reply::bulk));
+    Reply::Array(items)
 }
 
 /// Lets a plain command check its own arguments, on an empty store.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::budget::Bounds;
@@ -11,15 +12,15 @@ use crate::error::CommandError;
 
 /// Most scripts, and most bytes of their code. An application that writes its arguments into the
 /// code sends a new script with each call.
-pub(super) const MAX_SCRIPTS: usize = 2000;
-pub(super) const MAX_CODE_BYTES: usize = 16 << 20;
+pub(crate) const MAX_SCRIPTS: usize = 2000;
+pub(crate) const MAX_CODE_BYTES: usize = 16 << 20;
 
 /// A SHA-1 as hexadecimal digits in lower case.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Digest([u8; 40]);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Digest([u8; 40]);
 
 impl Digest {
-    pub(super) fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
         let sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
         let half = |at: usize| (sum.as_ref()[at / 2] >> (4 - at % 2 * 4)) & 0xf;
         Self(std::array::from_fn(|at| {
@@ -47,7 +48,9 @@ pub(super) enum Origin {
 }
 
 pub(super) struct Script {
-    pub code: Box<[u8]>,
+    pub source: Bytes,
+    /// The source without its first line, if that declares flags.
+    pub code: Bytes,
     pub access: Access,
     origin: Origin,
     last_use: u64,
@@ -74,7 +77,8 @@ impl Cache {
             script.origin = script.origin.max(origin);
             return Ok(digest);
         }
-        let (access, code) = shebang::split(source)?;
+        let source = Bytes::copy_from_slice(source);
+        let (access, code) = shebang::split(&source)?;
         states.with(|lua| lua.compile(&digest, code))?;
         self.code_bytes += code.len();
         while (self.scripts.len() >= MAX_SCRIPTS || self.code_bytes > MAX_CODE_BYTES)
@@ -85,7 +89,8 @@ impl Cache {
             self.scripts.remove(&oldest);
         }
         let script = Script {
-            code: code.into(),
+            code: source.slice_ref(code),
+            source,
             access,
             origin,
             last_use: self.uses,

@@ -7,7 +7,9 @@ use super::peer::Standing;
 use super::replies::Doubt;
 use super::transaction::Exec;
 use crate::commands::blocking::Blocking;
+use crate::link::Attach;
 use crate::reply::Reply;
+use crate::watches::Watch;
 
 /// What the connection has to do for a command.
 pub(super) enum Answer {
@@ -22,6 +24,10 @@ pub(super) enum Answer {
     Dismiss,
     /// Pass this request to the pair.
     Send(outlive_pair::Request, Doubt),
+    /// Pass this request to the pair, which only reads.
+    Read(outlive_pair::Request),
+    /// Pass this request to the pair, which the client has numbered itself. The watch guards it.
+    Numbered(outlive_pair::Request, Option<Watch>),
     /// Wait until this command is served.
     Block(Box<Blocking>),
     /// Pass this series of so many reads to the pair.
@@ -36,6 +42,10 @@ pub(super) enum Answer {
     Info(Vec<String>),
     /// Answer this `SENTINEL` command.
     Sentinel(Vec<Bytes>),
+    /// Say whether this member is primary, once that differs from this generation.
+    Claim(u64),
+    /// Carry the stream of a proxy's client from now on.
+    Attach(Box<Attach>),
 }
 
 impl Answer {

@@ -6,6 +6,7 @@
 use super::answer::Answer;
 use super::password::Password;
 use super::peer::{Face, Peer};
+use super::proxies::is_of_proxy;
 use super::shared::Shared;
 use crate::commands::Args;
 use crate::error::CommandError;
@@ -30,6 +31,7 @@ pub(super) fn authenticate(
         return Err(CommandError::WrongPassword);
     }
     peer.is_authenticated = true;
+    peer.password = peer.is_proxied.then(|| password.to_vec());
     Ok(())
 }
 
@@ -72,6 +74,7 @@ pub(super) fn admits(shared: &Shared, peer: &Peer, words: Args<'_>) -> bool {
     is_known(shared, peer)
         || match words {
             [command, what, ..] if command.eq_ignore_ascii_case(b"client") => is_among(what, &GREETINGS),
+            [command, what, ..] if is_of_proxy(command, what) => true,
             [command, ..] => is_among(command, &OPEN),
             [] => false,
         }

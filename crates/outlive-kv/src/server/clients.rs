@@ -105,6 +105,13 @@ impl Clients {
         name.filter(|name| !name.is_empty())
     }
 
+    /// The client's name, and the name and version of its library. Each may be empty.
+    pub(super) fn names(&self, id: u64) -> [Bytes; 3] {
+        let names =
+            |client: &Connected| [&client.name, &client.library, &client.library_version].map(Bytes::clone);
+        self.lock().get(&id).map(names).unwrap_or_default()
+    }
+
     /// Sets the name or the version of the client's library.
     pub(super) fn set_info(&self, id: u64, attribute: &[u8], value: &[u8]) -> Result<(), CommandError> {
         let attribute = String::from_utf8_lossy(attribute).to_ascii_lowercase();

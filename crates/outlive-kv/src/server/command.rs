@@ -30,11 +30,15 @@ fn all(local: Local<'_>) -> Reply {
 fn everything(local: Local<'_>) -> impl Iterator<Item = (&'static str, Reply)> {
     let data = Command::all().map(|command| {
         let flags: &[&str] = match command.handler {
-            Handler::Read(_) | Handler::Watch => &["readonly"],
+            Handler::Read(_) | Handler::Watch | Handler::Kept => &["readonly"],
             Handler::Write(_) | Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 &["write", "denyoom"]
             }
-            Handler::Shrink(_) | Handler::ShrinkAll(_) | Handler::Step(_) => &["write"],
+            Handler::Shrink(_)
+            | Handler::ShrinkAll(_)
+            | Handler::Step(_)
+            | Handler::Once
+            | Handler::Sessions => &["write"],
         };
         (
             command.name,

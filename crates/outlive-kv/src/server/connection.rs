@@ -11,36 +11,45 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use outlive_pair::Request;
+use outlive_pair::{CallError, Request};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use self::proxied::Proxied;
 use super::answer::Answer;
+use super::link::Link;
 use super::peer::{Face, Peer};
 use super::queued::QueuedRun;
 use super::replies::{self, Doubt, Due, Owed, Unanswered};
 use super::resp3::Shape;
 use super::shared::Shared;
 use super::tls::{self, Input};
-use super::{arrival, auth, backpressure, failure, info, local, multi, pipeline, role, sentinel, subscribe};
+use super::{
+    arrival, auth, backpressure, failure, info, local, multi, pipeline, proxies, role, sentinel, subscribe,
+};
 use crate::channels::Mail;
 use crate::commands::blocking::Blocking;
 use crate::commands::{Args, Call, Command, Handler, unknown};
 use crate::error::CommandError;
+use crate::link::{Mark, Note};
 use crate::presence::Presence;
 use crate::reply::Reply;
-use crate::request::{Framer, prefixed, words};
+use crate::request::{Framer, length_of_head, prefixed, words};
 use crate::series::MAX_READS;
+use crate::sessions::SUPERSEDED;
 
 mod blocked;
+mod marks;
 mod messages;
 mod oversize;
+mod proxied;
 
 /// Commands of one client in progress. A deeper pipeline gains nothing: commands already share
 /// commits at a much smaller depth. Each command may hold a large reply that the client does not
@@ -56,7 +65,7 @@ const MAX_UNKNOWN_BYTES: usize = 16 << 10;
 
 /// Idle time before the kernel sends TCP keepalive probes. Without them, a client whose host
 /// vanished would hold its place for ever. Redis's default.
-const KEEPALIVE: Duration = Duration::from_secs(300);
+pub(crate) const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// Serves one client until it disconnects, breaks the protocol, or has to look for another member.
 pub(super) async fn run(
@@ -84,7 +93,8 @@ pub(super) async fn run(
     };
     shared.stats.connections.add(1);
     let (owe, owed) = mpsc::channel(MAX_PIPELINE);
-    let writing = tokio::spawn(replies::write(output, owed, shared.clone()));
+    let link = Arc::new(Link::default());
+    let writing = tokio::spawn(replies::write(output, owed, shared.clone(), link.clone()));
     let mut peer = shared.clients.enter(address, local_address, face);
     peer.standing.was_served = role::is_primary(&shared.role());
     let (id, kill) = (peer.id, peer.handle.kill.clone());
@@ -99,6 +109,8 @@ pub(super) async fn run(
         dismissals: shared.dismissals.subscribe(),
         is_leaving: false,
         presence,
+        link: link.clone(),
+        proxied: None,
         shared: shared.clone(),
     };
     // The reader's end closes the queue of replies. The writer sends the remaining ones, then
@@ -109,6 +121,7 @@ pub(super) async fn run(
         if let Ok(Err(error)) = reading.await {
             tracing::debug!(client = %address, %error, "connection lost");
             if error.kind() == io::ErrorKind::TimedOut {
+                link.expel(&shared);
                 writing.abort();
             }
         }
@@ -116,10 +129,15 @@ pub(super) async fn run(
     };
     // This task sleeps meanwhile, so no command pays for the check.
     tokio::select! {
+        biased;
+        () = kill.notified() => {
+            link.expel(&shared);
+            tasks.iter().for_each(|task| task.abort());
+        }
         () = served => {}
-        () = kill.notified() => tasks.iter().for_each(|task| task.abort()),
     }
     shared.clients.leave(id);
+    link.leave(&shared).await;
     // Keep `stopped` until here: the server waits until every connection has dropped its receiver.
     drop(stopped);
 }
@@ -134,6 +152,9 @@ struct Reader {
     in_series: Arc<Semaphore>,
     peer: Peer,
     presence: Presence,
+    link: Arc<Link>,
+    /// `None` unless a proxy has attached this connection.
+    proxied: Option<Box<Proxied>>,
     shared: Arc<Shared>,
     stopped: watch::Receiver<bool>,
     dismissals: watch::Receiver<()>,
@@ -149,6 +170,8 @@ enum Next {
     Mail(Option<Mail>),
     /// The server stops, or is not the primary any more.
     Leave,
+    /// A proxy has acknowledged replies.
+    Receipt,
 }
 
 impl Reader {
@@ -176,7 +199,7 @@ impl Reader {
                         if buffer.is_empty() {
                             self.peer.show();
                         }
-                        if let Some(due) = self.queued.merge(due) {
+                        if let Some(due) = due.and_then(|due| self.queued.merge(due)) {
                             place.send(due);
                         }
                         if !goes_on {
@@ -186,25 +209,29 @@ impl Reader {
                     Ok(None)
                         if buffer.len() > MAX_UNKNOWN_BYTES && !auth::is_given(&self.shared, &self.peer) =>
                     {
-                        return self.refuse(CommandError::NoAuthentication.to_string()).await;
+                        return self.end_with(CommandError::NoAuthentication.to_string()).await;
                     }
                     Ok(None) => break,
                     Err(error) => {
                         let Some(why) = Box::pin(self.pass_over(&error, &mut buffer)).await else {
-                            return self.refuse(error.to_string()).await;
+                            return self.end_with(error.to_string()).await;
                         };
                         framer = Framer::default();
                         self.await_room(&mut buffer).await?;
-                        self.refuse(why).await?;
+                        self.refuse(why, &buffer).await?;
                     }
                 }
             }
             if self.is_leaving {
                 return self.forward(None, &mut buffer).await;
             }
+            if self.is_stream_complete() {
+                return self.note(vec![Note::End]).await;
+            }
             match self.next(&mut buffer).await? {
-                Next::Read(0) => return Ok(()),
+                Next::Read(0) if !self.is_stream_complete() => return Ok(()),
                 Next::Read(_) => {}
+                Next::Receipt => self.release_bulky().await,
                 Next::Mail(mail) => self.forward(mail, &mut buffer).await?,
                 Next::Leave => {
                     // Answer what has already arrived. A client that gets no reply could not know
@@ -216,14 +243,32 @@ impl Reader {
         }
     }
 
-    /// Answers bytes that are no command.
-    async fn refuse(&mut self, why: String) -> io::Result<()> {
+    /// Answers a request that was too long to keep.
+    async fn refuse(&mut self, why: String, buffer: &BytesMut) -> io::Result<()> {
         let mut due = Due::from(Owed::Now(Reply::Error(why).to_vec()));
         due.is_muted = self.peer.take_muted();
-        self.push(due).await
+        match self.mark(due, Vec::new(), buffer) {
+            Some(due) => self.push(due).await,
+            None => Ok(()),
+        }
     }
 
-    async fn push(&mut self, due: Due) -> io::Result<()> {
+    /// Answers bytes after which the stream cannot be read.
+    async fn end_with(&mut self, why: String) -> io::Result<()> {
+        // The link may have ended in the middle of a request that is only too long.
+        if self.proxied.is_some() && self.is_leaving {
+            return Ok(());
+        }
+        let mut last = Due::from(Owed::Now(Reply::Error(why).to_vec()));
+        last.is_muted = self.peer.take_muted();
+        last.mark = self.proxied.as_ref().and(Due::notes(vec![Note::End]).mark);
+        self.push(last).await
+    }
+
+    async fn push(&mut self, mut due: Due) -> io::Result<()> {
+        if self.proxied.is_some() {
+            due.mark.get_or_insert_with(Mark::default);
+        }
         self.queued = QueuedRun::default();
         Ok(self.owe.send(due).await.or(Err(io::ErrorKind::BrokenPipe))?)
     }
@@ -257,7 +302,7 @@ impl Reader {
         let subscriptions = self.peer.subscriptions.as_mut();
         let follows_primary =
             self.peer.face == Face::Member && subscriptions.as_ref().is_none_or(|it| it.needs_primary());
-        let is_subscriber = subscriptions.is_some();
+        let (is_subscriber, awaits_receipt) = (subscriptions.is_some(), self.proxied.is_some());
         // The buffer grows with the bytes that arrive, not with the length that the client
         // announces.
         buffer.reserve(READ_BYTES / 4);
@@ -269,12 +314,28 @@ impl Reader {
             _ = self.stopped.wait_for(|stopped| *stopped) => Ok(Next::Leave),
             _ = self.dismissals.changed(), if follows_primary => Ok(Next::Leave),
             mail = async { subscriptions?.inbox.recv().await }, if is_subscriber => Ok(Next::Mail(mail)),
+            () = self.link.receipt.notified(), if awaits_receipt => Ok(Next::Receipt),
+        }
+    }
+
+    /// Reads ahead while a command waits, until anything happens.
+    async fn await_more(&mut self, buffer: &mut BytesMut) {
+        let next = self.next(buffer).await;
+        self.note_while_waiting(next, buffer).await;
+    }
+
+    async fn note_while_waiting(&mut self, next: io::Result<Next>, buffer: &mut BytesMut) {
+        match next {
+            Ok(Next::Read(0) | Next::Leave) | Err(_) => self.is_leaving = true,
+            Ok(Next::Read(_)) => {}
+            Ok(Next::Receipt) => self.release_bulky().await,
+            Ok(Next::Mail(mail)) => self.is_leaving |= self.forward(mail, buffer).await.is_err(),
         }
     }
 
     /// Executes one command, and with a read those that follow it in `buffer`. Returns the reply,
     /// and whether the connection continues.
-    async fn carry_out(&mut self, request: Bytes, buffer: &mut BytesMut) -> (Due, bool) {
+    async fn carry_out(&mut self, request: Bytes, buffer: &mut BytesMut) -> (Option<Due>, bool) {
         let words = words(&request).expect("the framer returns only requests");
         let answer = self.answer(&request, &words, buffer);
         let mut answer = answer.unwrap_or_else(|error| Answer::Now(error.into()));
@@ -288,17 +349,37 @@ impl Reader {
             _ => Shape::of(&words),
         });
         let is_muted = self.peer.take_muted() && !matches!(answer, Answer::Messages(_));
-        let (owed, goes_on) = self.owe_for(answer, buffer).await;
+        let (mut notes, was_proxied) = (Vec::new(), self.proxied.is_some());
+        let answer = match was_proxied {
+            true => {
+                notes = marks::subscriptions(&answer);
+                self.number(answer, buffer).await
+            }
+            false => Ok(answer),
+        };
+        let (owed, goes_on) = match answer {
+            Ok(answer) => self.owe_for(answer, buffer).await,
+            Err(instead) => instead,
+        };
         let command = self.peer.command;
-        (
-            Due {
-                owed,
-                shape,
-                command,
-                is_muted,
-            },
-            goes_on,
-        )
+        let due = Due {
+            shape,
+            command,
+            is_muted,
+            ..owed.into()
+        };
+        if !was_proxied {
+            return (Some(due), goes_on);
+        }
+        let mut due = self.mark(due, notes, buffer);
+        if let Some(mark) = due
+            .as_mut()
+            .and_then(|due| due.mark.as_mut())
+            .filter(|_| !goes_on)
+        {
+            mark.notes.push(Note::End);
+        }
+        (due, goes_on)
     }
 
     async fn owe_for(&mut self, answer: Answer, buffer: &mut BytesMut) -> (Owed, bool) {
@@ -311,22 +392,38 @@ impl Reader {
             Answer::Messages(messages) => Owed::Now(messages.iter().flat_map(Reply::to_vec).collect()),
             Answer::Dismiss => Owed::Refused(1),
             Answer::Send(request, doubt) => self.send(request, 1, doubt, ()).await,
+            Answer::Read(request) => self.send(request, 1, Doubt::Tell, ()).await,
+            Answer::Numbered(request, watch) => self.send(request, 1, Doubt::Tell, watch).await,
             Answer::Series(request, reads) => {
                 let permits = self.in_series.clone().acquire_many_owned(reads).await;
                 self.send(request, reads as usize, Doubt::Tell, permits).await
             }
-            Answer::Exec(exec) => {
-                self.send(Request::plain(exec.request), 1, Doubt::Tell, exec.watch)
-                    .await
-            }
+            Answer::Exec(exec) => match exec.request {
+                Some(request) => {
+                    self.send(Request::plain(request), 1, Doubt::Tell, exec.watch)
+                        .await
+                }
+                None => now(Reply::NilArray),
+            },
             Answer::Watch(keys) => self.watch(keys).await,
             Answer::OpenSession => match self.shared.member.open_session().await {
                 Ok(id) => {
                     self.peer.session = Some(id);
                     now(Reply::bulk(id.to_string()))
                 }
+                Err(error) if self.proxied.is_some() && self.is_ended_by(&error, Doubt::Tell) => {
+                    Owed::Refused(1)
+                }
                 Err(error) => now(failure::reply(error)),
             },
+            Answer::Claim(known) => tokio::select! {
+                claim = proxies::claim(&self.shared, known) => now(claim),
+                _ = self.stopped.wait_for(|stopped| *stopped) => return (Owed::Refused(1), false),
+            },
+            Answer::Attach(attach) => {
+                self.attach(*attach, buffer);
+                now(Reply::OK)
+            }
             Answer::Info(sections) => now(info::reply(&self.shared, self.peer.face, &sections).await),
             Answer::Sentinel(words) => now(sentinel::reply(&self.shared, &words)
                 .await
@@ -374,21 +471,39 @@ impl Reader {
         }
         if command.is_plain_read()
             && self.peer.muted == 0
+            && (self.proxied.as_ref()).is_none_or(|it| it.skips_reads(self.link.answered.load(Relaxed)))
             && let Some(series) = pipeline::take_series(&self.shared, &self.peer, (request, words), buffer)
         {
             return Ok(series);
         }
         let address = command.address(self.peer.database, self.peer.resp3);
-        let doubt = match command.handler {
-            Handler::Step(_) => Doubt::Disconnect,
-            _ => Doubt::Tell,
+        let request = match address.is_empty() {
+            true => Request::plain(request),
+            false => Request::plain(prefixed(
+                &address,
+                words.len(),
+                &request[length_of_head(request).1..],
+            )),
         };
-        if address.is_empty() {
-            return Ok(Answer::Send(Request::plain(request), doubt));
+        Ok(match command.handler {
+            Handler::Read(_) => Answer::Read(request),
+            Handler::Step(_) => Answer::Send(request, Doubt::Disconnect),
+            _ => Answer::Send(request, Doubt::Tell),
+        })
+    }
+
+    /// Whether the connection ends in place of this error. A proxy gets no error that a repetition at
+    /// the next primary would avoid.
+    fn is_ended_by(&self, error: &CallError, doubt: Doubt) -> bool {
+        self.peer.standing.is_ended_by(error) || self.doubt(doubt).hides(error)
+    }
+
+    fn doubt(&self, usual: Doubt) -> Doubt {
+        if self.proxied.is_some() {
+            Doubt::Disconnect
+        } else {
+            usual
         }
-        let first_word = request.iter().take_while(|byte| **byte != b'$').count();
-        let addressed = prefixed(&address, words.len(), &request[first_word..]);
-        Ok(Answer::Send(Request::plain(addressed), doubt))
     }
 
     /// Begins to watch keys. Later commands wait until the primary reports their changes.
@@ -400,8 +515,8 @@ impl Reader {
             Err(error) => return Owed::Now(Reply::from(error).to_vec()),
         };
         match shared.member.call(Request::plain(request)).await {
-            Ok(_) => transaction.confirm(database, keys),
-            Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused(1),
+            Ok(_) => self.peer.transaction.confirm(database, keys),
+            Err(error) if self.is_ended_by(&error, Doubt::Tell) => return Owed::Refused(1),
             Err(error) => return Owed::Now(failure::reply(error).to_vec()),
         }
         Owed::Now(Reply::OK.to_vec())
@@ -417,19 +532,23 @@ impl Reader {
     ) -> Owed {
         let reply = match self.shared.member.send(request).await {
             Ok(reply) => reply,
-            Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused(commands),
-            Err(error) if doubt.hides(&error) => return Owed::Refused(commands),
+            Err(error) if self.is_ended_by(&error, doubt) => return Owed::Refused(commands),
             Err(error) => return Owed::Now(failure::bytes(Err(error), commands)),
         };
         self.shared.further_reads.add(commands - 1);
         self.peer.standing.was_served = true;
-        let standing = self.peer.standing.clone();
+        let (standing, doubt, is_proxied) = (
+            self.peer.standing.clone(),
+            self.doubt(doubt),
+            self.proxied.is_some(),
+        );
         let later = async move {
             let outcome = reply.await;
             drop(held);
             match outcome {
                 Err(error) if standing.is_ended_by(&error) => Err(Unanswered::Refused),
                 Err(error) if doubt.hides(&error) => Err(Unanswered::Unknown),
+                Ok(reply) if is_proxied && reply == SUPERSEDED => Err(Unanswered::Refused),
                 outcome => Ok(failure::bytes(outcome, commands)),
             }
         };

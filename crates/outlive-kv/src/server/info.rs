@@ -144,6 +144,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         "clients" => vec![
             ("connected_clients", shared.clients.len().to_string()),
             ("blocked_clients", shared.local.waiters.len().to_string()),
+            ("proxy_sessions", shared.stats.proxy_sessions.get().to_string()),
             ("maxclients", shared.max_clients.to_string()),
         ],
         "memory" => usage::memory(shared),

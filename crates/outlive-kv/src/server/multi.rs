@@ -33,7 +33,7 @@ pub(super) fn queue(
     };
     let command = call.inspect_err(|_| peer.transaction.refuse(None))?.command;
     let address = command.address(peer.database, peer.resp3);
-    if peer.transaction.push(&address, words, peer.resp3) > shared.max_request_bytes {
+    if peer.transaction.push(command, &address, words, peer.resp3) > shared.max_request_bytes {
         let limit_bytes = shared.member.max_request_bytes();
         let error = CommandError::TransactionTooLarge { limit_bytes };
         peer.transaction.refuse(Some(error.to_string()));
@@ -58,10 +58,7 @@ pub(super) fn exec(_: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer
         peer.transaction = Transaction::default();
         return Err(CommandError::ExecArity);
     }
-    Ok(match peer.transaction.finish()? {
-        Some(exec) => Answer::Exec(exec),
-        None => Answer::Now(Reply::NilArray),
-    })
+    peer.transaction.finish().map(Answer::Exec)
 }
 
 pub(super) fn discard(_: &Shared, peer: &mut Peer, _: Args<'_>) -> Result<Answer, CommandError> {

@@ -7,20 +7,22 @@
 //!   sent and whichever member is primary. The reply is the command's own. A transaction is
 //!   numbered as a whole: `OUTLIVE REQ number OUTLIVE.EXEC 0 3 SET a 1 2 INCR b`, where each
 //!   command follows the number of its words.
+//!   The keys that the connection watches guard it.
 //! - `OUTLIVE STATUS`: the status of this member.
+//! - `OUTLIVE PRIMARY` and `OUTLIVE ATTACH`: see [`proxies`].
 
 use bytes::Bytes;
 use outlive_pair::{Request, SessionId};
 
 use super::answer::Answer;
 use super::peer::{Face, Peer};
-use super::replies::Doubt;
-use super::{Shared, info};
-use crate::commands::{Args, Call, address, check_arity, subcommand, unknown};
+use super::{Shared, info, proxies};
+use crate::commands::{Args, Call, Handler, address, check_arity, subcommand, unknown};
 use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
 use crate::request;
+use crate::watches::Watch;
 
 pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
     let (subcommand, rest) = args.split_first().ok_or(CommandError::Syntax)?;
@@ -48,12 +50,12 @@ pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Resul
             // An unknown command also uses up its number, so that client and server count alike.
             let mut body = address(peer.database, None);
             body.extend(rest[1..].iter().map(|word| Bytes::copy_from_slice(word)));
-            let body = request::encode(&body);
-            Ok(Answer::Send(
-                Request::numbered(session, number, &body[..]),
-                Doubt::Tell,
-            ))
+            let watch = guard(peer, &rest[1..], &mut body);
+            let request = Request::numbered(session, number, request::encode(&body));
+            Ok(Answer::Numbered(request, watch))
         }
+        (b"primary", [known]) => Ok(Answer::Claim(integer(known)?.cast_unsigned())),
+        (b"attach", rest) => Ok(proxies::attach(shared, peer, rest)),
         (b"status", []) => {
             let fields = info::status(shared).into_iter();
             Ok(Answer::Now(Reply::bulks(
@@ -62,4 +64,17 @@ pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Resul
         }
         _ => Err(subcommand::unknown("OUTLIVE", subcommand)),
     }
+}
+
+/// If `words` are a transaction, lets the connection's watch decide on it. `body` ends with them.
+/// Returns the watch, unless it has failed already.
+fn guard(peer: &mut Peer, words: Args<'_>, body: &mut [Bytes]) -> Option<Watch> {
+    let is_transaction =
+        |call: &Call<'_>| matches!(call.command.handler, Handler::Transaction) && call.args()[0] == b"0";
+    let call = Call::resolve(words).ok().filter(is_transaction)?;
+    let watch = peer.transaction.take_guard()?;
+    // No watch has the number 0. The request still runs, to use up its own number.
+    let (name, number) = (body.len() - call.words.len(), watch.as_ref().map_or(0, Watch::id));
+    (body[name], body[name + 1]) = ("outlive.guarded".into(), number.to_string().into());
+    watch
 }

@@ -42,6 +42,12 @@ pub(super) struct Peer {
     pub(super) standing: Standing,
     /// Whether it has given the password, if there is one.
     pub(super) is_authenticated: bool,
+    /// Whether a proxy has attached the client.
+    pub(super) is_proxied: bool,
+    /// The password of such a client, which its proxy needs for the next primary.
+    pub(super) password: Option<Vec<u8>>,
+    /// The proxy is restoring what the client had at an earlier primary.
+    pub(super) is_renewing: bool,
 }
 
 impl Peer {
@@ -59,6 +65,9 @@ impl Peer {
             handle,
             standing: Standing::default(),
             is_authenticated: false,
+            is_proxied: false,
+            password: None,
+            is_renewing: false,
         }
     }
 
@@ -71,6 +80,11 @@ impl Peer {
     /// Whether the current command gets no reply. Call it once for each command.
     pub(super) fn take_muted(&mut self) -> bool {
         self.muted.checked_sub(1).map(|left| self.muted = left).is_some()
+    }
+
+    /// Whether the client has sent `CLIENT REPLY OFF`.
+    pub(super) fn is_muted_for_good(&self) -> bool {
+        self.muted > u64::MAX / 2
     }
 
     /// Brings up to date what `CLIENT LIST` shows of this connection.
@@ -90,6 +104,8 @@ impl Peer {
     pub(super) fn reset(&mut self) {
         *self = Self {
             standing: std::mem::take(&mut self.standing),
+            is_proxied: self.is_proxied,
+            command: self.command,
             ..Self::new(self.id, self.face, self.handle.clone())
         };
     }

@@ -20,7 +20,7 @@ impl QueuedRun {
     /// Takes the next reply. Returns what needs a new place.
     pub(super) fn merge(&mut self, due: Due) -> Option<Due> {
         let last = self.0.take().filter(|count| count.load(Relaxed) < MAX_RUN);
-        if due.is_muted || !matches!(&due.owed, Owed::Now(reply) if reply == QUEUED) {
+        if due.is_muted || due.mark.is_some() || !matches!(&due.owed, Owed::Now(reply) if reply == QUEUED) {
             return Some(due);
         }
         let count = self.0.insert(last.unwrap_or_default());

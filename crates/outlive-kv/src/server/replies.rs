@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::{io, mem};
 
@@ -11,13 +12,18 @@ use outlive_pair::CallError;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
+use super::link::Link;
 use super::resp3::Shape;
 use super::tls::Output;
 use super::{Shared, failure};
+use crate::link::{Frame, Mark, Note};
 use crate::stats::Stats;
 
 /// Replies are sent once this many bytes are buffered, or earlier if the next reply is not ready.
 pub(super) const WRITE_BYTES: usize = 64 << 10;
+
+/// A proxy is asked for a receipt after this many bytes of kept replies, which bounds its session.
+const BULKY_BYTES: usize = 1 << 20;
 
 /// A place in the queue of replies.
 pub(super) struct Due {
@@ -28,6 +34,10 @@ pub(super) struct Due {
     pub(super) command: Option<&'static str>,
     /// The reply is awaited, but not sent.
     pub(super) is_muted: bool,
+    /// What the proxy learns with it, if the connection is a link.
+    pub(super) mark: Option<Mark>,
+    /// The session of the proxy's client may keep it.
+    pub(super) is_kept: bool,
 }
 
 /// A reply that the client is still to receive.
@@ -79,18 +89,41 @@ impl From<Owed> for Due {
             shape: None,
             command: None,
             is_muted: false,
+            mark: None,
+            is_kept: false,
+        }
+    }
+}
+
+impl Due {
+    /// Notes for a proxy that belong to no reply.
+    pub(super) fn notes(notes: Vec<Note>) -> Self {
+        let mark = Some(Mark {
+            notes,
+            ..Mark::default()
+        });
+        Self {
+            mark,
+            ..Owed::Now(Vec::new()).into()
         }
     }
 }
 
 /// Sends the replies in order until the queue is closed, a command is refused, or the client's
 /// connection fails.
-pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Due>, shared: Arc<Shared>) {
+pub(super) async fn write(
+    mut output: Output,
+    owed: mpsc::Receiver<Due>,
+    shared: Arc<Shared>,
+    link: Arc<Link>,
+) {
     let refusal = || {
         let primary = shared.role().primary;
         failure::reply(CallError::NotPrimary { primary }).to_vec()
     };
-    if let Ok(true) = send_all(&mut output, owed, &shared.stats, refusal).await {
+    if let Ok(true) = send_all(&mut output, owed, &shared.stats, &link, refusal).await
+        && link.id.get().is_none()
+    {
         // The client will ask which member is primary now.
         shared.await_primary().await;
     }
@@ -107,10 +140,11 @@ async fn send_all(
     output: &mut (impl AsyncWrite + Unpin),
     mut owed: mpsc::Receiver<Due>,
     stats: &Stats,
+    link: &Link,
     refusal: impl Fn() -> Vec<u8>,
 ) -> io::Result<bool> {
     let mut gathered = BytesMut::new();
-    let (mut is_ending, mut unanswered) = (false, 0);
+    let (mut is_ending, mut unanswered, mut kept_bytes) = (false, 0, 0);
     while let Some(next) = owed.recv().await {
         let (commands, reply) = match next.owed {
             Owed::Now(bytes) => (1, Ok(bytes)),
@@ -125,7 +159,11 @@ async fn send_all(
                 }
             }
         };
-        if let Err(Unanswered::Unknown) = reply {
+        // A proxy sends every command again that has no reply.
+        if matches!(
+            (&reply, &next.mark),
+            (Err(Unanswered::Unknown), _) | (Err(_), Some(_))
+        ) {
             owed.close();
             send(output, &mut gathered, stats).await?;
             return Ok(true);
@@ -140,12 +178,28 @@ async fn send_all(
                 None => reply,
             };
             (0..mem::take(&mut unanswered)).for_each(|_| gathered.extend_from_slice(&refusal()));
-            if gathered.is_empty() && owed.is_empty() {
+            if let Some(mut mark) = next.mark {
+                kept_bytes += if next.is_kept {
+                    reply.len() + Frame::HEADER_BYTES
+                } else {
+                    0
+                };
+                if kept_bytes >= BULKY_BYTES {
+                    kept_bytes = 0;
+                    link.ask_about(&mut mark);
+                }
+                Frame::write(&mark, &reply, &mut gathered);
+                if mark.notes.last() == Some(&Note::End) {
+                    link.is_ended.store(true, Relaxed);
+                    return send(output, &mut gathered, stats).await.map(|()| false);
+                }
+            } else if gathered.is_empty() && owed.is_empty() {
                 // A single reply needs no copy.
                 send_bytes(output, &reply, stats).await?;
                 continue;
+            } else {
+                gathered.extend_from_slice(&reply);
             }
-            gathered.extend_from_slice(&reply);
         } else {
             unanswered += if next.is_muted { 0 } else { commands };
             is_ending = true;
@@ -196,7 +250,7 @@ mod tests {
         let refusal = || Vec::from(b"refused ");
         // It ends although the sender is alive: the connection reads no further commands.
         assert!(
-            send_all(&mut output, owed, &Stats::default(), refusal)
+            send_all(&mut output, owed, &Stats::default(), &Link::default(), refusal)
                 .await
                 .expect("into memory")
         );

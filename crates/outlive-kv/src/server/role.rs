@@ -12,7 +12,7 @@ pub(super) fn primary_address(view: &RoleView) -> Option<(String, String)> {
     split_address(view.primary.as_deref()?)
 }
 
-pub(super) fn split_address(address: &str) -> Option<(String, String)> {
+pub(crate) fn split_address(address: &str) -> Option<(String, String)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some((host.to_owned(), port.to_owned()))

@@ -66,7 +66,7 @@ fn add(
         let open = || Subscriptions::new(shared, peer.id, peer.handle.kill.clone());
         peer.subscriptions
             .get_or_insert_with(open)
-            .add(kind, name, sees_data);
+            .add(kind, name, sees_data, peer.is_renewing);
         confirmation(command, Reply::bulk(name), peer)
     };
     Ok(Answer::Messages(names.iter().map(confirm).collect()))

@@ -55,7 +55,8 @@ impl Subscriptions {
     }
 
     /// Without `sees_data`, the subscription never enters the table in which `PUBLISH` looks.
-    pub(super) fn add(&mut self, kind: Kind, name: &[u8], sees_data: bool) {
+    /// `is_renewed`: a proxy has brought it from an earlier primary.
+    pub(super) fn add(&mut self, kind: Kind, name: &[u8], sees_data: bool, is_renewed: bool) {
         let name = Bytes::copy_from_slice(name);
         if self.names[kind as usize].insert(name.clone()) {
             self.bytes += weight(&name);
@@ -65,7 +66,10 @@ impl Subscriptions {
         }
         if sees_data {
             self.needs_primary |= !events::is_event(&name);
-            self.data.add(kind, name, &self.mailbox);
+            match is_renewed {
+                true => self.data.renew(kind, name, &self.mailbox),
+                false => self.data.add(kind, name, &self.mailbox),
+            }
         }
     }
 

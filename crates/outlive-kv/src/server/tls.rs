@@ -120,11 +120,11 @@ impl std::fmt::Debug for Tls {
     }
 }
 
-pub(super) type Input = Box<dyn AsyncRead + Send + Unpin>;
-pub(super) type Output = Box<dyn AsyncWrite + Send + Unpin>;
+pub(crate) type Input = Box<dyn AsyncRead + Send + Unpin>;
+pub(crate) type Output = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// Both directions of a client's connection, after the handshake if there is one.
-pub(super) async fn open(
+pub(crate) async fn open(
     input: Presence,
     output: OwnedWriteHalf,
     tls: Option<&Tls>,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::resp3::Shape;
-use crate::commands::{Args, address};
+use crate::commands::{Args, Command, Handler, address};
 use crate::error::CommandError;
 use crate::request;
 use crate::transaction::Encoded;
@@ -29,6 +29,7 @@ pub(super) struct Transaction {
 struct Queue {
     encoded: Encoded,
     commands: usize,
+    has_write: bool,
     /// Empty in RESP2.
     shapes: Vec<Shape>,
     /// The reply to `EXEC`, once a command was refused.
@@ -47,7 +48,9 @@ struct Watched {
 
 /// A transaction that is ready to be sent.
 pub(super) struct Exec {
-    pub(super) request: Vec<u8>,
+    /// `None` if a watched key may have changed.
+    pub(super) request: Option<Vec<u8>>,
+    pub(super) has_write: bool,
     /// The shape of its reply in RESP3.
     pub(super) shape: Shape,
     /// Must be kept until the reply is there: the primary decides by it.
@@ -58,6 +61,15 @@ impl Transaction {
     /// Whether commands are queued instead of being carried out.
     pub(super) fn is_open(&self) -> bool {
         self.queue.is_some()
+    }
+
+    /// Whether `EXEC` will be refused.
+    pub(super) fn is_refused(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| queue.refusal.is_some())
+    }
+
+    pub(super) fn is_watching(&self) -> bool {
+        self.watched.is_some()
     }
 
     /// Number of commands since `MULTI`, if it is open.
@@ -83,12 +95,19 @@ impl Transaction {
     }
 
     /// Adds a command behind its `address`. Returns how many bytes the transaction has now.
-    pub(super) fn push(&mut self, address: &[Bytes], words: Args<'_>, resp3: bool) -> usize {
+    pub(super) fn push(
+        &mut self,
+        command: &Command,
+        address: &[Bytes],
+        words: Args<'_>,
+        resp3: bool,
+    ) -> usize {
         let Some(queue) = self.queue.as_mut().filter(|queue| queue.refusal.is_none()) else {
             return 0;
         };
         queue.encoded.push(address, words);
         queue.commands += 1;
+        queue.has_write |= !matches!(command.handler, Handler::Read(_));
         queue.shapes.extend(resp3.then(|| Shape::of(words)));
         queue.encoded.len() + self.watched.as_ref().map_or(0, |watched| watched.bytes)
     }
@@ -101,13 +120,7 @@ impl Transaction {
         keys: &[Bytes],
         limit_bytes: usize,
     ) -> Result<Bytes, CommandError> {
-        let watched = self.watched.get_or_insert_with(|| Watched {
-            watch: watches.open(),
-            keys: BTreeSet::new(),
-            bytes: 0,
-            unconfirmed: 0,
-        });
-        watched.unconfirmed += 1;
+        let watched = self.begin_watch(watches);
         let is_new = |key: &&Bytes| !watched.keys.contains(&(database, Bytes::clone(key)));
         let new: Vec<Bytes> = keys.iter().filter(is_new).cloned().collect();
         watched.bytes += request::encoded_bytes(new.iter().map(|key| &key[..])) + new.len() * BYTES_PER_WATCH;
@@ -128,29 +141,50 @@ impl Transaction {
         }
     }
 
-    /// Ends the transaction. Returns `None` if a watched key may have changed.
-    pub(super) fn finish(&mut self) -> Result<Option<Exec>, CommandError> {
+    /// Makes the next transaction abort, because the client has watched keys at another primary.
+    pub(super) fn spoil_watch(&mut self, watches: &Watches) {
+        self.begin_watch(watches);
+    }
+
+    fn begin_watch(&mut self, watches: &Watches) -> &mut Watched {
+        let watched = self.watched.get_or_insert_with(|| Watched {
+            watch: watches.open(),
+            keys: BTreeSet::new(),
+            bytes: 0,
+            unconfirmed: 0,
+        });
+        watched.unconfirmed += 1;
+        watched
+    }
+
+    /// Ends the transaction.
+    pub(super) fn finish(&mut self) -> Result<Exec, CommandError> {
         let queue = self.queue.take().ok_or(CommandError::NoMulti("EXEC"))?;
-        let watched = self.watched.take();
+        let guard = self.take_guard();
         if let Some(refusal) = queue.refusal {
             return Err(refusal);
         }
-        let is_broken = |watched: &Watched| watched.unconfirmed > 0 || watched.watch.has_changed();
-        if watched.as_ref().is_some_and(is_broken) {
-            return Ok(None);
-        }
-        let watch = watched.map(|watched| watched.watch);
-        let (name, number) = match &watch {
-            Some(watch) => ("outlive.guarded", watch.id()),
-            None => ("outlive.exec", 0),
+        let (name, number) = match &guard {
+            Some(watch) => ("outlive.guarded", watch.as_ref().map(Watch::id)),
+            None => ("outlive.exec", Some(0)),
         };
-        Ok(Some(Exec {
-            request: queue
+        let request = |number: u64| {
+            queue
                 .encoded
-                .request([name.as_bytes(), number.to_string().as_bytes()]),
+                .request([name.as_bytes(), number.to_string().as_bytes()])
+        };
+        Ok(Exec {
+            request: number.map(request),
+            has_write: queue.has_write,
             shape: Shape::Each(queue.shapes),
-            watch,
-        }))
+            watch: guard.flatten(),
+        })
+    }
+
+    /// Ends the watching of keys, if there is any. The watch is `None` if a key may have changed.
+    pub(super) fn take_guard(&mut self) -> Option<Option<Watch>> {
+        let watched = self.watched.take()?;
+        Some(Some(watched.watch).filter(|watch| watched.unconfirmed == 0 && !watch.has_changed()))
     }
 
     /// Forgets the watched keys.

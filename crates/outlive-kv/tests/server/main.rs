@@ -12,6 +12,7 @@ mod long_requests;
 mod members;
 mod password;
 mod protocol;
+mod proxy;
 mod pubsub;
 #[path = "../redis/mod.rs"]
 mod redis_server;

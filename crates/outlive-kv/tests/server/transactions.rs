@@ -9,6 +9,7 @@ use redis::{Commands, RedisResult, Value, cmd, pipe};
 
 use crate::redis_server::Connection;
 use crate::support::{Lab, ask, eventually, send_and_read_to_end};
+use crate::wire::Wire;
 
 const ACCOUNTS: [&str; 4] = ["anna", "ben", "cleo", "dan"];
 const EACH: i64 = 1000;
@@ -245,4 +246,27 @@ fn a_numbered_transaction_is_carried_out_once_over_a_takeover() {
         assert_eq!(counted, (expected, expected));
     }
     backup.wait_for(Role::Primary);
+}
+
+#[test]
+fn a_watch_guards_a_numbered_transaction_and_the_backup_knows_its_reply() {
+    let lab = Lab::start();
+    let (mut first, second) = (lab.member(), lab.member());
+    let (mut client, mut other) = (Wire::to(&first), Wire::to(&first));
+    let session = client.ask("SELECT 1;OUTLIVE SESSION");
+    let request = |number: u8, command: &str| format!("OUTLIVE REQ {number} OUTLIVE.EXEC 0 2 {command} n");
+    client.ask("WATCH n");
+    other.ask("SELECT 1;INCR n");
+    assert_eq!(client.ask(&request(1, "INCR")), "*-1");
+    client.ask("WATCH n");
+    assert_eq!(client.ask(&request(2, "INCR")), "*1 :2");
+    client.ask("WATCH n");
+    assert_eq!(client.ask(&request(3, "GET")), "*1 2");
+
+    first.kill();
+    second.wait_for(Role::Primary);
+    let mut client = Wire::to(&second);
+    client.ask(&format!("SELECT 1;OUTLIVE SESSION {session}"));
+    let replies = [1, 2, 3, 4].map(|number| client.ask(&request(number, "INCR")));
+    assert_eq!(replies, ["*-1", "*1 :2", "*1 2", "*1 :3"]);
 }

@@ -92,6 +92,16 @@ impl Read {
         self.streams.iter().map(|[key, _]| &key[..])
     }
 
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &[u8]> {
+        self.streams.iter().map(|[_, id]| &id[..])
+    }
+
+    pub(crate) fn set_ids(&mut self, ids: &[Vec<u8>]) {
+        for ([_, id], other) in self.streams.iter_mut().zip(ids) {
+            *id = other[..].into();
+        }
+    }
+
     /// Whether the command would return anything. If not, it would also change nothing.
     pub(crate) fn is_ready(&self, view: View<'_>) -> Result<bool, CommandError> {
         Ok(!self.ready(view)?.is_empty())

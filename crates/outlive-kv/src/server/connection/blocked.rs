@@ -9,12 +9,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use outlive_pair::Request;
 
-use super::{Next, Reader};
+use super::Reader;
 use crate::commands::blocking::{Blocking, Family, NOT_READY, WAIT};
+use crate::link::{Note, Wait};
 use crate::reply::Reply;
 use crate::request::encode;
 use crate::server::backpressure::MAX_AHEAD_BYTES;
-use crate::server::replies::{Doubt, Owed, Unanswered};
+use crate::server::replies::{Doubt, Due, Owed, Unanswered};
 
 impl Reader {
     /// Returns the command's reply once it is known, and whether the connection continues.
@@ -42,11 +43,18 @@ impl Reader {
             Owed::Later(_, attempt) => attempt,
             refused => return (refused, true),
         };
+        let proxy = (self.proxied.as_ref()).map(|_| (self.owe.clone(), self.position(buffer)));
         let mut outcome = pin!(async {
             // However short the timeout is, the client gets what is there.
             let reply = attempt.await?;
             if reply != NOT_READY.to_vec() {
                 return Ok(reply);
+            }
+            if let Some((owe, position)) = proxy
+                && let Some(stream_ids) = waiters.stream_ids(client)
+            {
+                let waits = Note::Waits(Wait { position, stream_ids });
+                drop(owe.send(Due::notes(vec![waits])).await);
             }
             let reply = match timeout {
                 None => served.await,
@@ -75,11 +83,7 @@ impl Reader {
                 outcome = &mut outcome => return finish(outcome),
                 next = self.next(buffer) => next,
             };
-            match next {
-                Ok(Next::Read(0) | Next::Leave) | Err(_) => self.is_leaving = true,
-                Ok(Next::Read(_)) => {}
-                Ok(Next::Mail(mail)) => self.is_leaving |= self.forward(mail, buffer).await.is_err(),
-            }
+            self.note_while_waiting(next, buffer).await;
         };
         match waiters.cancel(client) {
             true => (last, false),

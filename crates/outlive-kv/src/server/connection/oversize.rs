@@ -5,8 +5,9 @@
 
 use bytes::{Buf, BytesMut};
 
-use super::{Next, Reader};
+use super::Reader;
 use crate::error::SMALLER;
+use crate::link::Note;
 use crate::request::{MAX_WORDS, ProtocolError, length};
 use crate::server::auth;
 
@@ -21,6 +22,7 @@ impl Reader {
         if !matches!(error, ArrayLength | BulkLength | TooBig) || !auth::is_given(&self.shared, &self.peer) {
             return None;
         }
+        self.note(vec![Note::Refuses]).await.ok()?;
         for _ in 0..self.take_length(b'*', buffer).await? {
             let mut left = self.take_length(b'$', buffer).await?;
             while buffer.len() < left + 2 {
@@ -50,11 +52,8 @@ impl Reader {
     }
 
     async fn read_more(&mut self, buffer: &mut BytesMut) -> Option<()> {
-        (!self.is_leaving).then_some(())?;
-        match self.next(buffer).await.ok()? {
-            Next::Read(0) | Next::Leave => None,
-            Next::Read(_) => Some(()),
-            Next::Mail(mail) => self.forward(mail, buffer).await.ok(),
-        }
+        (!self.is_leaving && !self.is_stream_complete()).then_some(())?;
+        self.await_more(buffer).await;
+        (!self.is_leaving).then_some(())
     }
 }

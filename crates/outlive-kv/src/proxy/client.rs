@@ -1,0 +1,225 @@
+//! The life of one client: it gets a link to each primary in turn, until it leaves or none appears.
+
+use std::future::poll_fn;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+use std::time::Duration;
+
+use ring::rand::{SystemRandom, generate};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::Shared;
+use super::dial::dial;
+use super::leader::{Finding, Leader};
+use super::pump::{Client, Link, Stop};
+use super::tape::Tape;
+use crate::link::{EXPELLED, MOVED};
+use crate::reply::Reply;
+use crate::server::{Input, Output};
+
+/// The pauses between failed attempts at the same primary double from the first to the longest. News
+/// of another primary ends a pause.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+/// A link that has lasted this long was no failed attempt, even if the member had nothing to say.
+const SOUND_AFTER: Duration = Duration::from_secs(1);
+/// Most errors of one kind for a client's pipeline. Its further commands see only the connection's end.
+const MAX_ERRORS: usize = 10_000;
+
+/// A client's search for the primary.
+struct Search<'a> {
+    shared: &'a Shared,
+    findings: watch::Receiver<Finding>,
+    /// Since when the client has waited for a primary.
+    since: Option<Instant>,
+    pause: Duration,
+    /// Why the last attempt has failed.
+    failure: String,
+}
+
+pub(super) async fn serve(shared: &Shared, input: Input, output: Output) {
+    let Ok(session) = generate(&SystemRandom::new()) else {
+        return tracing::error!("a client is disconnected, because the system gives no random numbers");
+    };
+    let mut client = Client::new(Tape::new(session.expose()), input, output);
+    let mut search = Search {
+        shared,
+        findings: shared.finding.subscribe(),
+        since: None,
+        pause: Duration::ZERO,
+        failure: String::new(),
+    };
+    while !has_left(&client.tape) {
+        let Some((mut link, leader)) = search.link(&mut client).await else {
+            search.give_up(&mut client);
+            break;
+        };
+        let began = Instant::now();
+        let stop = search.carry(&mut client, &mut link, &leader).await;
+        if link.has_served || link.is_accepted && began.elapsed() >= SOUND_AFTER {
+            (search.since, search.pause) = (None, Duration::ZERO);
+        } else {
+            search.fail(format!("{} has closed the connection", leader.address));
+        }
+        match stop {
+            Some(Stop::Ended) => break,
+            Some(Stop::Refused(error)) if error.starts_with(EXPELLED) => break,
+            // The member has too many clients, for example, and would have said so to this one.
+            Some(Stop::Refused(error)) if !error.starts_with(MOVED) && client.tape.is_new() => {
+                client
+                    .replies
+                    .bytes
+                    .extend_from_slice(&Reply::Error(error).to_vec());
+                break;
+            }
+            Some(Stop::Refused(error)) => search.failure = format!("{} answers: {error}", leader.address),
+            Some(Stop::Lost) => {}
+            None if client.tape.is_idle() => {}
+            None => {
+                search.give_up(&mut client);
+                break;
+            }
+        }
+    }
+    poll_fn(|context| client.poll_close(context)).await;
+}
+
+fn has_left(tape: &Tape) -> bool {
+    tape.has_gone && tape.is_answered()
+}
+
+impl Search<'_> {
+    /// Connects to the primary as soon as there is one. `None` if the client has left, or has waited
+    /// for too long.
+    async fn link(&mut self, client: &mut Client) -> Option<(Link, Leader)> {
+        let shared = self.shared;
+        if !client.tape.can_resume() {
+            return None;
+        }
+        let mut dialled = None;
+        if client.tape.is_idle() {
+            let in_turn = async {
+                let _turn = shared.idle_dials.acquire().await;
+                self.dial().await
+            };
+            tokio::select! {
+                () = poll_fn(|context| client.poll_alone(context, |tape| tape.has_gone || !tape.is_idle())) => {}
+                link = in_turn => dialled = Some(link),
+            }
+            self.since = None;
+        }
+        let (mut link, leader) = match dialled {
+            Some(dialled) => dialled,
+            None => {
+                let waited = self.since.get_or_insert_with(Instant::now).elapsed();
+                let left = shared.options.patience.checked_sub(waited)?;
+                tokio::select! {
+                    biased;
+                    () = poll_fn(|context| client.poll_alone(context, has_left)) => return None,
+                    dialled = timeout(left, self.dial()) => dialled.ok()?,
+                }
+            }
+        };
+        let now = std::time::Instant::now();
+        client.tape.attach(
+            &shared.options.pair,
+            leader.generation,
+            now,
+            &mut link.chunks.bytes,
+        );
+        Some((link, leader))
+    }
+
+    /// Tries until a primary accepts a connection.
+    async fn dial(&mut self) -> (Link, Leader) {
+        loop {
+            if !self.pause.is_zero() {
+                drop(timeout(self.pause, self.findings.changed()).await);
+            }
+            let finding = self.findings.borrow_and_update().clone();
+            let Ok(leader) = finding else {
+                drop(self.findings.changed().await);
+                self.pause = Duration::ZERO;
+                continue;
+            };
+            tokio::select! {
+                dialled = dial(&leader.address, &self.shared.options) => match dialled {
+                    Ok(stream) => return (Link::new(stream), leader),
+                    Err(error) => self.fail(format!("{}: {error}", leader.address)),
+                },
+                _ = self.findings.changed() => self.pause = Duration::ZERO,
+            }
+        }
+    }
+
+    fn fail(&mut self, why: String) {
+        (self.failure, self.pause) = (why, (2 * self.pause).clamp(FIRST_PAUSE, LONGEST_PAUSE));
+    }
+
+    /// Uses a link until it ends or another member is primary. `None` if no member has been primary
+    /// for too long. Until then the link stays, because its member may only be slow.
+    async fn carry(&mut self, client: &mut Client, link: &mut Link, leader: &Leader) -> Option<Stop> {
+        let (shared, mut findings) = (self.shared, self.findings.clone());
+        let moved = async {
+            loop {
+                drop(findings.wait_for(|finding| finding.as_ref() != Ok(leader)).await);
+                let found = timeout(shared.options.patience, findings.wait_for(Result::is_ok)).await;
+                if found.ok()?.ok()?.as_ref() != Ok(leader) {
+                    return Some(Stop::Lost);
+                }
+            }
+        };
+        let pump = poll_fn(|context| -> Poll<Stop> {
+            let stop = client.poll_linked(context, link);
+            if link.repeated > 0 {
+                shared
+                    .repeated_commands
+                    .fetch_add(std::mem::take(&mut link.repeated) as u64, Relaxed);
+            }
+            stop
+        });
+        tokio::select! {
+            biased;
+            stop = pump => Some(stop),
+            stop = moved => stop,
+        }
+    }
+
+    /// Answers each waiting command with an error that says whether it may have run.
+    fn give_up(&self, client: &mut Client) {
+        if has_left(&client.tape) {
+            return;
+        }
+        let why = match &*self.findings.borrow() {
+            _ if !client.tape.can_resume() => {
+                "The primary changed during a request that is too long".to_owned()
+            }
+            finding => format!(
+                "The proxy has reached no primary for {:?} ({})",
+                self.shared.options.patience,
+                finding.as_ref().err().map_or(&self.failure[..], |why| why)
+            ),
+        };
+        let unanswered = client.tape.unanswered();
+        let failed = unanswered.sent + unanswered.unsent;
+        self.shared.failed_commands.fetch_add(failed as u64, Relaxed);
+        for (commands, error) in [
+            (
+                unanswered.sent,
+                format!("OUTCOMEUNKNOWN {why}. The command may have been carried out."),
+            ),
+            (
+                unanswered.unsent,
+                format!("MASTERDOWN {why}. The command was not carried out."),
+            ),
+        ] {
+            let errors = Reply::Error(error).to_vec().repeat(commands.min(MAX_ERRORS));
+            client.replies.bytes.extend_from_slice(&errors);
+            if commands > MAX_ERRORS {
+                break;
+            }
+        }
+        tracing::warn!(commands = failed, "a client is disconnected: {why}");
+    }
+}

@@ -1,0 +1,118 @@
+//! What a connection tells its proxy with each reply: how far the stream is answered, and what a
+//! successor must restore.
+
+use std::mem::take;
+
+use bytes::{Bytes, BytesMut};
+
+use super::Reader;
+use crate::link::{Mark, Note};
+use crate::reply::Reply;
+use crate::request::encode;
+use crate::server::answer::Answer;
+use crate::server::auth::USER;
+use crate::server::replies::{Due, Owed};
+
+/// The commands that can change what [`Reader::settings`] restores.
+const SETTERS: [&str; 6] = ["auth", "hello", "select", "client", "reset", "outlive"];
+
+impl Reader {
+    /// Adds the mark to a command's reply, if this connection is a link. Returns `None` for a command
+    /// that only restores the connection, because the client has its reply already.
+    pub(super) fn mark(&mut self, mut due: Due, mut notes: Vec<Note>, buffer: &BytesMut) -> Option<Due> {
+        if self.proxied.is_none() {
+            return Some(due);
+        }
+        let position = self.position(buffer);
+        let settings = due
+            .command
+            .filter(|name| SETTERS.contains(name))
+            .map(|_| self.settings());
+        let (proxied, peer) = (self.proxied.as_mut()?, &mut self.peer);
+        if let Some(settings) = settings.filter(|settings| *settings != proxied.settings) {
+            notes.push(Note::Settings(settings.clone()));
+            proxied.settings = settings;
+        }
+        peer.is_renewing &= position < proxied.attach.restored;
+        if position <= proxied.attach.answered {
+            return match &due.owed {
+                // The password has changed, for example.
+                Owed::Now(reply) if reply.starts_with(b"-") && position <= proxied.attach.restored => {
+                    Some(Due::notes(vec![Note::End]))
+                }
+                Owed::Now(_) => None,
+                _ => Some(Due {
+                    mark: Some(Mark::default()),
+                    ..due
+                }),
+            };
+        }
+        if due.command == Some("reset") && peer.subscriptions.is_none() {
+            notes.push(Note::UnsubscribedAll);
+        }
+        if peer.transaction.is_refused() {
+            notes.push(Note::Refuses);
+        }
+        due.is_kept = take(&mut proxied.is_keeping);
+        due.mark = Some(Mark {
+            position,
+            is_settled: !peer.transaction.is_open() && (peer.muted == 0 || peer.is_muted_for_good()),
+            is_watching: peer.transaction.is_watching(),
+            notes,
+        });
+        Some(due)
+    }
+
+    /// The commands that make a new connection like this one, apart from its subscriptions.
+    fn settings(&self) -> Vec<u8> {
+        let (peer, mut commands) = (&self.peer, Vec::new());
+        let mut add = |words: &[&[u8]]| commands.extend_from_slice(&encode(words));
+        if let Some(password) = &peer.password {
+            add(&[b"AUTH", USER, password]);
+        }
+        if peer.resp3 {
+            add(&[b"HELLO", b"3"]);
+        }
+        let [name, library, version] = self.shared.clients.names(peer.id);
+        let names: [(&[&[u8]], Bytes); 3] = [
+            (&[b"CLIENT", b"SETNAME"], name),
+            (&[b"CLIENT", b"SETINFO", b"LIB-NAME"], library),
+            (&[b"CLIENT", b"SETINFO", b"LIB-VER"], version),
+        ];
+        for (command, name) in names.iter().filter(|(_, name)| !name.is_empty()) {
+            add(&[command, &[&name[..]][..]].concat());
+        }
+        if peer.database != 0 {
+            add(&[b"SELECT", peer.database.to_string().as_bytes()]);
+        }
+        if let Some(session) = peer.session {
+            add(&[b"OUTLIVE", b"SESSION", session.to_string().as_bytes()]);
+        }
+        if peer.is_muted_for_good() {
+            add(&[b"CLIENT", b"REPLY", b"OFF"]);
+        }
+        commands
+    }
+}
+
+/// The subscriptions that an answer confirms or ends.
+pub(super) fn subscriptions(answer: &Answer) -> Vec<Note> {
+    let Answer::Messages(confirmations) = answer else {
+        return Vec::new();
+    };
+    let note = |confirmation: &Reply| {
+        let Reply::Array(fields) = confirmation else {
+            return None;
+        };
+        let [Reply::Bulk(command), Reply::Bulk(name), _] = &fields[..] else {
+            return None;
+        };
+        let renewal = |command: &[u8]| Vec::from(encode(&[command, name]));
+        Some(match &command[..] {
+            b"unsubscribe" => Note::Unsubscribed(renewal(b"subscribe")),
+            b"punsubscribe" => Note::Unsubscribed(renewal(b"psubscribe")),
+            command => Note::Subscribed(renewal(command)),
+        })
+    };
+    confirmations.iter().filter_map(note).collect()
+}
