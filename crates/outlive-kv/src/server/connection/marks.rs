@@ -23,6 +23,7 @@ impl Reader {
         if self.proxied.is_none() {
             return Some(due);
         }
+        self.adopt_session();
         let position = self.position(buffer);
         let settings = due
             .command

@@ -19,10 +19,10 @@ use crate::link::{Attach, Note, WINDOW_BYTES};
 use crate::reply::Reply;
 use crate::request::{ProtocolError, encode, length};
 use crate::server::answer::Answer;
-use crate::server::failure;
+use crate::server::{auth, failure};
 use crate::server::link::Unchunked;
 use crate::server::replies::{Doubt, Due, Owed};
-use crate::sessions::{Change, KEPT, Kept, Replies, SessionId, Tag, unpack};
+use crate::sessions::{Change, KEPT, Kept, Replies, Tag, unpack};
 
 /// Most reads that a session keeps after one write. Further ones cost no journal entry, and the next
 /// write waits for one round trip instead.
@@ -112,7 +112,7 @@ impl Reader {
         self.link.id.get_or_init(|| (attach.session, attach.link));
         self.link.received.store(attach.first, Relaxed);
         self.link.answered.store(attach.answered, Relaxed);
-        self.link.has_session.store(attach.has_session, Relaxed);
+        self.shared.local.holders.claim(attach.session, attach.link);
         (self.peer.is_proxied, self.peer.standing.was_served) = (true, true);
         if attach.is_watching {
             self.peer.transaction.spoil_watch(&self.shared.watches);
@@ -133,6 +133,15 @@ impl Reader {
             is_keeping: false,
             settings: Vec::new(),
         }));
+        self.adopt_session();
+    }
+
+    /// Lets this link close the session of an earlier one when the client leaves. That is a write, so
+    /// it needs the password.
+    pub(super) fn adopt_session(&mut self) {
+        if self.proxied().session == Session::Unread && auth::is_given(&self.shared, &self.peer) {
+            self.link.has_session.store(true, Relaxed);
+        }
     }
 
     /// The position of the command that was last taken from `buffer`.
@@ -234,7 +243,7 @@ impl Reader {
     async fn prepare_write(&mut self, buffer: &mut BytesMut) -> Result<(), Instead> {
         let mut notes = vec![Note::Ask];
         if self.proxied().session == Session::None {
-            let (session, abandoned) = (self.claim(), Vec::new());
+            let (session, abandoned) = (self.proxied().attach.session, Vec::new());
             self.call(Change::Open { session, abandoned }.request().into())
                 .await?;
             self.proxied().session = Session::Open;
@@ -256,7 +265,7 @@ impl Reader {
     /// Reads the session's replies. If it is gone, tells the proxy so once no command is in doubt.
     async fn resume(&mut self, position: u64) -> Result<(), Instead> {
         if self.proxied().session == Session::Unread {
-            let request = encode(&[KEPT.as_bytes(), &self.claim()]);
+            let request = encode(&[KEPT.as_bytes(), &self.proxied().attach.session]);
             let reply = self.call(request.into()).await.or(Err(LEAVE))?;
             let limits = (ProtocolError::BulkLength, ProtocolError::BulkLengthTooBig);
             let (_, start) = length(&reply, 0, limits).ok().flatten().ok_or(LEAVE)?;
@@ -293,13 +302,6 @@ impl Reader {
             let change = Change::Acknowledge(self.proxied().attach.session, answered);
             drop(self.shared.member.send(Request::plain(change.request())).await);
         }
-    }
-
-    /// Takes the session from the client's earlier links.
-    fn claim(&mut self) -> SessionId {
-        let Attach { session, link, .. } = self.proxied().attach;
-        self.shared.local.holders.claim(session, link);
-        session
     }
 
     /// Asks the pair on behalf of the current command, which fails if this does.

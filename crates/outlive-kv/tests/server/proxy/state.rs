@@ -14,6 +14,7 @@ fn password_protocol_database_and_name_are_restored_but_never_granted() {
     former.ask("AUTH secret;SET k v;RESET");
     rig.kill();
     assert_eq!(client.ask("HGETALL h"), "%1 f v");
+    rig.kill();
     assert_eq!(client.ask("CLIENT GETNAME"), "me");
     for other in [&mut stranger, &mut former] {
         assert!(other.ask("GET k").starts_with("-NOAUTH"));
@@ -21,6 +22,8 @@ fn password_protocol_database_and_name_are_restored_but_never_granted() {
     let mut direct = rig.direct();
     direct.ask("AUTH secret");
     assert_eq!(direct.info("proxy_sessions"), 2);
+    client.hang_up();
+    direct.await_info("proxy_sessions", 1);
 }
 
 #[test]
