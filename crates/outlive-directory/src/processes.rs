@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -94,6 +95,30 @@ fn descriptors(id: u32) -> impl Iterator<Item = fs::DirEntry> {
 
 /// The TCP ports at which these processes listen.
 pub fn listening_ports(ids: &[u32]) -> Vec<u16> {
+    // The kernel lists the listeners first, and a busy host has very many other sockets.
+    let listeners = tcp_sockets(ids, |socket| socket.is_listening);
+    listeners.iter().map(|socket| socket.local.port()).collect()
+}
+
+/// The TCP connections of these processes, each as its local address and its peer's. An IPv4
+/// address is never given in the form of IPv6.
+pub fn connections(ids: &[u32]) -> Vec<(SocketAddr, SocketAddr)> {
+    let sockets = tcp_sockets(ids, |_| true).into_iter();
+    let connected = sockets.filter(|socket| !socket.is_listening);
+    connected.map(|socket| (socket.local, socket.peer)).collect()
+}
+
+/// A line of the kernel's table of TCP sockets.
+struct TcpSocket {
+    /// What its descriptors link to.
+    link: PathBuf,
+    local: SocketAddr,
+    peer: SocketAddr,
+    is_listening: bool,
+}
+
+/// The sockets of these processes. Each table is read only while `reads_on` holds for its lines.
+fn tcp_sockets(ids: &[u32], reads_on: fn(&TcpSocket) -> bool) -> Vec<TcpSocket> {
     let links = ids.iter().copied().flat_map(descriptors);
     let open: HashSet<_> = links.filter_map(|it| fs::read_link(it.path()).ok()).collect();
     // Reading a table takes the kernel milliseconds, however few sockets it has.
@@ -104,25 +129,40 @@ pub fn listening_ports(ids: &[u32]) -> Vec<u16> {
         return Vec::new();
     }
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(fs::File::open);
-    // The kernel lists the listeners first, and a busy host has very many other sockets.
-    let listeners = |table| {
-        BufReader::new(table)
-            .lines()
-            .skip(1)
-            .map_while(|line| listener(&line.ok()?))
+    let sockets = |table| {
+        let lines = BufReader::new(table).lines().skip(1);
+        lines.map_while(move |line| tcp_socket(&line.ok()?).filter(reads_on))
     };
-    let all = tables.into_iter().flatten().flat_map(listeners);
-    all.filter_map(|(link, port)| open.contains(&link).then_some(port))
-        .collect()
+    let all = tables.into_iter().flatten().flat_map(sockets);
+    all.filter(|socket| open.contains(&socket.link)).collect()
 }
 
-/// If this line of a table of sockets is a listener's: what its descriptors link to, and its port.
-fn listener(line: &str) -> Option<(PathBuf, u16)> {
+fn tcp_socket(line: &str) -> Option<TcpSocket> {
     const LISTEN: &str = "0A";
     let mut fields = line.split_whitespace();
-    let port = u16::from_str_radix(fields.nth(1)?.split_once(':')?.1, 16).ok()?;
-    fields.nth(1).filter(|state| *state == LISTEN)?;
-    Some((format!("socket:[{}]", fields.nth(5)?).into(), port))
+    Some(TcpSocket {
+        local: socket_address(fields.nth(1)?)?,
+        peer: socket_address(fields.next()?)?,
+        is_listening: fields.next()? == LISTEN,
+        link: format!("socket:[{}]", fields.nth(5)?).into(),
+    })
+}
+
+/// The kernel prints an address as words of 32 bits, in the host's byte order.
+fn socket_address(field: &str) -> Option<SocketAddr> {
+    let (words, port) = field.split_once(':')?;
+    let word = |at: usize| {
+        Some(
+            u32::from_str_radix(words.get(at..at + 8)?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        )
+    };
+    let words: Option<Vec<_>> = (0..words.len()).step_by(8).map(word).collect();
+    let bytes = words?.concat();
+    let v4 = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
+    let ip = v4.or_else(|_| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
+    Some((ip.ok()?.to_canonical(), u16::from_str_radix(port, 16).ok()?).into())
 }
 
 /// The inodes and paths on `device` that a process has mapped so that it can change them.

@@ -9,12 +9,16 @@
 //! name each other: a connection would pass between them until both have no slots left.
 //!
 //! A client of another host never reaches the program from a loopback address.
+//!
+//! `outlive proxy` is a relay too, which runs beside the clients and has no program of its own.
 
+mod family;
 mod target;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,6 +30,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
+use self::family::Family;
 pub(crate) use self::target::{Target, is_local, own_addresses};
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections
@@ -77,27 +82,56 @@ pub struct Relay {
     /// One permit for each further client.
     slots: Arc<Semaphore>,
     max_connections: usize,
+    counts: Arc<Counts>,
     runtime: Option<Runtime>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    open: AtomicU64,
+    accepted: AtomicU64,
+}
+
+/// Which clients reach the target. The others wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admits {
+    All,
+    /// This process and its descendants, so that a check can use the relay before the program is
+    /// ready.
+    Family,
 }
 
 /// Where connections go. Each holds a copy for as long as it is open.
 #[derive(Clone, Debug)]
 struct Route {
     target: Target,
+    admits: watch::Sender<Admits>,
+    family: Family,
     /// Why the target has not accepted for a while. `None` once it has.
     failure: Arc<Mutex<Option<String>>>,
     _in_use: Sender<Infallible>,
 }
 
 impl Route {
-    fn new(target: Target) -> (Self, Receiver<Infallible>) {
+    fn new(target: Target, admits: Admits) -> (Self, Receiver<Infallible>) {
         let (in_use, unused) = channel();
         let route = Self {
             target,
+            admits: watch::Sender::new(admits),
+            family: Family::default(),
             failure: Arc::default(),
             _in_use: in_use,
         };
         (route, unused)
+    }
+
+    async fn await_admission(&self, client: &TcpStream) {
+        let mut admits = self.admits.subscribe();
+        tokio::select! {
+            biased;
+            _ = admits.wait_for(|admits| *admits == Admits::All) => {}
+            true = self.family.has(client) => {}
+        }
     }
 }
 
@@ -110,7 +144,11 @@ impl Relay {
         Self::over(std::net::TcpListener::bind(address)?, options)
     }
 
-    pub(crate) fn over(listener: std::net::TcpListener, options: &RelayOptions) -> io::Result<Self> {
+    /// As [`listen`](Self::listen), with a socket that already listens.
+    ///
+    /// # Errors
+    /// If the system has no thread or descriptor left.
+    pub fn over(listener: std::net::TcpListener, options: &RelayOptions) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -119,20 +157,28 @@ impl Relay {
             .thread_name("relay")
             .enable_all()
             .build()?;
-        let (route, unused) = Route::new(Target::Nobody);
+        let (route, unused) = Route::new(Target::Nobody, Admits::All);
         let (route, routes) = watch::channel(route);
         let listener = {
             let _context = runtime.enter();
             TcpListener::from_std(listener)?
         };
         let slots = Arc::new(Semaphore::new(options.max_connections));
-        runtime.spawn(accept(listener, routes, Arc::clone(&slots), options.patience));
+        let counts = Arc::<Counts>::default();
+        runtime.spawn(accept(
+            listener,
+            routes,
+            Arc::clone(&slots),
+            Arc::clone(&counts),
+            options.patience,
+        ));
         Ok(Self {
             address,
             route,
             unused: Mutex::new(unused),
             slots,
             max_connections: options.max_connections,
+            counts,
             runtime: Some(runtime),
         })
     }
@@ -149,11 +195,29 @@ impl Relay {
     /// If that is a change, all connections are closed when this returns. Clients see a reset and
     /// not an end, so that they do not take half an answer for a whole one.
     pub fn forward_to(&self, owner: Option<SocketAddr>) {
-        self.aim_at(owner.map_or(Target::Nobody, |owner| Target::At(owner.to_string())));
+        self.forward_to_host(owner.map(|owner| owner.to_string()));
+    }
+
+    /// As [`forward_to`](Self::forward_to), with a `HOST:PORT` that is resolved for each client.
+    pub fn forward_to_host(&self, owner: Option<String>) {
+        self.aim_at(owner.map_or(Target::Nobody, Target::At), Admits::All);
+    }
+
+    /// The clients that are connected now, including those that wait for an owner.
+    #[must_use]
+    pub fn clients(&self) -> u64 {
+        self.counts.open.load(Ordering::Relaxed)
+    }
+
+    /// The connections that it has accepted since its start.
+    #[must_use]
+    pub fn connections(&self) -> u64 {
+        self.counts.accepted.load(Ordering::Relaxed)
     }
 
     /// Why the last client did not reach the present target.
-    pub(crate) fn failure(&self) -> Option<String> {
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
         lock(&self.route.borrow().failure).clone()
     }
 
@@ -171,7 +235,8 @@ impl Relay {
     }
 
     /// A warning while further clients would have to wait.
-    pub(crate) fn crowding(&self) -> Option<String> {
+    #[must_use]
+    pub fn crowding(&self) -> Option<String> {
         (self.slots.available_permits() == 0).then(|| {
             format!(
                 "--listen is at its limit of {} clients, so further ones wait: close idle ones, or raise a low limit on open files",
@@ -180,12 +245,15 @@ impl Relay {
         })
     }
 
-    pub(crate) fn aim_at(&self, target: Target) {
+    /// Connections stay open if only `admits` changes.
+    pub(crate) fn aim_at(&self, target: Target, admits: Admits) {
         let mut unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
         if self.route.borrow().target == target {
+            let change = |now: &mut Admits| std::mem::replace(now, admits) != admits;
+            self.route.borrow().admits.send_if_modified(change);
             return;
         }
-        let (route, next_unused) = Route::new(target);
+        let (route, next_unused) = Route::new(target, admits);
         drop(self.route.send_replace(route));
         let previous = std::mem::replace(&mut *unused, next_unused);
         // Nothing is ever sent: this waits until the last copy of the route is gone.
@@ -206,14 +274,18 @@ async fn accept(
     listener: TcpListener,
     routes: watch::Receiver<Route>,
     slots: Arc<Semaphore>,
+    counts: Arc<Counts>,
     patience: Duration,
 ) {
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((client, _)) => {
-                let routes = routes.clone();
+                let (routes, counts) = (routes.clone(), Arc::clone(&counts));
+                counts.accepted.fetch_add(1, Ordering::Relaxed);
+                counts.open.fetch_add(1, Ordering::Relaxed);
                 tokio::spawn(async move {
                     carry(client, routes, patience).await;
+                    counts.open.fetch_sub(1, Ordering::Relaxed);
                     drop(slot);
                 });
             }
@@ -272,6 +344,7 @@ async fn connect(route: &Route, client: &TcpStream) -> Option<TcpStream> {
         Target::Refuse => return None,
         Target::At(owner) => owner,
     };
+    route.await_admission(client).await;
     let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
     loop {
         let failure = match tokio::time::timeout(CONNECT_TIMEOUT, target::connect(owner, client)).await {
@@ -326,7 +399,7 @@ mod tests {
         reset(&far_end);
         drop(far_end);
         client.readable().await.unwrap();
-        let (route, _unused) = Route::new(Target::At(address.to_string()));
+        let (route, _unused) = Route::new(Target::At(address.to_string()), Admits::All);
         let ended = tokio::time::timeout(2 * CONNECT_TIMEOUT, connect(&route, &client)).await;
         assert!(ended.unwrap().is_none() && lock(&route.failure).is_none());
     }

@@ -79,7 +79,7 @@ use self::state::{Doing, State, Topic};
 use self::threads::spawn;
 use self::unused::Unused;
 use crate::program::{Program, ProgramOptions, make_directory};
-use crate::relay::{Relay, Target};
+use crate::relay::{Admits, Relay, Target};
 use crate::workdir::Launch;
 
 /// Interval at which a host that waits for the region looks for an order to stop.
@@ -432,7 +432,7 @@ impl Supervisor<'_> {
 
     fn aim_at(&self, target: Target) {
         if let Some(relay) = &self.relay {
-            relay.aim_at(target);
+            relay.aim_at(target, Admits::All);
         }
     }
 }

@@ -23,7 +23,7 @@ use super::{Held, Notice, Supervisor, SupervisorError, ports};
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted};
 use crate::program::Program;
-use crate::relay::{Relay, Target};
+use crate::relay::{Admits, Relay, Target};
 use crate::stage;
 
 /// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
@@ -212,6 +212,7 @@ impl<'a> Watch<'a> {
             if let Some(cause) = self.mind_checks(is_leased, &status) {
                 return Ok(cause);
             }
+            self.admit_clients();
             if self.unready_at.elapsed() >= ARRIVES_AFTER {
                 self.held.is_on_trial.set(false);
             }
@@ -274,8 +275,6 @@ impl<'a> Watch<'a> {
         self.is_frozen = is_over;
         if !is_over && self.ending.is_none() {
             host.warn(Topic::Address, host.floating.borrow_mut().warning(Instant::now()));
-            let forwarding = host.options.forwarding.as_ref();
-            host.aim_at(forwarding.map_or(Target::Nobody, |it| Target::At(it.program_address())));
         }
         // After a broken connection another host takes over without waiting.
         let is_leased = !is_over && held.directory.is_connected();
@@ -323,6 +322,17 @@ impl<'a> Watch<'a> {
         None
     }
 
+    /// Clients of the relay wait until the program has passed its check once.
+    fn admit_clients(&self) {
+        let is_serving = !self.is_frozen && self.ending.is_none();
+        let relay = self.host.relay.as_ref().filter(|_| is_serving);
+        if let Some((relay, forwarding)) = relay.zip(self.host.options.forwarding.as_ref()) {
+            let is_ready = self.checks.as_ref().is_none_or(|(_, health)| health.is_ready());
+            let admits = if is_ready { Admits::All } else { Admits::Family };
+            relay.aim_at(Target::At(forwarding.program_address()), admits);
+        }
+    }
+
     fn report(&self, status: OwnedStatus) {
         let generation = self.held.generation;
         self.host.warn(Topic::Lockout, self.lockout.warning());
@@ -343,6 +353,9 @@ impl<'a> Watch<'a> {
             Some((_, health)) if !health.is_ready() => {
                 let how = health.failure().unwrap_or("it is being checked");
                 let mut why = format!("the program is not ready yet: {how}");
+                if relay.is_some_and(|relay| relay.clients() > 0) {
+                    why += "; until then --listen admits only the processes that `run` has started";
+                }
                 if self.held.is_on_trial.get() {
                     let limit = self.host.supervision.ready_within;
                     why += &format!("; it goes back after {limit:?} (--ready-within)");
