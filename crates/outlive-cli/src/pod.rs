@@ -18,8 +18,8 @@ const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Where probes are answered.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Probes {
-    /// Answer http://ADDR/live, and /ready with 200 or with 503 and the reason; unencrypted and
-    /// without authentication
+    /// Answer http://ADDR/live, and /ready and /primary with 200 or with 503 and the reason;
+    /// unencrypted and without authentication
     #[arg(long, value_name = "ADDR", value_parser = listening_address)]
     health: Option<SocketAddr>,
 }

@@ -115,7 +115,7 @@ impl Kv {
         }
         self.background.enter()?;
         let mut options = self.options();
-        options.max_clients = room_for(self.max_clients, invocation.output);
+        options.max_clients = room_for("member", self.max_clients, 1, invocation.output);
         self.protect(&mut options, invocation.output)?;
         if let Some(advertise) = &self.advertise {
             check_contact("--advertise", advertise)?;
@@ -152,6 +152,7 @@ impl Kv {
             self.member.claim_if_preferred(&session, &self.pair, &address);
             let [judged, routed, warned] = std::array::from_fn(|_| server.member().clone());
             let _ready = probes::require(move || judged.obstacle());
+            let _primary = probes::primary_unless(server.why_not_primary());
             let (owned, warn) = (move || routed.owned(), move |text| warned.warn(text));
             let route = |service: Service| service.route(&session, &self.pair, owned, warn);
             let _routing = kubernetes.map(route).transpose()?;
@@ -302,14 +303,15 @@ impl Kv {
     }
 }
 
-/// As many of the wanted clients as the limit on open files allows.
-fn room_for(wanted: usize, output: Output) -> usize {
+/// As many of the wanted clients as the limit on open files allows, if each takes so many
+/// `descriptors`. The warning calls this process by its `role`.
+pub(super) fn room_for(role: &str, wanted: usize, descriptors: u64, output: Output) -> usize {
     let limit = process::allow_open_files().unwrap_or(u64::MAX);
-    let room = limit - OWN_DESCRIPTORS.min(limit / 2);
+    let room = (limit - OWN_DESCRIPTORS.min(limit / 2)) / descriptors;
     let room = usize::try_from(room).unwrap_or(usize::MAX);
     if room < wanted {
         output.warn(&format!(
-            "this member takes only {room} clients, because it may open {limit} files: raise `ulimit -n`"
+            "this {role} takes only {room} clients, because it may open {limit} files: raise `ulimit -n`"
         ));
     }
     wanted.min(room)
@@ -322,18 +324,22 @@ impl Kv {
             options.password = Some(Password::new(password::read(path, output)?));
         }
         if let (Some(certificate), Some(key)) = (&self.tls_certificate, &self.tls_key) {
-            let chain = std::fs::read(certificate);
-            let chain =
-                chain.map_err(|error| Failure::file("read the certificate in", certificate, &error))?;
-            let tls = Tls::from_pem(&chain, &secret_file::read("the private key", key)?);
-            options.tls = Some(tls.map_err(|error| Failure::from_error(Exit::Usage, &error))?);
+            options.tls = Some(read_tls(certificate, key)?);
         }
         Ok(())
     }
 }
 
+/// Reads the certificate for clients, and its key.
+pub(super) fn read_tls(certificate: &Path, key: &Path) -> Result<Tls, Failure> {
+    let chain = std::fs::read(certificate);
+    let chain = chain.map_err(|error| Failure::file("read the certificate in", certificate, &error))?;
+    let tls = Tls::from_pem(&chain, &secret_file::read("the private key", key)?);
+    tls.map_err(|error| Failure::from_error(Exit::Usage, &error))
+}
+
 /// Encodes a pair's name as a file name.
-fn file_name(pair: &str) -> String {
+pub(super) fn file_name(pair: &str) -> String {
     let mut name = String::new();
     for byte in pair.bytes() {
         if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {

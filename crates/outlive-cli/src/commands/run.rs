@@ -177,8 +177,9 @@ for_service(!is_forbidden, error.into())
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
         let supervision = self.supervision();
-        let [judged, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
+        let [judged, asked, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
         let _ready = probes::require(move || judged.obstacle());
+        let _primary = probes::primary_unless(move || asked.why_not_primary());
         let (owned, warn) = (move || routed.owned(), move |text| warned.warn(text));
         let route = |service: Service| service.route(&session, &self.name, owned, warn);
         let _routing = kubernetes.map(route).transpose()?;

@@ -4,8 +4,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive_pair::{Member, Request};
+use outlive_pair::{Member, Request, Role};
 
+use super::Server;
 use crate::request::encode;
 
 /// A primary that takes longer for a read is reported as down.
@@ -29,5 +30,21 @@ impl Pulse {
             Instant::now()
         });
         began.elapsed() >= DOWN_AFTER
+    }
+}
+
+impl Server {
+    /// A function that says why clients do not belong at this member, or `None` if they do. It
+    /// waits for nothing, and must be called inside a tokio runtime.
+    #[doc(hidden)]
+    pub fn why_not_primary(&self) -> impl Fn() -> Option<String> + Send + Sync + use<> {
+        let shared = Arc::clone(&self.shared);
+        move || match shared.member.role().role {
+            Role::Primary => {
+                let is_cut_off = shared.pulse.is_missing(&shared.member);
+                is_cut_off.then(|| "its units do not answer, so another member may serve".to_owned())
+            }
+            role => Some(format!("its role is `{role}`")),
+        }
     }
 }

@@ -51,6 +51,17 @@ impl Observer {
         obstacle.or_else(|| state.disk.problem(Instant::now()))
     }
 
+    /// Why clients do not belong here. `None` from the program's first passed check until it ends
+    /// or is frozen.
+    #[must_use]
+    pub fn why_not_primary(&self) -> Option<String> {
+        let state = lock(&self.0).state.upgrade();
+        match state.filter(|state| matches!(state.doing(), Some(Doing::Running { .. }))) {
+            Some(state) => state.warning(Topic::Frozen),
+            None => Some(self.obstacle().unwrap_or_else(|| "it stands by".to_owned())),
+        }
+    }
+
     /// The region and its generation, while this host owns it and its lease holds.
     #[must_use]
     pub fn owned(&self) -> Option<(RegionId, u64)> {

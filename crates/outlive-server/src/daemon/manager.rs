@@ -128,11 +128,13 @@ where
         };
         let contacts = self.files.contacts(context, active.options.metrics);
         (self.report)(Role::Active { control, units }, &contacts)?;
+        let primary = probes::primary_unless(|| None);
         service::ready(&format!(
             "serving control {control} of the unit at {}",
             units.join(", ")
         ));
         let ended = self.await_end(&mut active, units, &mut signals);
+        drop(primary);
         if !matches!(ended, Ok(Ended::Replaced)) {
             service::stopping();
         }

@@ -11,7 +11,8 @@ use super::served::ServedMedium;
 use super::signals::Signals;
 use super::unit_trust::UnitTrust;
 use super::{
-    Contacts, ContextFile, ControlConfig, Every, RENEW, UnitConfig, in_sync, leaving, process, service,
+    Contacts, ContextFile, ControlConfig, Every, RENEW, UnitConfig, in_sync, leaving, probes, process,
+    service,
 };
 use crate::node::Node;
 use crate::{ServerError, files};
@@ -73,6 +74,7 @@ pub fn run<E: From<ServerError>>(
         incarnation: node.unit().incarnation(),
         contacts: files.contacts(context, active.options.metrics),
     })?;
+    let _primary = probes::primary_unless(|| None);
     service::ready(&format!("serving control {address}, data {}", node.data()));
 
     let record_time = || served.iter().for_each(|served| served.record_time(id));

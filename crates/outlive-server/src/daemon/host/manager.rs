@@ -23,7 +23,7 @@ use crate::daemon::standby::Peer;
 use crate::daemon::unit::Ready;
 use crate::daemon::unit_trust::UnitTrust;
 use crate::daemon::watchdog::Watchdog;
-use crate::daemon::{ControlConfig, service};
+use crate::daemon::{ControlConfig, probes, service};
 use crate::election::{Ended, Roles};
 use crate::node::ActiveManager;
 
@@ -165,6 +165,7 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
 
     fn await_end(&self, active: &mut ActiveManager) -> Result<Ended, E> {
         let mut signals = Signals::catch_in(&active.runtime)?;
+        let _primary = probes::primary_unless(|| None);
         let (manager, address) = (active.manager.clone(), active.address());
         let (tls, metrics) = (active.options.tls.clone(), active.options.metrics);
         if self.membership.stage() == Stage::Founding {
