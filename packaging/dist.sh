@@ -74,7 +74,7 @@ install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
 cp -r --no-preserve=mode docs "$root/$docs"
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
-install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/backup/*.env packaging/kv/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
+install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/backup/*.env packaging/kv/*.env packaging/proxy/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
 install -Dm 644 -t "$root/usr/lib/systemd/system" packaging/systemd/*.service
 completions() { # SHELL FILE
     mkdir -p "$(dirname "$root/$2")"

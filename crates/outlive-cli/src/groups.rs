@@ -27,6 +27,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
             "run",
             "kv",
             "kv-copy",
+            "proxy",
             "takeover",
             "switchover",
             "pause",

@@ -31,6 +31,7 @@ mod pipeline;
 mod pod;
 mod producer;
 mod progress;
+mod proxy;
 mod quantity;
 mod rdma;
 mod reaper;

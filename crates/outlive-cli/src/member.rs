@@ -102,7 +102,7 @@ fn check_region(session: &Session, region: &str) -> Result<(), Failure> {
 }
 
 /// Repeats the attempt while it fails in one of the `awaited` ways, and says so once for each.
-fn wait_for<T>(awaited: &[Exit], attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) fn wait_for<T>(awaited: &[Exit], attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
     let mut said = None;
     loop {
         match attempt() {

@@ -43,6 +43,7 @@ const HARDENED: [(&str, &str); 31] = [
 /// Runs any program, which may need whatever the others do without.
 const ANY_PROGRAM: &str = "outlive-run@.service";
 const MEMBER: &str = "outlive-kv@.service";
+const PROXY: &str = "outlive-proxy@.service";
 const ACCOUNTS: &str = include_str!("../../../packaging/sysusers/outlive.conf");
 /// Settings that must exist, with a value that suits the process.
 const BOUNDED: [&str; 5] = [
@@ -101,10 +102,11 @@ fn check(name: &str, text: &str) {
     let place = settings["StateDirectory"].trim_end_matches("/%i");
     assert_eq!(place, account, "{name}: a place of its own");
     assert_ne!(account, "root", "{name}");
-    // Files outside a state folder need an owner that stays the same, and a member has none.
+    // Files outside a state folder need an owner that stays the same, and these two have none.
+    let has_no_files = [MEMBER, PROXY].contains(&name);
     let is_dynamic = settings.get("DynamicUser").is_some_and(|value| value == "yes");
     let is_fixed = ACCOUNTS.contains(&format!("\nu {account} "));
-    assert_eq!((is_dynamic, is_fixed), (name == MEMBER, name != MEMBER), "{name}");
+    assert_eq!((is_dynamic, is_fixed), (has_no_files, !has_no_files), "{name}");
     let state = format!("/var/lib/{account}/");
     for word in line[2..].iter().filter_map(|word| word.to_str()) {
         let path = word
@@ -151,6 +153,7 @@ fn the_service_files_are_hardened_and_start_what_there_is() {
         "outlive-backup@.service",
         "outlive-kv@.service",
         "outlive-manager.service",
+        "outlive-proxy@.service",
         "outlive-run@.service",
         "outlive-serve.service",
         "outlive-unit.service",
@@ -160,8 +163,17 @@ fn the_service_files_are_hardened_and_start_what_there_is() {
 
 #[test]
 fn a_member_keeps_its_renewed_context_until_it_is_given_another() {
-    let service = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/systemd/outlive-kv@.service");
-    let text = std::fs::read_to_string(service).unwrap();
+    check_renewal(MEMBER);
+}
+
+#[test]
+fn a_proxy_keeps_its_renewed_context_until_it_is_given_another() {
+    check_renewal(PROXY);
+}
+
+fn check_renewal(name: &str) {
+    let services = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/systemd");
+    let text = std::fs::read_to_string(services.join(name)).unwrap();
     let settings = settings(&text, "Service");
     assert!(settings["Environment"].contains("OUTLIVE_CONTEXT=%S/"));
     let script = settings["ExecStartPre"].strip_prefix("/bin/sh -ec ").unwrap();

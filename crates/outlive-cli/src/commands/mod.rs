@@ -28,6 +28,7 @@ pub(crate) mod login;
 pub(crate) mod manager;
 mod move_member;
 pub(crate) mod orders;
+pub(crate) mod proxy;
 mod raw;
 mod recover;
 pub(crate) mod region;

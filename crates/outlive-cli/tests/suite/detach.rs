@@ -15,17 +15,17 @@ const MEMORY: &str = "memory:size=64MiB";
 
 /// Ids of background processes; killed when dropped.
 #[derive(Default)]
-struct Background(BTreeSet<u32>);
+pub(crate) struct Background(BTreeSet<u32>);
 
 impl Background {
     /// The processes that commands reported as started.
-    fn of(said: &str) -> Self {
+    pub(crate) fn of(said: &str) -> Self {
         let lines = said.lines().filter(|line| line.contains("in the background"));
         let processes = lines.filter_map(|line| line.split(' ').nth(1)?.parse().ok());
         Self(processes.collect())
     }
 
-    fn end(&self, signal: Signal) {
+    pub(crate) fn end(&self, signal: Signal) {
         for process in &self.0 {
             let process = Pid::from_raw(i32::try_from(*process).unwrap()).unwrap();
             // The process may have ended already.

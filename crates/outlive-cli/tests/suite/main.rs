@@ -60,6 +60,7 @@ mod pair;
 mod pair_regions;
 mod pods;
 mod producers;
+mod proxy;
 mod purposes;
 mod raw_regions;
 mod rdma;

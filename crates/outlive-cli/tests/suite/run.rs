@@ -10,6 +10,7 @@ mod lockout;
 mod mistakes;
 mod one_host;
 mod other_site;
+mod relay;
 mod slowness;
 mod supervision;
 mod switchover;

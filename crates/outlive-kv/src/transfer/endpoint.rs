@@ -96,6 +96,12 @@ impl Endpoint {
 pub struct ClientTls(Arc<ClientConfig>);
 
 impl ClientTls {
+    /// The configuration, for other connections than those of a transfer.
+    #[must_use]
+    pub fn config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.0)
+    }
+
     /// Trusts `authorities` besides those of the system. `identity` is a certificate and its key,
     /// for servers that ask for one. All are in PEM format.
     ///

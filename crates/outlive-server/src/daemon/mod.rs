@@ -49,6 +49,7 @@ pub use self::control::{Contacts, ControlConfig};
 pub use self::local_unit::UnitConfig;
 use self::signals::{Asked, Signals};
 use crate::ServerError;
+pub use crate::metrics::proxy as proxy_metrics;
 
 /// Interval for checking whether certificates are missing, and for recording that the
 /// medium is still being served.

@@ -6,6 +6,8 @@
 
 mod copies;
 mod listener;
+#[cfg(feature = "daemon")]
+pub mod proxy;
 mod tables;
 mod text;
 

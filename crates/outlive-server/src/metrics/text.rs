@@ -79,11 +79,21 @@ impl Collector for Standby {
 /// A label's name and value.
 type Label = (&'static str, String);
 
-struct Page<'a>(DescriptorEncoder<'a>);
+pub(super) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
 
 impl Page<'_> {
     /// What is known without the manager's units.
     fn process(&mut self, started: SystemTime, is_active: bool) -> fmt::Result {
+        self.origin(started)?;
+        self.plain(
+            "manager_at_work",
+            "1 for the active manager, 0 for a standby",
+            u64::from(is_active),
+        )
+    }
+
+    /// The build and the start of this process.
+    pub(super) fn origin(&mut self, started: SystemTime) -> fmt::Result {
         let build = ([("version", Build::current().version)], 1);
         self.family(
             MetricType::Gauge,
@@ -96,11 +106,6 @@ impl Page<'_> {
             "start_time_seconds",
             "When this process began to serve, since 1970",
             started.as_secs(),
-        )?;
-        self.plain(
-            "manager_at_work",
-            "1 for the active manager, 0 for a standby",
-            u64::from(is_active),
         )
     }
 
@@ -282,7 +287,7 @@ impl Page<'_> {
         })
     }
 
-    fn family<L: AsRef<[Label]>>(
+    pub(super) fn family<L: AsRef<[Label]>>(
         &mut self,
         kind: MetricType,
         name: &str,

@@ -2,6 +2,7 @@
 
 mod api_server;
 mod files;
+mod primary;
 mod probes;
 mod routing;
 
@@ -18,7 +19,7 @@ const OUTLIVE: &str = env!("CARGO_BIN_EXE_outlive");
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The status code and the text of the answer.
-fn probe(address: &str, path: &str) -> io::Result<(u16, String)> {
+pub(crate) fn probe(address: &str, path: &str) -> io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     write!(

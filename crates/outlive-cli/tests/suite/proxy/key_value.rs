@@ -1,0 +1,118 @@
+//! A key-value pair behind the real command. `outlive-kv` tests what happens to each command.
+
+use std::fs::{self, Permissions};
+use std::io::BufReader;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::thread;
+
+use outlive_kv::transfer::ClientTls;
+use rustls::{ClientConnection, StreamOwned};
+
+use super::{Client, Proxy, connect};
+use crate::support::site::eventually;
+use crate::support::{Process, World};
+
+/// Writes a certificate for 127.0.0.1, its key and a password. Returns their paths.
+fn secrets(world: &World) -> [String; 3] {
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let files = [
+        ("kv.pem", made.cert.pem()),
+        ("kv.key.pem", made.signing_key.serialize_pem()),
+        ("password", "secret".to_owned()),
+    ];
+    files.map(|(name, text)| {
+        let path = world.path(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+        path.to_str().unwrap().to_owned()
+    })
+}
+
+fn member(world: &World, options: &[&str], role: &str) -> (Process, String) {
+    let mut command = world.member("8MiB");
+    command.args(options);
+    let member = Process::start(command);
+    let address = member.member_address();
+    member.await_role(role);
+    (member, address)
+}
+
+#[test]
+fn one_connection_with_tls_and_a_password_outlives_every_member() {
+    let world = World::new();
+    let _server = world.serve();
+    let [certificate, key, password] = secrets(&world);
+    let tls = ["--tls-certificate", &certificate, "--tls-key", &key];
+    let protected = [&tls[..], &["--password-file", &password]].concat();
+    let (mut primary, _) = member(&world, &protected, "primary");
+    let proxy = Proxy::start(&world, "cache", &[&tls[..], &["--tls-ca", &certificate]].concat());
+    assert_eq!(proxy.listening["kind"], "kv");
+
+    let trusted = ClientTls::from_pem(Some(&fs::read(&certificate).unwrap()), None).unwrap();
+    let session = ClientConnection::new(trusted.config(), "127.0.0.1".try_into().unwrap()).unwrap();
+    let mut client = Client(BufReader::new(StreamOwned::new(
+        session,
+        connect(proxy.address()),
+    )));
+    assert!(client.ask("INCR n").starts_with("-NOAUTH"));
+    assert!(client.ask("AUTH wrong").starts_with("-WRONGPASS"));
+    assert_eq!(client.ask("AUTH secret"), "+OK");
+    let mut count = 0;
+    for _ in 0..2 {
+        // It has a new address, which the proxy learns from the manager.
+        let (backup, address) = member(&world, &protected, "backup");
+        (0..100).for_each(|_| client.say("INCR n").unwrap());
+        primary.kill();
+        client.say("INCR n").unwrap();
+        for _ in 0..=100 {
+            count += 1;
+            assert_eq!(client.hear().unwrap(), format!(":{count}"));
+        }
+        proxy.await_primary(&address);
+        primary = backup;
+    }
+    let figures = [
+        "connections_total",
+        "primary_changes_total",
+        "failed_commands_total",
+    ];
+    eventually(|| figures.map(|name| proxy.metric(name)) == [1, 2, 0].map(Some));
+}
+
+#[test]
+fn a_pair_without_a_password_is_not_offered_to_other_hosts() {
+    let in_own_network = || {
+        let is_set_up = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok()
+            && Command::new("ip")
+                .args(["link", "set", "lo", "up"])
+                .status()
+                .is_ok_and(|it| it.success());
+        if !is_set_up {
+            return eprintln!("SKIPPED: it needs `ip` and a network namespace");
+        }
+        let world = World::new();
+        let _server = world.serve();
+        let [certificate, key, _] = secrets(&world);
+        let _member = member(&world, &[], "primary");
+        eventually(|| world.json(&["status"])[0]["pairs"][0]["members"][0]["role"] == "primary");
+        let refuses =
+            |options: &[&str], words| world.fails(&[&["proxy", "cache"], options].concat(), 2, words);
+        refuses(
+            &[
+                "--listen",
+                "0.0.0.0:0",
+                "--tls-certificate",
+                &certificate,
+                "--tls-key",
+                &key,
+            ],
+            "--password-file",
+        );
+        refuses(
+            &["--listen", "127.0.0.1:0", "--tls-ca", &certificate],
+            "do not use TLS",
+        );
+    };
+    thread::spawn(in_own_network).join().unwrap();
+}
