@@ -15,10 +15,12 @@ use crate::value::Kind;
 
 mod algebra;
 mod bitfield;
+mod bitmaps;
 mod bits;
 pub(crate) mod blocking;
 mod call;
 mod hashes;
+mod hyperloglogs;
 mod keys;
 mod lists;
 mod mpop;
@@ -139,6 +141,8 @@ const FAMILIES: &[&[Command]] = &[
     sampling::COMMANDS,
     sort::COMMANDS,
     bitfield::COMMANDS,
+    bitmaps::COMMANDS,
+    hyperloglogs::COMMANDS,
     streams::COMMANDS,
     server::COMMANDS,
     crate::script::COMMANDS,

@@ -57,6 +57,7 @@ fn steps() -> impl Strategy<Value = Vec<(Vec<String>, u64)>> {
             "LMPOP 2 k[0-4] k[0-4] LEFT|ZMPOP 2 k[0-4] k[0-4] MAX COUNT 2",
             "SWAPDB [01] [0-3]",
             "BITFIELD k[0-4] INCRBY u5 [0-9] [0-9]",
+            "PFADD k[0-4] [a-z]|PFMERGE k[0-4] k[0-4]|BITOP (AND|XOR|NOT) k[0-4] k[0-4]",
         ]
         .prop_map(|line| line.split(' ').map(str::to_owned).collect()),
         Just(vec!["FLUSHALL".to_owned()]),

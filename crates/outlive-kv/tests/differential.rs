@@ -65,6 +65,64 @@ fn bit_fields_are_those_of_redis() {
     ]));
 }
 
+#[test]
+fn bitmaps_are_those_of_redis() {
+    let index = "(0|-?[1-9]|-?[1-9][0-9]|-?[1-9][0-9]{2}|-?9223372036854775807|-?[1-9][0-9]{4})";
+    compare(&lines(&[
+        "SETBIT [a-c] ([0-9]|[1-9][0-9]{1,2}) [01]|SET [a-c] (ÿ{1,12}|[a-z]{1,20})".into(),
+        "SETBIT c (524287|524288|600000) [01]|SETRANGE e 0 x|BITFIELD b SET i64 (0|8|64) -1".into(),
+        format!("BITCOUNT [a-dl]( {index} {index}( BIT| BYTE)?)?"),
+        format!("BITPOS [a-dl] [01]( {index}( {index}( BIT| BYTE)?)?)?"),
+        "(BITCOUNT [adl]|BITPOS [adl] (0|1|2|x))( 0| -1| -2| x| bit){0,4}".into(),
+        "BITOP (AND|OR|xor|NOT|NAND) [adl]( [a-el]){1,3}|BITOP NOT [ab] [a-c]".into(),
+        "(GET|TYPE|DEL|PERSIST) [abd]|BITCOUNT [cd]|EXPIRE [ad] 100000|RPUSH l x".into(),
+    ]));
+}
+
+#[test]
+fn hyperloglogs_count_as_those_of_redis() {
+    compare(&lines(&[
+        "PFADD [a-c]( [a-z]{1,2}| [a-z0-9]{3,30}){0,8}".into(),
+        "PFCOUNT( [a-dls]){0,3}|PFCOUNT [a-d]".into(),
+        "PFMERGE( [a-d]){0,3}|PFMERGE [adls] [adls]|PFADD [ls] x".into(),
+        "SET s (x|HYLL|HYLL[a-z]{12,20})|RPUSH l x".into(),
+        "(TYPE|DEL|PERSIST) [a-d]|EXPIRE [ad] 100000|GETRANGE [a-d] 0 7".into(),
+    ]));
+}
+
+/// Redis's sparse runs depend on the order of the additions, so only dense strings are compared.
+#[test]
+fn a_growing_hyperloglog_has_the_counts_and_registers_of_redis() {
+    let Some(redis) = Redis::start() else { return };
+    let (mut kv, mut connection) = (Kv::default(), redis.connect());
+    let mut both = |line: &str| {
+        let ours = ask(&mut kv, &words(line));
+        assert!(ours == connection.ask(&words(line)), "{line:.40}");
+        ours
+    };
+    let mut added = 0;
+    for round in 1..=100 {
+        let elements: String = (added..added + round * round)
+            .map(|n| format!(" user:{n}"))
+            .collect();
+        added += round * round;
+        for key in ["all", ["even", "odd"][round % 2]] {
+            both(&format!("PFADD {key}{elements}"));
+            both(&format!("PFCOUNT {key}"));
+        }
+        both("PFCOUNT even odd");
+        both("DEL merged");
+        both("PFMERGE merged odd even");
+        assert_eq!(both("PFCOUNT merged"), both("PFCOUNT all"));
+        both("GETRANGE all 0 7");
+    }
+    assert_eq!(both("STRLEN all"), b":12304\r\n");
+    assert_eq!(both("GETRANGE all 16 -1"), both("GETRANGE merged 16 -1"));
+    both("PFADD damaged x");
+    both("APPEND damaged hello");
+    assert!(both("PFCOUNT damaged").starts_with(b"-INVALIDOBJ "));
+}
+
 /// Commands that match one of these regular expressions.
 fn lines(patterns: &[String]) -> impl Strategy<Value = Vec<Vec<String>>> + use<> {
     let line = |pattern: &String| string_regex(pattern).expect("a regular expression");

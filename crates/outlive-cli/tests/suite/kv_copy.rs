@@ -9,9 +9,9 @@ use crate::support::{Process, World};
 fn a_target_with_keys_is_only_compared_unless_it_is_replaced() {
     let worlds = [(); 2].map(|()| World::with_media("128MiB"));
     let _units = worlds.each_ref().map(World::serve);
-    let members = worlds
-        .each_ref()
-        .map(|world| Process::start(world.member("64MiB")));
+    // The target's journal is smaller, so it takes only shorter items.
+    let members = [(&worlds[0], "64MiB"), (&worlds[1], "32MiB")]
+        .map(|(world, size)| Process::start(world.member(size)));
     let [from, to] = &members.each_ref().map(|member| {
         let address = format!("redis://{}", member.member_address());
         member.await_role("primary");
@@ -36,7 +36,7 @@ fn a_target_with_keys_is_only_compared_unless_it_is_replaced() {
     assert!(first["event"] == "differs" && first["key"] == r"\xff", "{first}");
     let events = world.json(&["kv-copy", &format!("{from}/1"), to]);
     assert!(events[0]["event"] == "left_out" && events[0]["database"] == 0 && events[0]["keys"] == 1);
-    let () = source.set("visitors", "HYLL\0\0\0\0").unwrap();
+    let () = source.rpush("visitors", "x".repeat(3_000_000)).unwrap();
     let partial = world.run(&["kv-copy", from, to, "--replace"]);
     assert_eq!(partial.code, 13);
     assert!(partial.stderr.contains("deleted 1 key"));

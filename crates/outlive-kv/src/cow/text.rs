@@ -117,16 +117,20 @@ impl Text {
     /// The bytes of this range, which must be within the string.
     pub(crate) fn slice(&self, range: Range<usize>) -> Bytes {
         let mut slice = Vec::with_capacity(range.len());
-        let mut begin = 0;
-        for part in self.parts() {
-            let end = begin + part.len();
-            let (from, to) = (range.start.clamp(begin, end), range.end.clamp(begin, end));
-            if from < to {
-                slice.extend_from_slice(&part[from - begin..to - begin]);
-            }
-            begin = end;
-        }
+        self.parts_in(range)
+            .for_each(|part| slice.extend_from_slice(part));
         slice.into()
+    }
+
+    /// As [`slice`](Self::slice), without a copy.
+    pub(crate) fn parts_in(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let mut end = 0;
+        self.parts().filter_map(move |part| {
+            let begin = end;
+            end += part.len();
+            let (from, to) = (range.start.clamp(begin, end), range.end.clamp(begin, end));
+            (from < to).then(|| &part[from - begin..to - begin])
+        })
     }
 
     pub(crate) fn parts(&self) -> impl Iterator<Item = &[u8]> {

@@ -28,6 +28,7 @@ const SECTIONS: &[&str] = &[
     "replication",
     "commandstats",
     "errorstats",
+    "cluster",
     "outlive",
     "keyspace",
 ];
@@ -135,6 +136,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
             ("redis_version", REDIS_VERSION.into()),
             ("redis_mode", mode.into()),
             ("outlive_version", env!("CARGO_PKG_VERSION").into()),
+            ("arch_bits", usize::BITS.to_string()),
             ("process_id", std::process::id().to_string()),
             ("run_id", sentinel::id(&shared.advertise)),
             ("tcp_port", shared.port.to_string()),
@@ -151,6 +153,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         "persistence" => vec![("loading", "0".into())],
         "stats" => usage::counters(shared),
         "replication" => replication(&shared.role()),
+        "cluster" => vec![("cluster_enabled", "0".into())],
         "outlive" => own(shared),
         _ => watched_pair(shared).await,
     }

@@ -137,10 +137,6 @@ fn take_page(key: &mut Key, at: u64, reply: Value, sink: &mut Sink<'_>) -> Resul
         }
         _ => {
             let piece: Vec<u8> = parse(reply)?;
-            let has_header = matches!(piece[..], [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, ..]);
-            if at == 0 && has_header && sink.limits.into_pair {
-                key.obstacle = Some("it is a HyperLogLog, for which a pair has no commands".into());
-            }
             let command = if at == 0 { "SET" } else { "APPEND" };
             (command, 1, (next_if(piece.len() == PIECE_BYTES), vec![piece]))
         }

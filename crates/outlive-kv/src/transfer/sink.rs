@@ -18,7 +18,6 @@ const OVERHEAD_BYTES: usize = 128;
 /// What the two servers allow to be copied.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
-    pub(super) into_pair: bool,
     /// Most bytes of a command's words.
     command_bytes: usize,
     /// Whether both count the entries that were added to a stream and read by a group.
@@ -36,7 +35,6 @@ impl Limits {
         }
         let major = |link: &Link| link.info("redis_version").split('.').next()?.parse::<u32>().ok();
         Ok(Self {
-            into_pair: target.is_pair(),
             command_bytes,
             has_stream_counters: major(source).min(major(target)) >= Some(7),
         })

@@ -23,7 +23,7 @@ fn script(kv: &mut Kv, lines: &[&str], turn: Turn) -> Led {
 
 fn command() -> impl Strategy<Value = String> {
     prop_oneof![
-        "(SET|SADD|RPUSH|APPEND|SREM|PUBLISH) k[0-5] [a-e]",
+        "(SET|SADD|RPUSH|APPEND|SREM|PUBLISH|PFADD) k[0-5] [a-e]",
         "(GET|INCR|SPOP|LPOP|ZPOPMIN|SRANDMEMBER|PERSIST) [ke][0-5]",
         "(DEL|RPOPLPUSH|RENAME|SUNIONSTORE) [ke][0-5] [ke][0-5]",
         "(PEXPIRE|BLPOP) k[0-5] [1-9]",
@@ -112,12 +112,69 @@ fn a_set_has_the_version_of_its_newest_command() {
         (3, "outlive.in 1 LMPOP 1 a LEFT"),
         (3, "outlive.exec 0 3 SET a 1 4 outlive.in 1 XLEN s"),
         (3, "outlive.replied :1"),
+        (5, "PFADD h a"),
+        (5, "outlive.exec 0 3 SET a 1 2 BITCOUNT a"),
+        (5, "outlive.replied :1 4 BITOP NOT a a"),
     ] {
         assert_eq!(
             Kv::default().journal_version(&line(request)),
             version,
             "{request}"
         );
+    }
+}
+
+fn at_level(format_level: u32) -> Turn {
+    let mut turn = Turn::new(AT);
+    turn.format_level = format_level;
+    turn
+}
+
+#[test]
+fn below_level_3_new_writes_are_refused_and_a_backup_remembers_the_refusal() {
+    for (request, is_numbered) in [
+        ("PFADD h a", false),
+        ("outlive.exec 0 3 SET a 1 4 BITOP NOT a a", false),
+        ("PFMERGE h", true),
+        ("BITCOUNT a", true),
+    ] {
+        let (mut primary, mut backup, mut turn) = (Kv::default(), Kv::default(), at_level(2));
+        turn.is_numbered = is_numbered;
+        let led = primary.lead(&line(request), turn).expect("it does not wait");
+        assert!(
+            led.reply.starts_with(b"-ERR this command needs format level 3"),
+            "{request}"
+        );
+        match &led.journalled {
+            Journalled::Instead(entry) if is_numbered => {
+                assert_eq!((led.journal_version, backup.journal_version(entry)), (Some(3), 3));
+                assert_eq!(backup.follow(entry, AT).expect("follows"), led.reply);
+            }
+            other => assert!(*other == Journalled::Nothing && !is_numbered, "{request}"),
+        }
+        assert_eq!(primary.query(&line("DBSIZE"), AT), b":0\r\n");
+        assert!(primary.snapshot() == backup.snapshot(), "{request}");
+    }
+    let read = Kv::default().lead(&line("PFCOUNT h"), at_level(2));
+    assert_eq!(read.expect("it does not wait").reply, b":0\r\n");
+}
+
+#[test]
+fn a_script_has_the_version_of_its_newest_effect() {
+    let lines = ["SET a 1", "BITCOUNT a", "PFADD h a"];
+    for (level, lines, version, reply) in [
+        (2, &lines[..2], 3, ":3"),
+        (3, &lines[..2], 3, ":3"),
+        (2, &lines[..], 3, "-ERR this command needs format level 3"),
+        (3, &lines[..], 5, ":1"),
+    ] {
+        let led = script(&mut Kv::default(), lines, at_level(level));
+        assert!(led.reply.starts_with(reply.as_bytes()), "{level} {lines:?}");
+        let Journalled::Instead(entry) = &led.journalled else {
+            panic!("the script has written");
+        };
+        assert_eq!(led.journal_version, Some(version));
+        assert_eq!(Kv::default().journal_version(entry).max(3), version);
     }
 }
 

@@ -198,3 +198,33 @@ fn a_bitfield_beyond_the_limit_changes_nothing() {
         ("BITFIELD b OVERFLOW SAT INCRBY u16 #3 70000", "[65535]"),
     ]);
 }
+
+#[test]
+fn bits_are_counted_found_and_combined() {
+    check(&[
+        ("MSET a foobar b abc", "OK"),
+        ("BITCOUNT a", "26"),
+        ("BITCOUNT a 5 30 BIT", "17"),
+        ("BITPOS a 1 2", "17"),
+        ("BITOP AND both a b", "6"),
+        ("BITPOS both 1 3", "-1"),
+        ("SET empty ''", "OK"),
+        ("BITPOS empty 0", "-1"),
+        ("BITOP NOT both empty", "0"),
+        ("EXISTS both", "0"),
+    ]);
+}
+
+#[test]
+fn a_hyperloglog_counts_distinct_elements() {
+    check(&[
+        ("PFADD one a b c", "1"),
+        ("PFADD one a", "0"),
+        ("PFADD other c d", "1"),
+        ("PFCOUNT one other missing", "4"),
+        ("EXPIRE one 100", "1"),
+        ("PFMERGE one other", "OK"),
+        ("PFCOUNT one", "4"),
+        ("TTL one", "100"),
+    ]);
+}

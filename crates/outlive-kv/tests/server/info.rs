@@ -131,3 +131,12 @@ fn missing_commands_of_operators_name_the_other_way() {
         assert!(reply.starts_with(start) && reply.contains(advice), "{reply}");
     }
 }
+
+#[test]
+fn the_fields_that_libraries_read_at_their_start_are_there() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let info = ask(&mut Connection::new(member.socket()), "INFO");
+    assert_eq!(number(&info, "arch_bits:"), usize::BITS as usize);
+    assert_eq!(number(&info, "# Cluster\r\ncluster_enabled:"), 0);
+}

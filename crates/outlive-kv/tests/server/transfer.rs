@@ -54,6 +54,40 @@ fn every_type_moves_in_and_out_unchanged() {
 }
 
 #[test]
+fn hyperloglogs_move_in_and_out_and_go_on_counting() {
+    let Some((first, second)) = Redis::start().zip(Redis::start()) else {
+        return;
+    };
+    let add = |from: u32, to: u32| {
+        format!(
+            "for i = {from}, {to} do redis.call('PFADD', 'dense', i, -i) \
+             redis.call('PFADD', 'sparse', math.floor(i / 10)) end"
+        )
+    };
+    let counts = |connection: &mut Connection| {
+        ["dense", "sparse", "dense sparse"].map(|keys| number(run(connection, &format!("PFCOUNT {keys}"))))
+    };
+    let mut source = client(first.address());
+    script(&mut source, &add(1, 2000));
+    // This also fills Redis's caches, which the pair must not trust after its next addition.
+    let before = counts(&mut source);
+    let lab = Lab::start();
+    let member = lab.member();
+    assert_eq!(copy(first.address(), member.address), NOTHING);
+    let mut pair = member.connect();
+    assert_eq!(counts(&mut pair), before);
+    script(&mut pair, &add(2001, 2500));
+    assert_eq!(copy(member.address, second.address()), NOTHING);
+    let mut target = client(second.address());
+    script(&mut source, &add(2001, 2500));
+    assert_eq!([counts(&mut pair), counts(&mut target)], [counts(&mut source); 2]);
+    for connection in [&mut source, &mut target] {
+        script(connection, &add(2501, 3000));
+    }
+    assert_eq!(counts(&mut target), counts(&mut source));
+}
+
+#[test]
 fn streams_keep_their_ids_groups_and_pending_entries() {
     let Some((first, second)) = Redis::start().zip(Redis::start()) else {
         return;
@@ -232,10 +266,7 @@ fn what_cannot_be_copied_is_named_and_left_out_whole() {
         for i = 1, 300 do c('RPUSH', 'list', i) end
         c('RPUSH', 'list', large) c('SET', large, 1)",
     );
-    run(
-        &mut source,
-        "SET plain HYLL; PFADD visitors a; SELECT 16; SET far 1",
-    );
+    run(&mut source, "SET plain 1; SELECT 16; SET far 1");
     // These replies are those of a server with a module, and with expiry times for fields.
     run(&mut source, "SELECT 0; SET document 1; HSET tokens a 1");
     let (newer, _) = relay(&redis, |words| match words {
@@ -254,7 +285,6 @@ fn what_cannot_be_copied_is_named_and_left_out_whole() {
         "document: its type ReJSON-RL",
         "list: its name and one item",
         "tokens: some of its fields",
-        "visitors: it is a HyperLogLog",
         "xxx: its name and one item",
     ];
     assert_eq!(found.len(), expected.len());
