@@ -130,11 +130,12 @@ impl KvOptions {
         }
     }
 
-    /// The settings on which clients depend, of a server that listens on `address`.
-    fn client_access(&self, address: SocketAddr) -> ClientAccess {
+    /// The settings on which clients depend, of a server that listens on these addresses.
+    fn client_access(&self, address: SocketAddr, sentinel: Option<SocketAddr>) -> ClientAccess {
         let mut access = ClientAccess::default();
         access.listen = Some(address);
-        access.has_sentinel = self.sentinel.is_some();
+        access.has_sentinel = sentinel.is_some();
+        access.sentinel = sentinel.map(|it| sentinel::advertised(it, address, &self.pair.advertise));
         access.max_clients = self.max_clients as u64;
         access.password = self.password.as_ref().map(|it| it.mark(&self.pair.pair));
         access.issuer = self.tls.as_ref().map(Tls::issuer);
@@ -230,7 +231,7 @@ impl Server {
             options.pair.advertise = address.to_string();
         }
         options.pair.kind = outlive::MemberKind::KeyValue;
-        options.pair.clients = Some(options.client_access(address));
+        options.pair.clients = Some(options.client_access(address, sentinel_address));
         options.pair.certificate_validity = options.tls.as_ref().and_then(Tls::validity);
         let (pair, advertise) = (options.pair.pair.clone(), options.pair.advertise.clone());
         let others = Others::new(session.clone(), pair.clone(), advertise.clone());

@@ -328,7 +328,7 @@ impl Reader {
                 Err(error) => now(failure::reply(error)),
             },
             Answer::Info(sections) => now(info::reply(&self.shared, self.peer.face, &sections).await),
-            Answer::Sentinel(words) => now(sentinel::reply(&self.shared, &words)
+            Answer::Sentinel(words) => now(sentinel::reply(&self.shared, self.peer.face, &words)
                 .await
                 .unwrap_or_else(Reply::from)),
         };

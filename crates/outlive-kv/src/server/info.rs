@@ -155,7 +155,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         "replication" => replication(&shared.role()),
         "cluster" => vec![("cluster_enabled", "0".into())],
         "outlive" => own(shared),
-        _ => watched_pair(shared).await,
+        _ => watched_pair(shared, face).await,
     }
 }
 
@@ -171,12 +171,12 @@ fn own(shared: &Shared) -> Vec<(&'static str, String)> {
 }
 
 /// The pair as a sentinel sees it.
-async fn watched_pair(shared: &Shared) -> Vec<(&'static str, String)> {
+async fn watched_pair(shared: &Shared, face: Face) -> Vec<(&'static str, String)> {
     let view = shared.role();
     let Some((host, port)) = primary_address(&view) else {
         return vec![("sentinel_masters", "0".into())];
     };
-    let sentinels = shared.others.addresses().await.len() + 1;
+    let sentinels = shared.others.sentinels(face).await.len() + 1;
     let pair = &shared.pair;
     vec![
         ("sentinel_masters", "1".into()),

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use outlive::{MemberState, MemberView, Session};
 
+use super::peer::Face;
+
 /// The manager is asked at most this often.
 const FRESH: Duration = Duration::from_secs(1);
 /// How long a client waits for the manager. After that it gets the last known addresses: during a
@@ -24,9 +26,16 @@ struct Inner {
     known: Mutex<Known>,
 }
 
+/// Another member in its role as a sentinel.
+pub(super) struct Sentinel {
+    /// The address of its data commands, which identifies it.
+    pub(super) member: String,
+    pub(super) address: String,
+}
+
 #[derive(Default)]
 struct Known {
-    addresses: Vec<String>,
+    members: Vec<MemberView>,
     asked_at: Option<Instant>,
     is_asking: bool,
     has_backup: bool,
@@ -42,9 +51,19 @@ impl Others {
         }))
     }
 
-    pub(super) async fn addresses(&self) -> Vec<String> {
+    /// The other members' addresses that have this face. A client that has chosen a sentinel's own
+    /// address may not cope with one that also calls itself a server.
+    pub(super) async fn sentinels(&self, face: Face) -> Vec<Sentinel> {
         self.refresh(PATIENCE).await;
-        self.0.lock().addresses.clone()
+        let sentinel = |member: &MemberView| {
+            let address = match face {
+                Face::Member => member.address.clone(),
+                Face::Sentinel => member.clients.as_ref()?.sentinel.clone()?,
+            };
+            let member = member.address.clone();
+            Some(Sentinel { member, address })
+        };
+        self.0.lock().members.iter().filter_map(sentinel).collect()
     }
 
     /// Whether the pair is known to have a primary, and a backup that would take over.
@@ -85,8 +104,8 @@ impl Inner {
             };
             let is_served = members.iter().any(|it| it.state == MemberState::Primary);
             known.has_backup = !is_paused && is_served && members.iter().any(is_fit);
-            let addresses = members.into_iter().map(|member| member.address);
-            known.addresses = addresses.filter(|address| *address != self.advertise).collect();
+            known.members = members;
+            known.members.retain(|member| member.address != self.advertise);
         }
     }
 

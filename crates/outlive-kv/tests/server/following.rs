@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use outlive_pair::Role;
 use redis::{Commands, Value, cmd};
 
-use crate::support::{Lab, expect};
+use crate::support::{Lab, eventually, expect};
 
 fn asked(address: std::net::SocketAddr, words: &[&str]) -> Value {
     let client = redis::Client::open(format!("redis://{address}/")).expect("an address");
@@ -88,7 +88,7 @@ fn subscribers_are_told_when_the_primary_moves() {
 #[test]
 fn a_sentinel_describes_itself_as_one() {
     let lab = Lab::start();
-    let (primary, backup) = (lab.member(), lab.member());
+    let primary = lab.member();
     let Value::BulkString(info) = asked(primary.sentinel(), &["INFO"]) else {
         panic!("text")
     };
@@ -96,17 +96,30 @@ fn a_sentinel_describes_itself_as_one() {
     assert!(info.contains("redis_mode:sentinel"), "{info}");
     let master = format!("master0:name=orders,status=ok,address={}", primary.address);
     assert!(info.contains(&master), "{info}");
-    let others = crate::support::eventually(|| {
-        let found = asked(primary.sentinel(), &["SENTINEL", "sentinels", "orders"]);
-        let found: Vec<std::collections::HashMap<String, String>> = redis::from_redis_value(found).ok()?;
-        Some(found).filter(|found| !found.is_empty())
-    });
-    assert_eq!(others.len(), 1);
-    assert_eq!(others[0]["port"], backup.address.port().to_string());
+}
+
+#[test]
+fn a_sentinel_names_only_addresses_of_its_own_kind() {
+    let lab = Lab::start();
+    let (primary, backup) = (lab.member(), lab.member());
+    let _without_sentinel = lab.member_with(|options| options.sentinel = None);
+    let named_by = |address| -> Vec<std::collections::HashMap<String, String>> {
+        redis::from_redis_value(asked(address, &["SENTINEL", "sentinels", "orders"])).expect("a list")
+    };
+    let members = eventually(|| Some(named_by(primary.address)).filter(|found| found.len() == 2));
+    let port = backup.address.port().to_string();
+    assert!(members.iter().any(|it| it["port"] == port), "{members:?}");
+    let [other] = &named_by(primary.sentinel())[..] else {
+        panic!("one other member has a sentinel's address");
+    };
     assert_eq!(
-        asked(backup.address, &["SENTINEL", "myid"]),
-        Value::BulkString(others[0]["runid"].clone().into())
+        format!("{}:{}", other["ip"], other["port"]),
+        backup.sentinel().to_string()
     );
+    for address in [backup.address, backup.sentinel()] {
+        let id = Value::BulkString(other["runid"].clone().into());
+        assert_eq!(asked(address, &["SENTINEL", "myid"]), id);
+    }
 }
 
 #[test]
@@ -134,7 +147,7 @@ fn a_client_in_the_middle_of_a_switchover_gets_no_error_that_it_would_not_repeat
             unreachable!("it is disconnected")
         })
     });
-    crate::support::eventually(|| {
+    eventually(|| {
         primary
             .connect()
             .get::<_, Option<i64>>("m")

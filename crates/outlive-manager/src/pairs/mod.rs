@@ -475,6 +475,7 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     }
     if let Some(clients) = &status.clients {
         crate::label::check_within(limits::HOST_NAME_BYTES, "where a member listens", &clients.listen)?;
+        crate::label::check("the address of a member's sentinel", &clients.sentinel)?;
         let digests = [&clients.password, &clients.arguments, &clients.issuer];
         if digests.iter().any(|digest| digest.len() > limits::DIGEST_BYTES) {
             return Err(invalid(format!(

@@ -45,6 +45,7 @@ impl Pair {
 fn essentials(access: &ClientAccess) -> (ClientAccess, [bool; 2]) {
     let common = ClientAccess {
         listen: String::new(),
+        sentinel: String::new(),
         issuer: Vec::new(),
         ..access.clone()
     };

@@ -1959,6 +1959,10 @@ pub struct ClientAccess {
     /// It was told to acknowledge commits that are only placed.
     #[prost(bool, tag = "10")]
     pub is_placed: bool,
+    /// The host and port at which clients reach its separate address for Sentinel clients. Empty
+    /// without one, and from members of release 0.2.0.
+    #[prost(string, tag = "11")]
+    pub sentinel: ::prost::alloc::string::String,
 }
 /// The members of a mirrored region that answer a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

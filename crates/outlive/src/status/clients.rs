@@ -18,6 +18,8 @@ pub struct ClientAccess {
     pub moves_address: bool,
     /// It has a separate address for Sentinel clients.
     pub has_sentinel: bool,
+    /// The host and port at which clients reach that address. Release 0.2.0 does not report it.
+    pub sentinel: Option<String>,
     /// Most clients at a time; 0 without a limit of its own.
     pub max_clients: u64,
     /// Stands for its password.
@@ -58,6 +60,7 @@ impl From<v1::ClientAccess> for ClientAccess {
             program_port: u16::try_from(access.program_port).ok().filter(|port| *port != 0),
             moves_address: access.moves_address,
             has_sentinel: access.has_sentinel,
+            sentinel: Some(access.sentinel).filter(|address| !address.is_empty()),
             max_clients: access.max_clients,
             password: if_any(access.password).map(SecretMark),
             arguments: if_any(access.arguments).map(SecretMark),
@@ -75,6 +78,7 @@ impl From<ClientAccess> for v1::ClientAccess {
             program_port: access.program_port.map_or(0, u32::from),
             moves_address: access.moves_address,
             has_sentinel: access.has_sentinel,
+            sentinel: access.sentinel.unwrap_or_default(),
             max_clients: access.max_clients,
             password: access.password.map(|it| it.0).unwrap_or_default(),
             arguments: access.arguments.map(|it| it.0).unwrap_or_default(),
