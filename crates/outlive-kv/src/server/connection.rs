@@ -258,6 +258,7 @@ impl Reader {
         let follows_primary =
             self.peer.face == Face::Member && subscriptions.as_ref().is_none_or(|it| it.needs_primary());
         let is_subscriber = subscriptions.is_some();
+        let refused_since = self.peer.standing.refused_since().filter(|_| follows_primary);
         // The buffer grows with the bytes that arrive, not with the length that the client
         // announces.
         buffer.reserve(READ_BYTES / 4);
@@ -268,6 +269,7 @@ impl Reader {
             read = read => read.inspect(|bytes| self.shared.stats.input_bytes.add(*bytes)).map(Next::Read),
             _ = self.stopped.wait_for(|stopped| *stopped) => Ok(Next::Leave),
             _ = self.dismissals.changed(), if follows_primary => Ok(Next::Leave),
+            () = self.shared.await_turning_away(refused_since) => Ok(Next::Leave),
             mail = async { subscriptions?.inbox.recv().await }, if is_subscriber => Ok(Next::Mail(mail)),
         }
     }

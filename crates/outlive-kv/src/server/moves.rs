@@ -4,6 +4,8 @@
 //! libraries ask a sentinel only when they connect. So their connections are closed once the new
 //! primary is known, as Redis does after a failover. Commands that arrive in between are not
 //! answered with an error: most libraries send them again after a lost connection.
+//!
+//! A client that connects to a backup gets `READONLY`, and its connection ends a little later.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The state of one connection.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use outlive_pair::{CallError, SessionId};
@@ -101,15 +101,26 @@ pub(super) struct Standing {
     /// Whether this member was primary since the client connected.
     pub(super) was_served: bool,
     is_dismissed: Arc<AtomicBool>,
+    /// When a command first got `READONLY`, if this member never served the client.
+    refused_at: OnceLock<Instant>,
 }
 
 impl Standing {
     /// Whether a command that was refused with this error ends the connection: a client that this
     /// member served as primary has to look for the new one.
     pub(super) fn is_ended_by(&self, error: &CallError) -> bool {
-        let is_ended = self.was_served && matches!(error, CallError::NotPrimary { .. });
+        let is_refused = matches!(error, CallError::NotPrimary { .. });
+        if is_refused && !self.was_served {
+            self.refused_at.get_or_init(Instant::now);
+        }
+        let is_ended = is_refused && self.was_served;
         self.is_dismissed.fetch_or(is_ended, Ordering::Relaxed);
         is_ended
+    }
+
+    /// Since when the client has wanted data from this member, and has got only `READONLY`.
+    pub(super) fn refused_since(&self) -> Option<Instant> {
+        self.refused_at.get().copied().filter(|_| !self.was_served)
     }
 
     /// Whether a command has ended the connection. No later one may be carried out, even if this

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use outlive_pair::{Member, RoleView};
+use outlive_pair::{Member, Role, RoleView};
 use tokio::sync::watch;
 
 use super::clients::Clients;
@@ -50,6 +50,19 @@ impl Shared {
     /// This member's role. It names itself as primary only if it is.
     pub(super) fn role(&self) -> RoleView {
         without_itself(self.member.role(), &self.advertise)
+    }
+
+    /// Waits until a client that has been refused since this time should connect anew, because its
+    /// balancer or name may lead to the primary by now. The delay lets a pipeline or a transaction
+    /// get all its replies, and keeps a client from reconnecting in a tight loop.
+    pub(super) async fn await_turning_away(&self, refused_since: Option<Instant>) {
+        let Some(since) = refused_since else {
+            return std::future::pending().await;
+        };
+        tokio::time::sleep_until((since + PATIENCE).into()).await;
+        let mut changes = self.member.changes();
+        // An error means that the member has ended.
+        let _ = changes.wait_for(|view| view.role == Role::Backup).await;
     }
 
     /// Waits until it is known which member is primary, but not for long.

@@ -6,7 +6,8 @@ use std::io::{Read, Write};
 use outlive_pair::Role;
 use redis::{Commands, Value, cmd};
 
-use crate::support::{Lab, eventually, expect};
+use crate::redis_server::Connection;
+use crate::support::{Lab, ask, eventually, expect};
 
 fn asked(address: std::net::SocketAddr, words: &[&str]) -> Value {
     let client = redis::Client::open(format!("redis://{address}/")).expect("an address");
@@ -164,5 +165,39 @@ fn a_client_in_the_middle_of_a_switchover_gets_no_error_that_it_would_not_repeat
             Ok(acknowledged),
             "{key}: the last one was not carried out"
         );
+    }
+}
+
+#[test]
+fn a_backup_ends_the_connections_that_it_refuses_and_no_others() {
+    let lab = Lab::start();
+    let (_primary, backup) = (lab.member(), lab.member());
+    let [
+        mut exporter,
+        mut sentinel,
+        mut subscriber,
+        mut writer,
+        mut listener,
+    ] = [(); 5].map(|()| Connection::new(backup.socket()));
+    let kept = [
+        (&mut exporter, "INFO all"),
+        (&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME orders"),
+    ];
+    for (connection, line) in kept {
+        assert!(!ask(connection, line).starts_with('-'), "{line}");
+    }
+    ask(&mut subscriber, "HELLO 3");
+    ask(&mut subscriber, "SUBSCRIBE +switch-master");
+    let refused = [
+        (&mut subscriber, "GET n"),
+        (&mut writer, "INCR n"),
+        (&mut listener, "SUBSCRIBE news"),
+    ];
+    for (connection, line) in refused {
+        assert!(ask(connection, line).starts_with("-READONLY "), "{line}");
+    }
+    assert_eq!([writer.receive(), listener.receive()], [None, None]);
+    for mut connection in [exporter, sentinel, subscriber] {
+        assert_eq!(ask(&mut connection, "PING"), "+PONG\r\n");
     }
 }
