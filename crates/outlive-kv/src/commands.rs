@@ -24,6 +24,7 @@ mod hyperloglogs;
 mod keys;
 mod lists;
 mod mpop;
+mod packed;
 mod pubsub;
 mod released;
 mod sampling;
@@ -39,7 +40,8 @@ mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
-pub(crate) use released::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
+pub(crate) use packed::PackedKeys;
+pub(crate) use released::{NEEDS_LEVEL_2, NEWEST, VERSION_OF_STEPS, check_level, journal_version};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
@@ -128,6 +130,7 @@ const EVERY_SECOND: (i8, i8, i8) = (1, -1, 2);
 
 const FAMILIES: &[&[Command]] = &[
     keys::COMMANDS,
+    packed::COMMANDS,
     strings::COMMANDS,
     bits::COMMANDS,
     lists::COMMANDS,
@@ -202,7 +205,7 @@ impl Command {
             movable_keys: None,
             idle_reply: None,
             manner: Manner::Usual,
-            version: released::NEWEST,
+            version: NEWEST,
             is_for_scripts: true,
             is_internal: false,
             is_random: false,

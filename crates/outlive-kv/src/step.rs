@@ -21,6 +21,8 @@ use crate::transaction::{Encoded, End, Transaction};
 use crate::waiters::Waiters;
 use crate::watches::Name;
 
+mod deletions;
+
 /// With less room in the journal of a full pair, a step begins no writes: it would probably have to
 /// be undone.
 const LEAST_ROOM_BYTES: usize = 4 << 10;
@@ -76,6 +78,7 @@ pub(crate) struct Step<'a> {
     effects: Encoded,
     /// The version of the journal that the effects need.
     version: u8,
+    deletions: deletions::Deletions,
     /// Bytes that are held beside the effects, and count for their bound.
     charged_bytes: usize,
     /// A write command was admitted, even if it has found nothing to change.
@@ -101,6 +104,7 @@ impl<'a> Step<'a> {
             phase: Phase::Running,
             effects: Encoded::default(),
             version: VERSION_OF_STEPS,
+            deletions: Default::default(),
             charged_bytes: 0,
             has_written: false,
             ready: Default::default(),
@@ -165,8 +169,9 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// A measure of the step's work so far, which packing does not reduce.
     pub(crate) fn effect_bytes(&self) -> usize {
-        self.effects.len()
+        MAX_EFFECT_BYTES.min(self.effects.len() + self.deletions.packed_bytes)
     }
 
     pub(crate) fn is_aborted(&self) -> bool {
@@ -229,13 +234,15 @@ impl<'a> Step<'a> {
         } else {
             call
         };
-        let before = self.effects.end();
-        self.effects.push(&address(call.database, call.seed), call.words);
-        self.check_room(0)
-            .inspect_err(|_| self.effects.truncate(before))?;
-        self.version = self.version.max(call.command.version);
-        if before == End::default() {
-            self.databases.advance(self.now_ms());
+        if !self.pack_deletion(&call)? {
+            let before = self.effects.end();
+            self.effects.push(&address(call.database, call.seed), call.words);
+            self.check_room(0)
+                .inspect_err(|_| self.effects.truncate(before))?;
+            self.version = self.version.max(call.command.version);
+            if before == End::default() {
+                self.databases.advance(self.now_ms());
+            }
         }
         for name in self.local.awaited_among(&call) {
             if self.ready.1.insert(name.clone()) {

@@ -32,7 +32,7 @@ use std::io::{self, BufWriter, Write};
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 
-use crate::commands::{Args, Call, Handler};
+use crate::commands::{Args, Call, Handler, PackedKeys, address};
 use crate::error::CommandError;
 use crate::number::count;
 use crate::reply::write_bulk;
@@ -85,6 +85,8 @@ impl<'a> Transaction<'a> {
 pub(crate) struct Encoded {
     bytes: Vec<u8>,
     words: usize,
+    /// A last command that can still take more keys, and its database.
+    deletion: Option<(usize, PackedKeys)>,
 }
 
 /// Where [`Encoded`] ended at some time.
@@ -103,6 +105,7 @@ impl Encoded {
 
     /// Adds a command behind its `address`.
     pub(crate) fn push(&mut self, address: &[Bytes], words: Args<'_>) {
+        self.close_deletion();
         if self.is_empty() {
             self.bytes.reserve(Self::USUAL_BYTES);
         }
@@ -111,7 +114,25 @@ impl Encoded {
         words.iter().for_each(|word| self.push_word(word));
     }
 
-    pub(crate) fn end(&self) -> End {
+    /// Adds the deletion of these keys. Those that follow each other become one `outlive.del`.
+    pub(crate) fn push_deletion(&mut self, database: usize, keys: Args<'_>) {
+        if self.deletion.as_ref().is_some_and(|(open, _)| *open != database) {
+            self.close_deletion();
+        }
+        let (_, packed) = self
+            .deletion
+            .get_or_insert_with(|| (database, PackedKeys::default()));
+        keys.iter().for_each(|key| packed.push(key));
+    }
+
+    fn close_deletion(&mut self) {
+        if let Some((database, packed)) = self.deletion.take() {
+            self.push(&address(database, None), &packed.words());
+        }
+    }
+
+    pub(crate) fn end(&mut self) -> End {
+        self.close_deletion();
         End {
             bytes: self.len(),
             words: self.words,
@@ -127,14 +148,19 @@ impl Encoded {
     /// Size in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
+            + self
+                .deletion
+                .as_ref()
+                .map_or(0, |(_, packed)| packed.bound_bytes())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.len() == 0
     }
 
     /// The request that repeats the commands, and gives `reply`. `None` if there are neither.
-    pub(crate) fn into_entry(self, reply: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub(crate) fn into_entry(mut self, reply: Option<&[u8]>) -> Option<Vec<u8>> {
+        self.close_deletion();
         let head: [&[u8]; 2] = match reply {
             Some(reply) => [b"outlive.replied", reply],
             None if self.is_empty() => return None,

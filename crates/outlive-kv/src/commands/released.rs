@@ -36,7 +36,7 @@ const RELEASED: [(u8, &str); 3] = [(1, VERSION_1), (2, VERSION_2), (3, VERSION_3
 /// The lowest version of a step's entry.
 pub(crate) const VERSION_OF_STEPS: u8 = 3;
 /// The version of all other commands. The pair uses version 4 for sets that hold no requests.
-pub(super) const NEWEST: u8 = 5;
+pub(crate) const NEWEST: u8 = 5;
 
 /// Checks that a site at this format level may journal that version.
 ///

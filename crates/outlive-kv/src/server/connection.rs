@@ -154,10 +154,13 @@ enum Next {
 impl Reader {
     async fn run(&mut self) -> io::Result<()> {
         let (mut framer, mut buffer) = (Framer::default(), BytesMut::new());
-        let owe = self.owe.clone();
+        let (owe, mut packed) = (self.owe.clone(), None);
         loop {
             loop {
-                match framer.next(&mut buffer) {
+                match packed
+                    .take()
+                    .map_or_else(|| framer.next(&mut buffer), |it| Ok(Some(it)))
+                {
                     Ok(Some(request)) => {
                         if request.len() > KEPT_BYTES {
                             buffer = BytesMut::from(&buffer[..]);
@@ -172,7 +175,7 @@ impl Reader {
                         let Ok(place) = owe.reserve().await else {
                             return Ok(());
                         };
-                        let (due, goes_on) = self.carry_out(request, &mut buffer).await;
+                        let (due, goes_on) = self.carry_out(self.fitted(request), &mut buffer).await;
                         if buffer.is_empty() {
                             self.peer.show();
                         }
@@ -190,12 +193,15 @@ impl Reader {
                     }
                     Ok(None) => break,
                     Err(error) => {
-                        let Some(why) = Box::pin(self.pass_over(&error, &mut buffer)).await else {
+                        let Some(passed) = Box::pin(self.pass_over(&error, &mut buffer)).await else {
                             return self.refuse(error.to_string()).await;
                         };
                         framer = Framer::default();
                         self.await_room(&mut buffer).await?;
-                        self.refuse(why).await?;
+                        match passed {
+                            Ok(deletion) => packed = Some(deletion),
+                            Err(why) => self.refuse(why).await?,
+                        }
                     }
                 }
             }

@@ -179,6 +179,42 @@ fn a_script_has_the_version_of_its_newest_effect() {
 }
 
 #[test]
+fn a_script_deletes_more_keys_than_its_room_could_name() {
+    const ROWS: &str = "local function key(n) return ARGV[1] .. n end \
+        local function delete(from, to) for n = from, to do redis.call('DEL', key(n)) end end \
+        delete(2, 2000) redis.call('SELECT', 1) \
+        delete(1, 1000) redis.call('SET', key(1000), 'again') delete(1001, 2000)";
+    let (mut full, prefix) = (Kv::default(), "k".repeat(196));
+    for (database, n) in (0..2).flat_map(|database| (1..=2000).map(move |n| (database, n))) {
+        full.apply(&line(&format!("outlive.in {database} SET {prefix}{n} 1")), AT);
+    }
+    let request = encode(&["EVAL", ROWS, "0", &prefix]);
+    let lead = |level, room_bytes| {
+        let (mut primary, mut turn) = (full.clone(), at_level(level));
+        turn.room_bytes = room_bytes;
+        (primary.lead(&request, turn).expect("it does not wait"), primary)
+    };
+    for (level, room_bytes, version) in [(3, 200_000, 5), (2, 1_000_000, 3)] {
+        let (led, primary) = lead(level, room_bytes);
+        let Journalled::Instead(entry) = &led.journalled else {
+            panic!("{}", led.reply.escape_ascii());
+        };
+        assert!(entry.len() <= room_bytes && led.journal_version == Some(version));
+        let mut backup = full.clone();
+        backup.follow(entry, AT).expect("follows");
+        assert!(backup.snapshot() == primary.snapshot());
+        for request in ["DBSIZE", "outlive.in 1 DBSIZE"] {
+            assert_eq!(backup.query(&line(request), AT), b":1\r\n");
+        }
+    }
+    for (level, room_bytes) in [(2, 200_000), (3, 72_000)] {
+        let (led, _) = lead(level, room_bytes);
+        assert!(led.reply.starts_with(b"-TOOLARGE ") && led.rolls_back);
+        assert_eq!(led.journalled, Journalled::Nothing);
+    }
+}
+
+#[test]
 fn what_an_earlier_release_refused_takes_no_effect() {
     let (session, request) = (SessionId(1), line("outlive.exec 0 3 SET a 1 5 XADD s * f v"));
     let entries = vec![

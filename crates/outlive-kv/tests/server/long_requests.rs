@@ -104,3 +104,31 @@ fn a_transaction_is_read_to_its_end_while_replies_wait() {
     );
     assert_eq!(client.ask("EXISTS n"), ":0");
 }
+
+#[test]
+fn a_deletion_beyond_the_limit_is_packed_and_reaches_the_backup() {
+    let lab = Lab::start();
+    let (mut first, second) = (member(&lab), member(&lab));
+    let key = |n: usize| format!("{n:0240}");
+    let mut redis = first.connect();
+    let () = redis.set("stays", 1).expect("fits");
+    // The first is too long for this journal, and the second for any.
+    for (name, keys) in [("UNLINK", 20_000), ("DEL", 70_000)] {
+        let () = redis
+            .mset(&[0, 777, keys - 1].map(|n| (key(n), 1)))
+            .expect("fits");
+        let mut watcher = Wire::to(&first);
+        watcher.ask(&format!("WATCH {}", key(777)));
+        let mut deletion = redis::pipe();
+        deletion.cmd(name).arg(Vec::from_iter((0..keys).map(key)));
+        assert_eq!(deletion.cmd("DBSIZE").query(&mut redis), Ok((3, 1)));
+        assert_eq!(watcher.ask("MULTI;DEL stays;EXEC"), "*-1");
+    }
+    let unlike = Vec::from_iter((0..70_000).map(|n| format!("{n:<240}")));
+    let refused = cmd("DEL").arg("stays").arg(unlike).exec(&mut redis);
+    assert_eq!(refused.expect_err("it cannot be packed").code(), Some("TOOLARGE"));
+
+    first.kill();
+    second.wait_for(Role::Primary);
+    assert_eq!(second.connect().keys("*"), Ok(["stays".to_owned()]));
+}

@@ -2,38 +2,98 @@
 //!
 //! If the connection ended instead, a client that is still sending would see only a reset, and many
 //! libraries would send the request again.
+//!
+//! A `DEL` is not refused if its keys fit once they are [packed](PackedKeys).
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use super::{Next, Reader};
+use crate::commands::{Command, Manner, PackedKeys};
 use crate::error::SMALLER;
-use crate::request::{MAX_WORDS, ProtocolError, length};
+use crate::request::{MAX_REQUEST_BYTES, MAX_WORDS, ProtocolError, encode, length, words};
 use crate::server::auth;
 
 /// A greater length is taken for garbage. Redis accepts no longer request by default.
 const MAX_LENGTH: usize = 1 << 30;
+/// Longest word that is kept for packing. A request of this size is never packed.
+const SHORT_BYTES: usize = 64 << 10;
+
+/// What is known of a long request after some of its words.
+enum Packing {
+    Unnamed,
+    Deletion(PackedKeys),
+    Impossible,
+}
+
+impl Packing {
+    fn push(&mut self, word: &[u8]) {
+        let deletes = |command: &Command| matches!(command.manner, Manner::Deletes);
+        match self {
+            Self::Unnamed if Command::find(word).is_some_and(deletes) => {
+                *self = Self::Deletion(PackedKeys::default());
+            }
+            Self::Deletion(keys) if keys.bound_bytes() < MAX_REQUEST_BYTES => keys.push(word),
+            _ => *self = Self::Impossible,
+        }
+    }
+
+    fn into_request(self, limit_bytes: usize) -> Option<Bytes> {
+        match self {
+            Self::Deletion(keys) if keys.bound_bytes() <= limit_bytes => Some(encode(&keys.words())),
+            _ => None,
+        }
+    }
+}
 
 impl Reader {
-    /// Removes the request that the framer has refused, and returns the error for it. `None` if it
-    /// is malformed, or the connection ends first.
-    pub(super) async fn pass_over(&mut self, error: &ProtocolError, buffer: &mut BytesMut) -> Option<String> {
+    /// Packs a deletion that the framer has accepted, if it is too long for this pair's journal.
+    pub(super) fn fitted(&self, request: Bytes) -> Bytes {
+        if request.len() <= SHORT_BYTES || request.len() <= self.shared.member.max_request_bytes() {
+            return request;
+        }
+        let mut packing = Packing::Unnamed;
+        words(&request)
+            .iter()
+            .flatten()
+            .for_each(|word| packing.push(word));
+        packing
+            .into_request(self.shared.member.max_request_bytes())
+            .unwrap_or(request)
+    }
+
+    /// Removes the request that the framer has refused, and returns its packed form or else the
+    /// error for it. `None` if it is malformed, or the connection ends first.
+    pub(super) async fn pass_over(
+        &mut self,
+        error: &ProtocolError,
+        buffer: &mut BytesMut,
+    ) -> Option<Result<Bytes, String>> {
         use ProtocolError::{ArrayLength, BulkLength, TooBig};
         if !matches!(error, ArrayLength | BulkLength | TooBig) || !auth::is_given(&self.shared, &self.peer) {
             return None;
         }
+        let mut packing = Packing::Unnamed;
         for _ in 0..self.take_length(b'*', buffer).await? {
             let mut left = self.take_length(b'$', buffer).await?;
+            if left > SHORT_BYTES {
+                packing = Packing::Impossible;
+            }
             while buffer.len() < left + 2 {
-                left -= buffer.split_to(left.min(buffer.len())).len();
+                if matches!(packing, Packing::Impossible) {
+                    left -= buffer.split_to(left.min(buffer.len())).len();
+                }
                 self.read_more(buffer).await?;
             }
-            buffer.split_to(left + 2).ends_with(b"\r\n").then_some(())?;
+            packing.push(buffer.split_to(left + 2).strip_suffix(b"\r\n")?);
         }
         *buffer = BytesMut::from(&buffer[..]);
         let limit = self.shared.member.max_request_bytes();
+        if let Some(request) = packing.into_request(limit) {
+            return Some(Ok(request));
+        }
         let why = format!("TOOLARGE the request has more than {limit} bytes or {MAX_WORDS} words{SMALLER}");
         self.peer.transaction.refuse(Some(why.clone()));
-        Some(why)
+        Some(Err(why))
     }
 
     async fn take_length(&mut self, sign: u8, buffer: &mut BytesMut) -> Option<usize> {
