@@ -16,13 +16,16 @@ use crate::value::Kind;
 
 mod algebra;
 mod bitfield;
+mod bitmaps;
 mod bits;
 pub(crate) mod blocking;
 mod call;
 mod hashes;
+mod hyperloglogs;
 mod keys;
 mod lists;
 mod mpop;
+mod packed;
 mod pubsub;
 mod released;
 mod sampling;
@@ -38,6 +41,7 @@ mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
+pub(crate) use packed::PackedKeys;
 pub(crate) use released::{NEEDS_LEVEL_2, NEWEST, VERSION_OF_STEPS, check_level, journal_version};
 
 /// A command's arguments, without its name.
@@ -133,6 +137,7 @@ const EVERY_SECOND: (i8, i8, i8) = (1, -1, 2);
 
 const FAMILIES: &[&[Command]] = &[
     keys::COMMANDS,
+    packed::COMMANDS,
     strings::COMMANDS,
     bits::COMMANDS,
     lists::COMMANDS,
@@ -146,6 +151,8 @@ const FAMILIES: &[&[Command]] = &[
     sampling::COMMANDS,
     sort::COMMANDS,
     bitfield::COMMANDS,
+    bitmaps::COMMANDS,
+    hyperloglogs::COMMANDS,
     streams::COMMANDS,
     server::COMMANDS,
     crate::script::COMMANDS,
@@ -212,7 +219,7 @@ impl Command {
             movable_keys: None,
             idle_reply: None,
             manner: Manner::Usual,
-            version: released::NEWEST,
+            version: NEWEST,
             is_for_scripts: true,
             is_internal: false,
             is_random: false,

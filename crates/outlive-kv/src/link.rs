@@ -126,8 +126,8 @@ pub(crate) enum Note {
     Waits(Wait),
     /// The member asks for a receipt.
     Ask,
-    /// The request or transaction in progress is refused, and may be longer than the proxy can keep.
-    Refuses,
+    /// The request or transaction in progress may be longer than the proxy can keep.
+    Overlong,
     /// The client's connection ends here.
     End,
 }

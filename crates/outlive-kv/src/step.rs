@@ -24,6 +24,7 @@ use crate::transaction::{Encoded, End, Transaction};
 use crate::waiters::Waiters;
 use crate::watches::Name;
 
+mod deletions;
 mod keep;
 
 /// With less room in the journal of a full pair, a step begins no writes: it would probably have to
@@ -83,6 +84,7 @@ pub(crate) struct Step<'a> {
     effects: Encoded,
     /// The version of the journal that the effects need.
     version: u8,
+    deletions: deletions::Deletions,
     /// Bytes that are held beside the effects, and count for their bound.
     charged_bytes: usize,
     /// A write command was admitted, even if it has found nothing to change.
@@ -115,6 +117,7 @@ impl<'a> Step<'a> {
             phase: Phase::Running,
             effects: Encoded::default(),
             version: VERSION_OF_STEPS,
+            deletions: Default::default(),
             charged_bytes: 0,
             has_written: false,
             ready: Default::default(),
@@ -200,8 +203,9 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// A measure of the step's work so far, which packing does not reduce.
     pub(crate) fn effect_bytes(&self) -> usize {
-        self.effects.len()
+        MAX_EFFECT_BYTES.min(self.effects.len() + self.deletions.packed_bytes)
     }
 
     pub(crate) fn is_aborted(&self) -> bool {
@@ -265,12 +269,20 @@ impl<'a> Step<'a> {
         } else {
             call
         };
-        let address = address(call.database, call.seed);
         match self.waiter {
-            None => self.record(&address, call.words, call.command.version)?,
             Some(tag) => {
-                self.record(&[&tag.words()[..], &address].concat(), call.words, NEWEST)?;
+                let address = [&tag.words()[..], &address(call.database, call.seed)].concat();
+                self.record(&address, call.words, NEWEST)?;
                 self.has_session_effects = true;
+            }
+            None => {
+                if !self.pack_deletion(&call)? {
+                    self.record(
+                        &address(call.database, call.seed),
+                        call.words,
+                        call.command.version,
+                    )?;
+                }
             }
         }
         for name in self.local.awaited_among(&call) {

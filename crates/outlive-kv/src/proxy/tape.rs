@@ -28,7 +28,7 @@ pub(super) struct Tape {
     pub has_gone: bool,
     /// A member has ended the client's connection.
     pub is_ended: bool,
-    /// The request in progress is refused, so its beginning may be dropped.
+    /// The request in progress may be too long to keep, so its beginning may be dropped.
     may_forget: bool,
     session: SessionId,
     has_session: bool,
@@ -256,7 +256,7 @@ impl Tape {
             Note::Session(is_open) => self.has_session = is_open,
             Note::Waits(wait) => drop(self.wait.get_or_insert_with(|| (wait, now()))),
             Note::Ask => self.link.asked = self.link.asked.wrapping_add(1),
-            Note::Refuses => self.may_forget = true,
+            Note::Overlong => self.may_forget = true,
             Note::End => self.is_ended = true,
         }
     }

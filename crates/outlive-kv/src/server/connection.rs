@@ -177,10 +177,13 @@ enum Next {
 impl Reader {
     async fn run(&mut self) -> io::Result<()> {
         let (mut framer, mut buffer) = (Framer::default(), BytesMut::new());
-        let owe = self.owe.clone();
+        let (owe, mut packed) = (self.owe.clone(), None);
         loop {
             loop {
-                match framer.next(&mut buffer) {
+                match packed
+                    .take()
+                    .map_or_else(|| framer.next(&mut buffer), |it| Ok(Some(it)))
+                {
                     Ok(Some(request)) => {
                         if request.len() > KEPT_BYTES {
                             buffer = BytesMut::from(&buffer[..]);
@@ -195,7 +198,7 @@ impl Reader {
                         let Ok(place) = owe.reserve().await else {
                             return Ok(());
                         };
-                        let (due, goes_on) = self.carry_out(request, &mut buffer).await;
+                        let (due, goes_on) = self.carry_out(self.fitted(request), &mut buffer).await;
                         if buffer.is_empty() {
                             self.peer.show();
                         }
@@ -213,12 +216,15 @@ impl Reader {
                     }
                     Ok(None) => break,
                     Err(error) => {
-                        let Some(why) = Box::pin(self.pass_over(&error, &mut buffer)).await else {
+                        let Some(passed) = Box::pin(self.pass_over(&error, &mut buffer)).await else {
                             return self.end_with(error.to_string()).await;
                         };
                         framer = Framer::default();
                         self.await_room(&mut buffer).await?;
-                        self.refuse(why, &buffer).await?;
+                        match passed {
+                            Ok(deletion) => packed = Some(deletion),
+                            Err(why) => self.refuse(why, &buffer).await?,
+                        }
                     }
                 }
             }
@@ -303,6 +309,7 @@ impl Reader {
         let follows_primary =
             self.peer.face == Face::Member && subscriptions.as_ref().is_none_or(|it| it.needs_primary());
         let (is_subscriber, awaits_receipt) = (subscriptions.is_some(), self.proxied.is_some());
+        let refused_since = self.peer.standing.refused_since().filter(|_| follows_primary);
         // The buffer grows with the bytes that arrive, not with the length that the client
         // announces.
         buffer.reserve(READ_BYTES / 4);
@@ -313,6 +320,7 @@ impl Reader {
             read = read => read.inspect(|bytes| self.shared.stats.input_bytes.add(*bytes)).map(Next::Read),
             _ = self.stopped.wait_for(|stopped| *stopped) => Ok(Next::Leave),
             _ = self.dismissals.changed(), if follows_primary => Ok(Next::Leave),
+            () = self.shared.await_turning_away(refused_since) => Ok(Next::Leave),
             mail = async { subscriptions?.inbox.recv().await }, if is_subscriber => Ok(Next::Mail(mail)),
             () = self.link.receipt.notified(), if awaits_receipt => Ok(Next::Receipt),
         }
@@ -425,7 +433,7 @@ impl Reader {
                 now(Reply::OK)
             }
             Answer::Info(sections) => now(info::reply(&self.shared, self.peer.face, &sections).await),
-            Answer::Sentinel(words) => now(sentinel::reply(&self.shared, &words)
+            Answer::Sentinel(words) => now(sentinel::reply(&self.shared, self.peer.face, &words)
                 .await
                 .unwrap_or_else(Reply::from)),
         };

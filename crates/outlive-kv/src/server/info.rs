@@ -28,6 +28,7 @@ const SECTIONS: &[&str] = &[
     "replication",
     "commandstats",
     "errorstats",
+    "cluster",
     "outlive",
     "keyspace",
 ];
@@ -135,6 +136,7 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
             ("redis_version", REDIS_VERSION.into()),
             ("redis_mode", mode.into()),
             ("outlive_version", env!("CARGO_PKG_VERSION").into()),
+            ("arch_bits", usize::BITS.to_string()),
             ("process_id", std::process::id().to_string()),
             ("run_id", sentinel::id(&shared.advertise)),
             ("tcp_port", shared.port.to_string()),
@@ -152,8 +154,9 @@ async fn fields(shared: &Shared, face: Face, section: &str) -> Vec<(&'static str
         "persistence" => vec![("loading", "0".into())],
         "stats" => usage::counters(shared),
         "replication" => replication(&shared.role()),
+        "cluster" => vec![("cluster_enabled", "0".into())],
         "outlive" => own(shared),
-        _ => watched_pair(shared).await,
+        _ => watched_pair(shared, face).await,
     }
 }
 
@@ -169,12 +172,12 @@ fn own(shared: &Shared) -> Vec<(&'static str, String)> {
 }
 
 /// The pair as a sentinel sees it.
-async fn watched_pair(shared: &Shared) -> Vec<(&'static str, String)> {
+async fn watched_pair(shared: &Shared, face: Face) -> Vec<(&'static str, String)> {
     let view = shared.role();
     let Some((host, port)) = primary_address(&view) else {
         return vec![("sentinel_masters", "0".into())];
     };
-    let sentinels = shared.others.addresses().await.len() + 1;
+    let sentinels = shared.others.sentinels(face).await.len() + 1;
     let pair = &shared.pair;
     vec![
         ("sentinel_masters", "1".into()),

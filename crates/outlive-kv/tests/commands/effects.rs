@@ -23,7 +23,7 @@ fn script(kv: &mut Kv, lines: &[&str], turn: Turn) -> Led {
 
 fn command() -> impl Strategy<Value = String> {
     prop_oneof![
-        "(SET|SADD|RPUSH|APPEND|SREM|PUBLISH) k[0-5] [a-e]",
+        "(SET|SADD|RPUSH|APPEND|SREM|PUBLISH|PFADD) k[0-5] [a-e]",
         "(GET|INCR|SPOP|LPOP|ZPOPMIN|SRANDMEMBER|PERSIST) [ke][0-5]",
         "(DEL|RPOPLPUSH|RENAME|SUNIONSTORE) [ke][0-5] [ke][0-5]",
         "(PEXPIRE|BLPOP) k[0-5] [1-9]",
@@ -112,12 +112,105 @@ fn a_set_has_the_version_of_its_newest_command() {
         (3, "outlive.in 1 LMPOP 1 a LEFT"),
         (3, "outlive.exec 0 3 SET a 1 4 outlive.in 1 XLEN s"),
         (3, "outlive.replied :1"),
+        (5, "PFADD h a"),
+        (5, "outlive.exec 0 3 SET a 1 2 BITCOUNT a"),
+        (5, "outlive.replied :1 4 BITOP NOT a a"),
     ] {
         assert_eq!(
             Kv::default().journal_version(&line(request)),
             version,
             "{request}"
         );
+    }
+}
+
+fn at_level(format_level: u32) -> Turn {
+    let mut turn = Turn::new(AT);
+    turn.format_level = format_level;
+    turn
+}
+
+#[test]
+fn below_level_3_new_writes_are_refused_and_a_backup_remembers_the_refusal() {
+    for (request, is_numbered) in [
+        ("PFADD h a", false),
+        ("outlive.exec 0 3 SET a 1 4 BITOP NOT a a", false),
+        ("PFMERGE h", true),
+        ("BITCOUNT a", true),
+    ] {
+        let (mut primary, mut backup, mut turn) = (Kv::default(), Kv::default(), at_level(2));
+        turn.is_numbered = is_numbered;
+        let led = primary.lead(&line(request), turn).expect("it does not wait");
+        assert!(
+            led.reply.starts_with(b"-ERR this command needs format level 3"),
+            "{request}"
+        );
+        match &led.journalled {
+            Journalled::Instead(entry) if is_numbered => {
+                assert_eq!((led.journal_version, backup.journal_version(entry)), (Some(3), 3));
+                assert_eq!(backup.follow(entry, AT).expect("follows"), led.reply);
+            }
+            other => assert!(*other == Journalled::Nothing && !is_numbered, "{request}"),
+        }
+        assert_eq!(primary.query(&line("DBSIZE"), AT), b":0\r\n");
+        assert!(primary.snapshot() == backup.snapshot(), "{request}");
+    }
+    let read = Kv::default().lead(&line("PFCOUNT h"), at_level(2));
+    assert_eq!(read.expect("it does not wait").reply, b":0\r\n");
+}
+
+#[test]
+fn a_script_has_the_version_of_its_newest_effect() {
+    let lines = ["SET a 1", "BITCOUNT a", "PFADD h a"];
+    for (level, lines, version, reply) in [
+        (2, &lines[..2], 3, ":3"),
+        (3, &lines[..2], 3, ":3"),
+        (2, &lines[..], 3, "-ERR this command needs format level 3"),
+        (3, &lines[..], 5, ":1"),
+    ] {
+        let led = script(&mut Kv::default(), lines, at_level(level));
+        assert!(led.reply.starts_with(reply.as_bytes()), "{level} {lines:?}");
+        let Journalled::Instead(entry) = &led.journalled else {
+            panic!("the script has written");
+        };
+        assert_eq!(led.journal_version, Some(version));
+        assert_eq!(Kv::default().journal_version(entry).max(3), version);
+    }
+}
+
+#[test]
+fn a_script_deletes_more_keys_than_its_room_could_name() {
+    const ROWS: &str = "local function key(n) return ARGV[1] .. n end \
+        local function delete(from, to) for n = from, to do redis.call('DEL', key(n)) end end \
+        delete(2, 2000) redis.call('SELECT', 1) \
+        delete(1, 1000) redis.call('SET', key(1000), 'again') delete(1001, 2000)";
+    let (mut full, prefix) = (Kv::default(), "k".repeat(196));
+    for (database, n) in (0..2).flat_map(|database| (1..=2000).map(move |n| (database, n))) {
+        full.apply(&line(&format!("outlive.in {database} SET {prefix}{n} 1")), AT);
+    }
+    let request = encode(&["EVAL", ROWS, "0", &prefix]);
+    let lead = |level, room_bytes| {
+        let (mut primary, mut turn) = (full.clone(), at_level(level));
+        turn.room_bytes = room_bytes;
+        (primary.lead(&request, turn).expect("it does not wait"), primary)
+    };
+    for (level, room_bytes, version) in [(3, 200_000, 5), (2, 1_000_000, 3)] {
+        let (led, primary) = lead(level, room_bytes);
+        let Journalled::Instead(entry) = &led.journalled else {
+            panic!("{}", led.reply.escape_ascii());
+        };
+        assert!(entry.len() <= room_bytes && led.journal_version == Some(version));
+        let mut backup = full.clone();
+        backup.follow(entry, AT).expect("follows");
+        assert!(backup.snapshot() == primary.snapshot());
+        for request in ["DBSIZE", "outlive.in 1 DBSIZE"] {
+            assert_eq!(backup.query(&line(request), AT), b":1\r\n");
+        }
+    }
+    for (level, room_bytes) in [(2, 200_000), (3, 72_000)] {
+        let (led, _) = lead(level, room_bytes);
+        assert!(led.reply.starts_with(b"-TOOLARGE ") && led.rolls_back);
+        assert_eq!(led.journalled, Journalled::Nothing);
     }
 }
 

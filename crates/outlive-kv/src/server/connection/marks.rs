@@ -52,7 +52,7 @@ impl Reader {
             notes.push(Note::UnsubscribedAll);
         }
         if peer.transaction.is_refused() {
-            notes.push(Note::Refuses);
+            notes.push(Note::Overlong);
         }
         due.is_kept = take(&mut proxied.is_keeping);
         due.mark = Some(Mark {
