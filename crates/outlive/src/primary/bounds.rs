@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Bytes of the [resend buffer](super::resend_buffer). This is half of the fabric's window, so that
+/// Bytes of the [resend buffer](super::commit::resend_buffer). This is half of the fabric's window, so that
 /// posting rarely has to wait. A larger set is accepted when the buffer is empty.
 pub(crate) const RESEND_BYTES: usize = 16 << 20;
 /// Sets in the resend buffer. Each takes at most two operations of the fabric's window of 4096.
@@ -66,9 +66,9 @@ pub(crate) const APPENDS_COALESCED: u64 = 256;
 pub(crate) const BYTES_COALESCED: usize = 256 << 10;
 /// How long the leader spins for a completion before it blocks. A wake-up costs about as much.
 pub(crate) const SPIN: Duration = Duration::from_micros(60);
-/// Longest spin, for the flushes of a fast device; see [`patience`](super::patience).
+/// Longest spin, for the flushes of a fast device; see [`patience`](super::wait::patience).
 pub(crate) const SPIN_LONGEST: Duration = Duration::from_millis(1);
-/// How often the driver checks for work while it [watches](super::watch). A save that no thread
+/// How often the driver checks for work while it [watches](super::wait::watch). A save that no thread
 /// waits for, and futures behind one that is not polled again, take about this much longer.
 pub(crate) const WATCH: Duration = Duration::from_millis(1);
 /// Longest time to block on the connection, so that a provider that buffers is polled again.

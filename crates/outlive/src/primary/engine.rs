@@ -1,4 +1,4 @@
-//! The primary's engine: it moves sets from the [window](super::window) to the unit and takes what
+//! The primary's engine: it moves sets from the [window](super::commit::window) to the unit and takes what
 //! has completed. Everything here runs under the primary's lock.
 //!
 //! A set is committed once the flush that was posted behind it has completed; at level *placed*,
@@ -22,16 +22,16 @@ pub(super) use snapshot::{Ending, Saves, SnapshotRun};
 
 use self::inherited::Inherited;
 use super::bounds::{APPENDS_GO_ON, CONFIRM_BYTES, CONFIRMS_IN_FLIGHT, LARGE_SET_BYTES, WRITE_BYTES};
-use super::channel::{Channel, Op, SnapshotStep, broken};
-use super::flush_policy::FlushPolicy;
-use super::incarnations::Incarnations;
-use super::pause::Phase;
-use super::reconnect::CheckedLink;
-use super::resend_buffer::SetWrite;
-use super::target::{Reached, Target};
-use super::tenure::Tenure;
-use super::waiters::Waiters;
-use super::window::Window;
+use super::commit::flush_policy::FlushPolicy;
+use super::commit::incarnations::Incarnations;
+use super::commit::resend_buffer::SetWrite;
+use super::commit::window::Window;
+use super::connection::channel::{Channel, Op, SnapshotStep, broken};
+use super::connection::pause::Phase;
+use super::connection::reconnect::CheckedLink;
+use super::open::tenure::Tenure;
+use super::wait::target::{Reached, Target};
+use super::wait::waiters::Waiters;
 use crate::clock::{TimeOfDay, now_ns};
 use crate::link::{Link, LinkError, describe};
 use crate::mirror::Footprint;

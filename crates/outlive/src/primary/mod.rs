@@ -1,56 +1,24 @@
 //! The writing side of a checkpoint region.
 
-mod approval;
 mod bounds;
-mod channel;
 mod commit;
-mod commit_delay;
-mod contact;
-mod driver;
+mod connection;
 mod engine;
-mod expansion;
-mod flush_policy;
-mod future_leader;
 mod growth;
-mod handover;
-mod incarnations;
-mod inspect;
-mod lineage;
 mod open;
 mod options;
-mod pace;
-mod patience;
-mod pause;
-mod payload;
-mod pieces;
-mod pins;
-mod polling;
-mod raw_part;
-mod reconnect;
-mod reopen;
-mod resend_buffer;
-mod reshape;
-mod resize;
-mod saving;
 mod shared;
-mod snapshots;
-mod state;
-mod target;
-mod tenure;
-mod wait_queue;
-mod waiters;
-mod wakers;
-mod watch;
-mod window;
+mod snapshot;
+mod wait;
 
-pub use approval::Approval;
 pub use commit::{Commit, Confirm, Progress};
+pub use growth::reshape::Reshape;
 pub use growth::{Ceiling, Extender, Growth, Obstacle};
+pub use open::tenure::Setback;
 pub use options::{OpenOptions, SaveOptions};
-pub use raw_part::OwnerReader;
-pub use reshape::Reshape;
-pub use saving::Saving;
-pub use tenure::Setback;
+pub use snapshot::approval::Approval;
+pub use snapshot::raw_part::OwnerReader;
+pub use snapshot::saving::Saving;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -60,13 +28,14 @@ use std::time::{Duration, Instant};
 use outlive_layout::{SetPlan, WriteError, Writer};
 
 use self::commit::Pending;
+use self::connection::{driver, pause, resize};
 use self::engine::Engine;
 use self::shared::PrimaryShared;
-use self::target::Target;
+use self::wait::target::Target;
 use crate::{Error, Result, Sets};
 
+pub(crate) use open::tenure::Brought;
 pub(crate) use open::{Known, Recovered, give_up, recover, start};
-pub(crate) use tenure::Brought;
 
 /// How full the journal is, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +61,7 @@ pub struct Primary {
     shared: Arc<PrimaryShared>,
     driver: Option<JoinHandle<()>>,
     /// Where to go on, once that is no longer this primary's own region and generation.
-    claim: Option<reopen::Claim>,
+    claim: Option<open::reopen::Claim>,
     /// See [`stay_open`](Self::stay_open).
     stays_open: bool,
 }

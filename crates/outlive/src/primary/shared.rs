@@ -2,7 +2,7 @@
 //!
 //! The first thread that waits becomes the leader: it drives the connection itself, so a single
 //! commit costs one round trip and wakes no thread. Other threads sleep in the
-//! [queue](super::wait_queue). While no thread waits, a future [leads](super::polling) for a
+//! [queue](super::wait::wait_queue). While no thread waits, a future [leads](super::wait::polling) for a
 //! moment. The driver leads for futures that wait longer and for a snapshot, and otherwise only
 //! sends heartbeats.
 
@@ -19,8 +19,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::OpenOptions;
 use super::bounds::{BLOCK, BLOCK_MIRRORED, LETS_OTHERS_IN, POLL_PAUSE, POLL_PAUSE_LONGEST};
 use super::engine::{Engine, Turn};
-use super::target::Target;
-use super::wait_queue::Bells;
+use super::wait::target::Target;
+use super::wait::wait_queue::Bells;
 use crate::damage::DamagePoll;
 use crate::locks::lock;
 use crate::{Error, RegionId, Result, Session};

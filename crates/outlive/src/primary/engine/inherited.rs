@@ -16,7 +16,7 @@ use super::{Attempt, Engine};
 use crate::link::LinkError;
 use crate::mirror::{Checks, Trigger};
 use crate::primary::bounds::SNAPSHOT_CHUNK_BYTES;
-use crate::primary::channel::{Op, broken};
+use crate::primary::connection::channel::{Op, broken};
 
 /// See the module.
 #[derive(Default)]

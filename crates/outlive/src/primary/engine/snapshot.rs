@@ -1,7 +1,7 @@
 //! Writes a snapshot into a slot, phase by phase, between the appends.
 //!
 //! A flush takes longer the more was written since the last one, and the unit answers nothing
-//! meanwhile. So the payload is made persistent in [pieces](crate::primary::pieces) while it is
+//! meanwhile. So the payload is made persistent in [pieces](crate::primary::snapshot::pieces) while it is
 //! sent, and no flush grows with the state. Chunks are *confirmed* in order: a confirmed chunk is
 //! as durable as the medium allows, and the unit's checksum shows that it holds the chunk as it was
 //! sent. After a lost connection a save continues after the confirmed chunks.
@@ -22,9 +22,9 @@ use self::run::{PayloadStep, Phase};
 use super::Engine;
 use crate::link::LinkError;
 use crate::primary::bounds::{SAVE_ATTEMPTS, SHARED_STEPS_IN_FLIGHT, SNAPSHOT_STEPS_IN_FLIGHT};
-use crate::primary::channel::{Op, SnapshotStep, broken};
-use crate::primary::pieces::Company;
-use crate::primary::state::{no_slices, part_of};
+use crate::primary::connection::channel::{Op, SnapshotStep, broken};
+use crate::primary::snapshot::pieces::Company;
+use crate::primary::snapshot::state::{no_slices, part_of};
 use crate::{Error, Level};
 
 impl Engine {

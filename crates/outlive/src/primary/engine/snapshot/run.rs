@@ -13,9 +13,9 @@ use outlive_layout::{ExtentMap, Geometry, RegionWrite, SealedSnapshot, SnapshotP
 use crate::primary::bounds::{
     FLUSHES_IN_FLIGHT, PIECE_CHUNKS_STREAMED, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT,
 };
-use crate::primary::pace::Pace;
-use crate::primary::payload::{CHANGED, ChunkPool, Payload};
-use crate::primary::pieces::Pieces;
+use crate::primary::snapshot::pace::Pace;
+use crate::primary::snapshot::payload::{CHANGED, ChunkPool, Payload};
+use crate::primary::snapshot::pieces::Pieces;
 use crate::{Error, Level, Result};
 
 /// The result and the progress of a save, shared with its commit.
@@ -435,7 +435,7 @@ mod tests {
     use outlive_layout::{Geometry, RegionId, ResumePoint, Writer};
 
     use super::*;
-    use crate::primary::payload::{Destination, Stream};
+    use crate::primary::snapshot::payload::{Destination, Stream};
 
     fn save_of_three_chunks() -> SnapshotRun {
         let empty = |slot| SlotState {
@@ -490,7 +490,7 @@ mod tests {
         run.doubt();
         run.checked(0, sum(&run, 0));
         assert!(run.interrupt());
-        let room = &mut crate::primary::state::no_slices();
+        let room = &mut crate::primary::snapshot::state::no_slices();
         assert_eq!(*run.payload.chunk(run.chunks.written, room)[0], [2]);
         assert_eq!((run.chunks.checked, run.chunks.confirmed()), (1, 1));
     }

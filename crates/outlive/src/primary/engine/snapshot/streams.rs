@@ -3,7 +3,7 @@
 use outlive_layout::checksum::Checksum;
 
 use super::{Engine, SnapshotRun};
-use crate::primary::payload::{Chunk, Destination, Payload};
+use crate::primary::snapshot::payload::{Chunk, Destination, Payload};
 use crate::{Error, Result};
 
 impl Engine {

@@ -1,0 +1,117 @@
+//! Holds appends and saves back while one thread changes the region's layout or its pins.
+
+use std::time::Instant;
+
+use super::reconnect;
+use crate::link::{Link, LinkError};
+use crate::primary::bounds::RECONNECT_PAUSE;
+use crate::primary::engine::Engine;
+use crate::primary::shared::PrimaryShared;
+use crate::{Error, Result};
+
+/// Whether a primary takes new sets, and which thread replaces a lost connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::primary) enum Phase {
+    /// It takes new sets. The driver reconnects.
+    Running,
+    /// It only commits the sets that it has, before a pause or a close. The driver reconnects.
+    Draining,
+    /// Every set is committed. Only the holder of the [`Pause`] reconnects, because a region has
+    /// at most one write connection.
+    Paused,
+}
+
+/// The exclusive use of a primary whose sets are all committed. Appends and saves continue when it
+/// is dropped.
+pub(super) struct Pause<'a> {
+    shared: &'a PrimaryShared,
+}
+
+impl<'a> Pause<'a> {
+    /// Waits for the end of any other pause, and then for the outstanding sets.
+    pub(in crate::primary) fn begin(shared: &'a PrimaryShared) -> Result<Self> {
+        drain(shared)?;
+        let pause = Self { shared };
+        // Wait for a connection, so that the driver is not about to make one.
+        enter(shared, Phase::Paused, |engine| {
+            !engine.is_busy() && engine.is_connected()
+        })?;
+        Ok(pause)
+    }
+
+    /// Like [`begin`](Self::begin), but a save in progress only rests, and continues afterwards.
+    pub(super) fn beside_save(shared: &'a PrimaryShared) -> Result<Self> {
+        drain(shared)?;
+        let pause = Self { shared };
+        shared.lock().saves.is_held = true;
+        enter(shared, Phase::Paused, |engine| {
+            engine.window.is_empty() && engine.saves.rests() && engine.is_connected()
+        })?;
+        Ok(pause)
+    }
+
+    /// Calls `act` with a new connection, over which the primary then continues. If that connection
+    /// is lost, `act` is called again with another one, so it must be safe to repeat.
+    pub(super) fn over_new_link<T>(
+        &self,
+        mut act: impl FnMut(&mut Link) -> std::result::Result<T, LinkError>,
+    ) -> Result<T> {
+        let shared = self.shared;
+        // The old connection stays open until the new one replaces it. If it closed earlier, every
+        // backup would conclude that this primary has died.
+        let mut engine = shared.lock();
+        let replaced = engine.part_link();
+        if let Some(run) = &mut engine.saves.run {
+            run.leave_link();
+        }
+        drop(engine);
+        let mut began = Instant::now();
+        loop {
+            let left = shared.retry_left(&mut began);
+            let outcome = reconnect::attempt(shared, left, replaced.as_ref()).and_then(|mut checked| {
+                PrimaryShared::check(&shared.lock())?;
+                let link = checked.link();
+                // On a slow disk, one flush can outlast a backup's patience.
+                let heartbeat = std::mem::replace(&mut link.heartbeat, shared.heartbeat);
+                shared.lock().track_contact(link);
+                shared.lock().pause_has_link = true;
+                let done = act(link).map_err(|error| link.error(error))?;
+                link.heartbeat = heartbeat;
+                shared.lock().resume(checked);
+                Ok(done)
+            });
+            shared.lock().pause_has_link = false;
+            let is_lost = matches!(outcome, Err(Error::Unreachable { .. }));
+            if !is_lost || shared.retry_left(&mut began).is_zero() {
+                return outcome.map_err(|error| error.tried_for(began.elapsed()));
+            }
+            PrimaryShared::check(&shared.lock())?;
+            std::thread::sleep(RECONNECT_PAUSE);
+        }
+    }
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        let mut engine = self.shared.lock();
+        (engine.phase, engine.saves.is_held) = (Phase::Running, false);
+        // A save that has rested has nothing in flight whose completion would continue it.
+        engine.turn();
+        drop(engine);
+        self.shared.announce();
+    }
+}
+
+/// Waits for the end of any pause, and then lets no further append or save begin.
+pub(in crate::primary) fn drain(shared: &PrimaryShared) -> Result<()> {
+    enter(shared, Phase::Draining, Engine::is_running)
+}
+
+/// Waits until the engine `is_ready`, and enters `phase` under the same lock.
+fn enter(shared: &PrimaryShared, phase: Phase, is_ready: impl Fn(&Engine) -> bool) -> Result<()> {
+    let entered = shared.wait_until(None, |engine| match PrimaryShared::check(engine) {
+        Ok(()) if !is_ready(engine) => None,
+        checked => Some(checked.map(|()| engine.phase = phase)),
+    });
+    entered.unwrap_or(Err(Error::Closed))
+}
