@@ -10,7 +10,7 @@ use outlive::membership::{Membership, Standing};
 use outlive::{Condition, MemberState};
 use outlive_directory::{OwnedStatus, lock};
 
-use super::disk::Disk;
+use super::health::disk::Disk;
 
 /// How often a standby reads new sets, and looks at its orders, while sets arrive.
 pub(super) const FOLLOW_EVERY: Duration = Duration::from_millis(20);

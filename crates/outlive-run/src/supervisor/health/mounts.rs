@@ -1,0 +1,135 @@
+//! Notices what is mounted over, above or inside the directory while the program runs, and that its
+//! own mount has gone. Files that are written there are not kept.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::program::Program;
+
+/// Interval between two looks at the host's mounts.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The same for the program's own mount: so long may the program write elsewhere.
+const LOOK_FOR_OWN_EVERY: Duration = Duration::from_millis(200);
+
+/// The number of a mount, and where it is.
+type Mount = (String, PathBuf);
+
+pub(in crate::supervisor) struct Mounts {
+    directory: PathBuf,
+    /// Those that were there when the program started.
+    before: Option<Vec<Mount>>,
+    looked_at: Instant,
+    warning: Option<String>,
+}
+
+impl Mounts {
+    pub(in crate::supervisor) fn around(directory: &Path) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            before: read(directory),
+            looked_at: Instant::now(),
+            warning: None,
+        }
+    }
+
+    pub(in crate::supervisor) fn are_unchanged(&self) -> bool {
+        read(&self.directory) == self.before
+    }
+
+    pub(in crate::supervisor) fn warning(&mut self) -> Option<String> {
+        if self.looked_at.elapsed() >= LOOK_EVERY
+            && let Some((before, now)) = self.before.as_ref().zip(read(&self.directory))
+        {
+            self.looked_at = Instant::now();
+            self.warning = now.iter().find(|mount| !before.contains(mount)).map(|(_, at)| {
+                format!(
+                    "something was mounted at {}, and what is written there is not kept: unmount it",
+                    at.display()
+                )
+            });
+        }
+        self.warning.clone()
+    }
+}
+
+/// The mount at the directory, as the program sees it.
+pub(in crate::supervisor) struct OwnMount {
+    directory: PathBuf,
+    init: String,
+    /// How many mounts were at the directory: it may be a disk's mount point, too.
+    stacked: usize,
+    looked_at: Instant,
+}
+
+impl OwnMount {
+    pub(in crate::supervisor) fn of(program: &Program) -> Self {
+        let (directory, init) = (program.directory().to_owned(), program.init().to_string());
+        Self {
+            stacked: stacked_at(&init, &directory).unwrap_or(0),
+            directory,
+            init,
+            looked_at: Instant::now(),
+        }
+    }
+
+    /// Whether it was unmounted, or has moved with a folder above it. The directory's path then
+    /// leads the program to a plain folder.
+    pub(in crate::supervisor) fn has_gone(&mut self) -> bool {
+        if self.looked_at.elapsed() < LOOK_FOR_OWN_EVERY {
+            return false;
+        }
+        self.looked_at = Instant::now();
+        stacked_at(&self.init, &self.directory).is_some_and(|now| now < self.stacked)
+    }
+}
+
+/// `None` if the process has ended.
+fn stacked_at(process: &str, directory: &Path) -> Option<usize> {
+    let mounts = read_of(process, directory).filter(|mounts| !mounts.is_empty())?;
+    Some(mounts.iter().filter(|(_, at)| at == directory).count())
+}
+
+fn read(directory: &Path) -> Option<Vec<Mount>> {
+    read_of("self", directory)
+}
+
+/// Asks the kernel only, so no file system can make it wait.
+fn read_of(process: &str, directory: &Path) -> Option<Vec<Mount>> {
+    let table = std::fs::read(format!("/proc/{process}/mountinfo")).ok()?;
+    Some(touching(directory, &String::from_utf8_lossy(&table)))
+}
+
+/// The mounts of a `mountinfo` table that are on the way to the directory, or inside it.
+fn touching(directory: &Path, table: &str) -> Vec<Mount> {
+    let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
+    let mounts = table.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        let (number, at) = (fields.next()?, fields.nth(3)?);
+        let at = escapes
+            .iter()
+            .filter(|_| at.contains('\\'))
+            .fold(at.to_owned(), |at, (from, to)| at.replace(from, to));
+        Some((number.to_owned(), PathBuf::from(at)))
+    });
+    mounts
+        .filter(|(_, at)| at.starts_with(directory) || directory.starts_with(at))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mounts_on_the_way_and_inside_count() {
+        let places = ["/srv", r"/srv/a\040b", r"/srv/a\040b/c", r"/srv/a\040bc", "/mnt"];
+        let lines = places
+            .iter()
+            .zip(1..)
+            .map(|(at, number)| format!("{number} 9 0:1 / {at} rw\n"));
+        let found = touching(Path::new("/srv/a b"), &lines.collect::<Vec<_>>().concat());
+        let numbers: Vec<_> = found.iter().map(|(number, _)| number.as_str()).collect();
+        assert_eq!(numbers, ["1", "2", "3"]);
+    }
+}

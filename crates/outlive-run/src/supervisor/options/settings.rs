@@ -1,0 +1,111 @@
+//! The options that decide whether the program runs, and what it may lose. The owner records its
+//! own in the directory's history, and a standby warns where it differs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::net::IpAddr;
+use std::path::Path;
+
+use outlive::Level;
+use outlive_directory::note_level;
+
+use super::access;
+use crate::program::user_id;
+use crate::relay::own_addresses;
+use crate::supervisor::network::floating;
+use crate::supervisor::{RunOptions, Supervision, SupervisorError};
+
+/// Values by the names of their options. Other releases compare them, so their words must stay.
+pub(in crate::supervisor) type Settings = BTreeMap<String, String>;
+
+/// `options` are as given; `directory` is where their directory has turned out to be.
+pub(in crate::supervisor) fn of(
+    options: &RunOptions,
+    supervision: &Supervision,
+    directory: &Path,
+) -> Result<Settings, SupervisorError> {
+    let switch = |is_on| if is_on { "on" } else { "off" }.to_owned();
+    let check = supervision.check.as_ref().map(|check| {
+        let digest = access::digest(&check.text(), options, directory);
+        format!("digest {:04x}", digest >> 48)
+    });
+    let level = match options.level {
+        Some(Level::Placed) => "placed",
+        Some(Level::Persistent) | None => "the strongest",
+    };
+    let settings = [
+        ("--user", format!("id {}", user_id(&options.program)?)),
+        ("--check", check.unwrap_or_else(|| "none".to_owned())),
+        ("--level", level.to_owned()),
+        ("--names-async", switch(options.owner.names_async)),
+        ("--cache", switch(options.owner.writeback_cache)),
+    ];
+    let mut settings = Settings::from(settings.map(|(name, value)| (name.to_owned(), value)));
+    // The medium may not offer it, and then the takeover fails.
+    if options.level == Some(Level::Persistent) {
+        note_level(&mut settings, Level::Persistent);
+    }
+    if let Some(takeover) = &options.on_takeover {
+        let own: Vec<_> = own_addresses().collect();
+        let moved = |hook: &OsStr| addresses_in(hook, takeover, &own);
+        let release = supervision
+            .on_release
+            .as_deref()
+            .map_or_else(|| "none".to_owned(), moved);
+        settings.insert("--on-takeover".to_owned(), moved(takeover));
+        settings.insert("--on-release".to_owned(), release);
+    }
+    Ok(settings)
+}
+
+/// The IP addresses that a hook moves. The rest of it may differ between hosts, as their interfaces
+/// and their `own` addresses do. After a crash a floating address is among those, but the hook for
+/// takeovers gives it a prefix length.
+fn addresses_in(hook: &OsStr, takeover: &OsStr, own: &[IpAddr]) -> String {
+    let (hook, takeover) = (hook.to_string_lossy(), takeover.to_string_lossy());
+    let moved = floating::named_in(&hook)
+        .filter(|(word, ip)| !own.contains(ip) || takeover.contains(&format!(" {word}/")));
+    let addresses: BTreeSet<_> = moved.map(|(word, _)| word).collect();
+    match addresses.is_empty() {
+        true => "no address".to_owned(),
+        false => Vec::from_iter(addresses).join(" "),
+    }
+}
+
+/// A warning that names what differs. An option that only one release records is not compared.
+pub(in crate::supervisor) fn difference(ours: &Settings, owners: &Settings) -> Option<String> {
+    let differing = ours.iter().filter_map(|(name, ours)| {
+        let theirs = owners.get(name).filter(|theirs| *theirs != ours)?;
+        Some(format!("{name} ({ours} here, {theirs} there)"))
+    });
+    let differing = differing.reduce(|first, next| format!("{first}, {next}"))?;
+    Some(format!(
+        "this host differs from the one that ran the program last in {differing}: start all hosts with the same options"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hook_is_compared_by_the_addresses_that_it_moves() {
+        let own = ["192.0.2.1", "192.0.2.100"].map(|it| it.parse().unwrap());
+        let takeover = "ip address add 192.0.2.100/24 dev eth0; announce 192.0.2.1";
+        let moved = |hook: &str| addresses_in(hook.as_ref(), takeover.as_ref(), &own);
+        assert_eq!(moved(takeover), "192.0.2.100");
+        assert_eq!(moved("ip address flush to 192.0.2.100"), "192.0.2.100");
+        assert_eq!(moved("move --ip=2001:db8::7"), "2001:db8::7");
+        assert_eq!(moved("announce 192.0.2.1"), "no address");
+    }
+
+    #[test]
+    fn only_what_both_hosts_record_is_compared() {
+        let [mut ours, mut owners] = [Settings::new(), Settings::new()];
+        note_level(&mut ours, Level::Persistent);
+        assert_eq!(difference(&ours, &owners), None);
+        note_level(&mut owners, Level::Placed);
+        assert!(difference(&ours, &owners).is_some_and(|it| it.contains("persistent here, placed there")));
+        assert_eq!(difference(&Settings::new(), &owners), None);
+    }
+}

@@ -1,0 +1,413 @@
+//! One run of the program: its lease, its checks and its end.
+
+use std::ffi::OsStr;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use outlive_directory::{OwnedStatus, clock};
+
+use super::hooks::Hook;
+use super::serving::Cause;
+use crate::enter::{Registration, shell_beside};
+use crate::mount::{self, Mounted};
+use crate::program::Program;
+use crate::relay::{Relay, Target};
+use crate::stage;
+use crate::supervisor::health::Health;
+use crate::supervisor::health::check::Checked;
+use crate::supervisor::health::mounts::{Mounts, OwnMount};
+use crate::supervisor::health::outside::Outside;
+use crate::supervisor::health::unused::Unused;
+use crate::supervisor::network::lockout::Lockout;
+use crate::supervisor::network::ports;
+use crate::supervisor::shell::Shell;
+use crate::supervisor::site::orders::Told;
+use crate::supervisor::state::{Doing, Topic};
+use crate::supervisor::{Held, Notice, Supervisor, SupervisorError};
+
+/// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
+/// once.
+const NOTICE: Duration = Duration::from_millis(50);
+/// A program whose changes wait this long for the unit is not to blame for a failed check.
+const SLOW_UNIT: Duration = Duration::from_secs(1);
+/// A killed program that has not ended after this time waits for its directory.
+const DIES_WITHIN: Duration = Duration::from_secs(1);
+/// A program that has served for so long after a switchover has arrived. The manager waits a little
+/// longer before it answers the operator.
+const ARRIVES_AFTER: Duration = Duration::from_secs(2);
+/// The exit code of a command that was killed beside the program.
+const KILLED: i32 = 128 + Signal::SIGKILL as i32;
+
+/// The mounted directory, and the namespaces for its program. It stays while a program that has
+/// failed starts again, since other processes of the host would write below it meanwhile.
+pub(in crate::supervisor) struct Stage {
+    program: Program,
+    mounts: Mounts,
+    own_mount: OwnMount,
+    _mounted: Mounted,
+}
+
+struct Watch<'a> {
+    host: &'a Supervisor<'a>,
+    held: &'a Held,
+    program: &'a mut Program,
+    checks: Option<(Receiver<Checked>, Health)>,
+    /// When it was started, or last found not to be ready yet.
+    unready_at: Instant,
+    /// Its lease has ended.
+    is_frozen: bool,
+    /// The end of the lease that its init was told last.
+    told_lease: Option<Duration>,
+    /// It was said that the disk hangs or fails.
+    has_disk_problem: bool,
+    mounts: &'a mut Mounts,
+    own_mount: &'a mut OwnMount,
+    outside: Outside,
+    lockout: Lockout,
+    ending: Option<Ending>,
+}
+
+/// The program was asked to end.
+struct Ending {
+    told: Told,
+    since: Instant,
+    stop_command: Option<Shell>,
+}
+
+impl Supervisor<'_> {
+    /// Runs the program once, and waits for what ends it.
+    pub(super) fn run_once(&self, held: &Held) -> Result<Cause, SupervisorError> {
+        let kept = held.stage.take().filter(|stage| stage.mounts.are_unchanged());
+        let mut stage = kept.map_or_else(|| self.mount(held).map(Box::new), Ok)?;
+        let program = &mut stage.program;
+        program.lease(held.leased_until())?;
+        match program.run_with(self.input.for_program()) {
+            Err(error) if !error.is_final() => {
+                held.stage.set(Some(stage));
+                return Ok(Cause::NotStarted(error));
+            }
+            started => started?,
+        }
+        self.is_proven.set(true);
+        let remembered = self.launch.remembered_folder(&self.choice.borrow());
+        // Without it `--enter` does not find the program, and everything else works.
+        let registration =
+            Registration::of_region(&self.options.name, program, Some(held.region), remembered);
+        if let Err(error) = &registration {
+            tracing::warn!(%error, "the program cannot be entered");
+        }
+        (self.tell)(Notice::Running { init: program.init() });
+        let cause = Watch::new(self, held, &mut stage).and_then(Watch::run);
+        let program = &mut stage.program;
+        self.aim_at(Target::Nobody);
+        if let Ok(Cause::Itself(_) | Cause::Told(_)) = cause
+            && let Some(warning) = self.unused.at_end(program.directory(), &self.workdir())
+        {
+            self.remark(warning);
+        }
+        let has_ended = match cause {
+            Ok(Cause::Itself(_)) => true,
+            Ok(Cause::Hung { .. }) => {
+                let killed = program.signal(Signal::SIGKILL as i32);
+                matches!(killed.and_then(|()| program.wait_for(DIES_WITHIN)), Ok(Some(_)))
+            }
+            _ => false,
+        };
+        if let Ok(Cause::Told(_)) = cause {
+            self.flush_others(held);
+        }
+        // Dropping it kills whatever is left.
+        held.stage.set(has_ended.then_some(stage));
+        if let Ok(Cause::Told(_) | Cause::Lost(_)) = cause {
+            self.input.drain();
+        }
+        self.warn(Topic::Frozen, None);
+        self.warn(Topic::Check, None);
+        self.warn(Topic::Relay, None);
+        self.warn(Topic::Mounts, None);
+        self.warn(Topic::NotKept, None);
+        self.warn(Topic::NestedData, None);
+        self.warn(Topic::Unused, None);
+        self.warn(Topic::Lockout, None);
+        self.warn(Topic::Address, None);
+        cause
+    }
+
+    /// Commits what other processes of the host have written into the kernel's cache. Call it while
+    /// the directory is mounted.
+    pub(super) fn flush_others(&self, held: &Held) {
+        let program = &self.options.program;
+        if !program.shared_mount {
+            return;
+        }
+        let is_owner = || held.leased_until() > clock::now() && held.lost().is_none();
+        let shell = Shell::start(stage::command(stage::FLUSH).arg(&program.directory));
+        if let Err(how) = shell.and_then(|shell| shell.wait(self.options.stop_within, &is_owner)) {
+            self.remark(format!(
+                "what other processes have not synced in the directory may be lost: the flush failed ({how})"
+            ));
+        }
+    }
+
+    fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
+        let (program, device) = Program::prepare_in(&self.options.program, &self.workdir())?;
+        Ok(Stage {
+            _mounted: mount::serve(&held.directory, device, self.unused.usage())
+                .map_err(SupervisorError::Mount)?,
+            mounts: Mounts::around(program.directory()),
+            own_mount: OwnMount::of(&program),
+            program,
+        })
+    }
+
+    fn signal_instead(&self, program: &Program, how: &str) -> Result<(), SupervisorError> {
+        self.remark(format!(
+            "--stop-command failed ({how}), so the program gets the stop signal"
+        ));
+        Ok(program.signal(self.options.stop_signal)?)
+    }
+
+    fn beside(&self, program: &Program, script: &OsStr) -> Result<Command, String> {
+        let user = self.options.program.user.as_deref();
+        shell_beside(program, user, &self.workdir(), script).map_err(|error| error.to_string())
+    }
+}
+
+impl<'a> Watch<'a> {
+    fn new(host: &'a Supervisor<'a>, held: &'a Held, stage: &'a mut Stage) -> Result<Self, SupervisorError> {
+        let program = &mut stage.program;
+        let health = Health::new(Instant::now(), host.supervision.ready_within);
+        let check = host.supervision.check.as_ref();
+        let results = check.map(|check| check.repeat(|script| host.beside(program, script)));
+        Ok(Self {
+            host,
+            held,
+            checks: results.transpose()?.map(|results| (results, health)),
+            mounts: &mut stage.mounts,
+            own_mount: &mut stage.own_mount,
+            outside: Outside::watch(program, ports::learner(&held.directory))?,
+            lockout: Lockout::watch(host.options.forwarding.as_ref())?,
+            program,
+            unready_at: Instant::now(),
+            is_frozen: false,
+            told_lease: None,
+            has_disk_problem: false,
+            ending: None,
+        })
+    }
+
+    fn run(mut self) -> Result<Cause, SupervisorError> {
+        loop {
+            if let Some(cause) = self.mind_directory() {
+                return Ok(cause);
+            }
+            if self.own_mount.has_gone() {
+                let directory = self.program.directory().to_owned();
+                return Err(SupervisorError::Astray { directory });
+            }
+            self.host.check_link()?;
+            let is_leased = self.mind_lease()?;
+            let status = self.held.directory.status();
+            if let Some(cause) = self.mind_checks(is_leased, &status) {
+                return Ok(cause);
+            }
+            if self.unready_at.elapsed() >= ARRIVES_AFTER {
+                self.held.is_on_trial.set(false);
+            }
+            self.mind_usage();
+            self.report(status);
+            if let Some(cause) = self.mind_orders()? {
+                return Ok(cause);
+            }
+            if let Some(ended) = self.program.wait_for(NOTICE)? {
+                // A service manager signals the program and its supervisor together.
+                let told = self.ending.map(|ending| ending.told);
+                let told = told.or_else(|| self.host.orders.wait(NOTICE));
+                return Ok(told.map_or(Cause::Itself(ended), Cause::Told));
+            }
+        }
+    }
+
+    fn mind_directory(&mut self) -> Option<Cause> {
+        let problem = self.host.state.disk.problem(Instant::now());
+        let had_problem = std::mem::replace(&mut self.has_disk_problem, problem.is_some());
+        if let Some(problem) = problem.filter(|_| !had_problem) {
+            (self.host.tell)(Notice::Retrying { problem });
+        }
+        self.host.warn(Topic::Mounts, self.mounts.warning());
+        self.host.warn(Topic::NotKept, self.outside.warning());
+        self.host
+            .warn(Topic::NestedData, self.host.nested_data(self.held));
+        self.host
+            .warn(Topic::LostPages, self.held.directory.lost_pages().warning());
+        self.host.pass_on(self.held.directory.remarks());
+        self.held.lost()
+    }
+
+    fn mind_usage(&self) {
+        let is_overdue = self.host.unused.is_overdue(self.unready_at.elapsed());
+        let warning =
+            is_overdue.then(|| Unused::while_serving(self.program.directory(), &self.host.workdir()));
+        self.host.warn(Topic::Unused, warning);
+    }
+
+    /// Renews the lease, and returns whether the program runs. When the lease has ended, another
+    /// host may run the program, and clients belong there.
+    fn mind_lease(&mut self) -> Result<bool, SupervisorError> {
+        let (host, held) = (self.host, self.held);
+        let is_over = held.leased_until() <= clock::now();
+        if is_over && !self.is_frozen {
+            host.aim_at(Target::Refuse);
+            let problem = "the program is frozen, and waits for the unit".to_owned();
+            host.state.warn(Topic::Frozen, Some(problem.clone()));
+            (host.tell)(Notice::Retrying { problem });
+            host.release();
+        } else if self.is_frozen && !is_over {
+            // A program that is to end must run for that.
+            if host.engage(held) == Hook::CutShort && host.orders.stop_within(Duration::ZERO).is_none() {
+                return Ok(false);
+            }
+            host.warn(Topic::Frozen, None);
+            (host.tell)(Notice::Resumed);
+        }
+        self.is_frozen = is_over;
+        if !is_over && self.ending.is_none() {
+            host.warn(Topic::Address, host.floating.borrow_mut().warning(Instant::now()));
+            let forwarding = host.options.forwarding.as_ref();
+            host.aim_at(forwarding.map_or(Target::Nobody, |it| Target::At(it.program_address())));
+        }
+        // After a broken connection another host takes over without waiting.
+        let is_leased = !is_over && held.directory.is_connected();
+        let until = if is_leased {
+            held.leased_until()
+        } else {
+            Duration::ZERO
+        };
+        // With each lease the init also looks for the signal handlers that a starting program sets.
+        if self.told_lease.replace(until) != Some(until) || self.unready_at.elapsed() < ARRIVES_AFTER {
+            self.program.lease(until)?;
+        }
+        Ok(is_leased)
+    }
+
+    fn mind_checks(&mut self, is_leased: bool, status: &OwnedStatus) -> Option<Cause> {
+        let (results, health) = self.checks.as_mut().filter(|_| self.ending.is_none())?;
+        let (host, now, was_ready) = (self.host, Instant::now(), health.is_ready());
+        if !was_ready {
+            self.unready_at = now;
+        }
+        if !is_leased || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
+            health.excuse(now);
+        } else if host.state.membership.is_paused() && !self.held.is_on_trial.get() {
+            health.spare(now);
+        }
+        results
+            .try_iter()
+            .for_each(|(began, result)| health.note(began, result));
+        if health.is_ready() && !was_ready {
+            (host.tell)(Notice::Ready);
+        }
+        let failure = health
+            .failure()
+            .map(|how| format!("the program fails its check: {how}"));
+        if health.hangs(now) {
+            let how = failure.unwrap_or_default();
+            host.remark(format!("{how}; it is killed"));
+            return Some(Cause::Hung {
+                well_for: health.well_for(),
+                how,
+            });
+        }
+        host.warn(Topic::Check, failure.filter(|_| health.fails()));
+        None
+    }
+
+    fn report(&self, status: OwnedStatus) {
+        let generation = self.held.generation;
+        self.host.warn(Topic::Lockout, self.lockout.warning());
+        let relay = self.host.relay.as_ref();
+        let failure = relay.and_then(Relay::failure);
+        let failure = failure.map(|how| format!("the last client of --listen did not reach --port: {how}"));
+        self.host.state.warn(
+            Topic::Relay,
+            failure.or_else(|| relay?.crowding()).or_else(|| relay?.absence()),
+        );
+        self.host.state.set(match &self.checks {
+            _ if self.ending.is_some() => Doing::Starting {
+                why: format!(
+                    "it ends the program, which may take {:?} (--stop-within)",
+                    self.host.options.stop_within
+                ),
+            },
+            Some((_, health)) if !health.is_ready() => {
+                let how = health.failure().unwrap_or("it is being checked");
+                let mut why = format!("the program is not ready yet: {how}");
+                if self.held.is_on_trial.get() {
+                    let limit = self.host.supervision.ready_within;
+                    why += &format!("; it goes back after {limit:?} (--ready-within)");
+                    why += ", or with another switchover";
+                }
+                Doing::Unready { generation, why }
+            }
+            _ => Doing::Running { generation, status },
+        });
+    }
+
+    fn mind_orders(&mut self) -> Result<Option<Cause>, SupervisorError> {
+        let (host, told) = (self.host, self.host.orders.wait(Duration::ZERO));
+        let Some(ending) = &mut self.ending else {
+            let told = told.or_else(|| {
+                host.finds_relief(self.held, Duration::ZERO)
+                    .then_some(Told::HandOver)
+            });
+            self.ending = told.map(|told| self.ask_to_end(told)).transpose()?;
+            return Ok(None);
+        };
+        ending.told = told.filter(|told| *told != Told::HandOver).unwrap_or(ending.told);
+        match ending.stop_command.as_mut().and_then(Shell::ended) {
+            // A command that ends the program is killed with it.
+            Some(Ok(status)) if status.code() == Some(KILLED) => {
+                self.program.signal(host.options.stop_signal)?
+            }
+            Some(Ok(status)) if !status.success() => {
+                host.signal_instead(self.program, &status.to_string())?
+            }
+            Some(Err(how)) => host.signal_instead(self.program, &how)?,
+            _ => {}
+        }
+        if ending.since.elapsed() < host.options.stop_within {
+            return Ok(None);
+        }
+        host.remark(format!(
+            "the program did not end within {:?}, and is killed",
+            host.options.stop_within
+        ));
+        Ok(Some(Cause::Told(ending.told)))
+    }
+
+    fn ask_to_end(&self, told: Told) -> Result<Ending, SupervisorError> {
+        let host = self.host;
+        host.aim_at(Target::Nobody);
+        if host.state.warns_of(Topic::LostPages) {
+            self.held.directory.lost_pages().acknowledge();
+        }
+        let started = host.supervision.stop_command.as_ref().map(|script| {
+            Shell::start(
+                host.beside(self.program, script)?
+                    .stdout(host.input.for_stop_command()),
+            )
+        });
+        match &started {
+            None => self.program.signal(host.options.stop_signal)?,
+            Some(Err(how)) => host.signal_instead(self.program, how)?,
+            Some(Ok(_)) => {}
+        }
+        Ok(Ending {
+            told,
+            since: Instant::now(),
+            stop_command: started.and_then(Result::ok),
+        })
+    }
+}
