@@ -7,9 +7,6 @@ use outlive_proto::v1;
 
 use crate::status::{ClientAccess, Condition, HeldState, MemberKind, hexadecimal};
 
-/// The [words](Condition::words) of [`Condition::Forked`]. Decide by the condition itself.
-pub const HISTORIES_PART: &str = Condition::Forked.words();
-
 /// A pair whose state was written to another region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

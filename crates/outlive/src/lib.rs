@@ -34,18 +34,30 @@
 //! # }
 //! ```
 //!
-//! Pairs, heaps, `outlive run` and stored backups are built on this interface. A layer of your own
-//! finds its parts here:
+//! # Examples
 //!
-//! | task | items |
+//! The crate's folder `examples` has three programs. Start `outlive serve`, and then
+//! `cargo run -p outlive --example NAME`.
+//!
+//! | name | what it shows |
 //! |---|---|
-//! | appear in the status, and take orders | [`membership`] |
-//! | follow without a second copy of the state | [`Backup::rewind`], [`Backup::read_updates_into`] |
-//! | replace one known owner | [`Backup::await_failed_generation`], [`Backup::takeover_from`] |
-//! | end as a crash would | [`Primary::fail`], [`Primary::stay_open`] |
-//! | notice that a region has gone back | [`Lineage`], [`Backup::keep_state`] |
-//! | keep a stored backup | [`DirectRead`], [`ArchiveReport`] |
-//! | fork the process | [`each_inherited_connection`] |
+//! | `save_and_resume` | A process saves its state, and the next one goes on from it. |
+//! | `follow_and_take_over` | A backup follows a primary, and takes over when that fails. |
+//! | `read_metadata` | A reader gets a region's metadata straight from the unit's memory. |
+//!
+//! # Where to find the rest
+//!
+//! | module | what it has |
+//! |---|---|
+//! | [`connecting`] | credentials, retries and RDMA |
+//! | [`writing`] | levels of durability, large snapshots, growth and raw regions |
+//! | [`reading`] | sets, following a primary, and the result of a takeover |
+//! | [`group`] | checkpoints that several processes commit as one |
+//! | [`status`] | what `outlive status` shows |
+//! | [`admin`] | identities, units, orders and scrubs |
+//! | [`layers`], [`membership`] | parts for a layer of your own, such as pairs and heaps are |
+//!
+//! # Guarantees
 //!
 //! This crate is not a client of the unit's data path for arbitrary protocols, and not a process
 //! pair (see `outlive-pair`). It keeps these invariants:
@@ -60,10 +72,13 @@
 //! Every failure is an [`Error`], whose variants say what to do about it.
 
 mod access;
+pub mod admin;
 mod backup;
 mod catalog;
 mod certificate;
 mod clock;
+mod compat;
+pub mod connecting;
 mod context;
 mod control;
 mod damage;
@@ -72,6 +87,7 @@ mod error;
 mod forking;
 pub mod group;
 mod holding;
+pub mod layers;
 mod link;
 mod locks;
 pub mod membership;
@@ -79,6 +95,7 @@ mod mirror;
 mod primary;
 mod raw;
 mod raw_formats;
+pub mod reading;
 mod receipt;
 mod referrals;
 mod rekeying;
@@ -88,69 +105,31 @@ mod session;
 mod set;
 mod spec;
 mod standard_streams;
-mod status;
-pub mod threads;
+pub mod status;
 mod transport;
 mod waiting;
+pub mod writing;
 
-pub use access::{AccessRight, IdentityView, IssueOptions, IssuedIdentity};
-#[doc(hidden)]
-pub use backup::Bookmark;
-pub use backup::{
-    Backup, BackupOptions, DirectRead, Follow, Fresh, LoadOptions, Overrun, Suspicion, TakenOver,
-    TakeoverOptions,
-};
-pub use catalog::CatalogView;
-pub use certificate::{Ahead, Certificate};
+pub use backup::{Backup, TakeoverOptions};
+pub use certificate::Certificate;
 pub use context::Context;
-pub use declaration::Declaration;
 pub use error::Error;
-pub use forking::each_inherited_connection;
-pub use holding::{HISTORIES_PART, MemberNotes, MemberOrders, RehomeView};
-pub use primary::{
-    Ceiling, Commit, Confirm, Extender, Growth, JournalUsage, Obstacle, OpenOptions, OwnerReader, Primary,
-    Progress, Reshape, SaveOptions, Setback,
-};
-pub use raw::{RawOptions, RawRegion};
-pub use raw_formats::register_raw_format;
+pub use primary::{Commit, OpenOptions, Primary};
 pub use receipt::Receipt;
-pub use scrub::{
-    Pace, Paced, PacedError, ScrubFinding, ScrubOptions, ScrubProgress, ScrubReport, ScrubbedSet, Scrubber,
-};
-#[doc(hidden)]
-pub use session::BriefUse;
-pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitSpec};
-pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
-pub use spec::{Level, RegionKind, RegionSpec};
-pub use status::{
-    AddressContext, ArchiveReport, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, ClientAccess,
-    Condition, Connected, CopyDamage, CopyState, DamagePlace, DamagedPart, EtcdView, ExpiryView, HeldState,
-    ManagerView, ManagersView, MemberKind, MemberMove, MemberReport, MemberState, MemberView, PairView,
-    Place, PurposeView, RdmaBinding, RdmaMemoryView, RdmaRegionView, RegionMember, RegionMetadata,
-    RegionView, Role, SecretMark, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView,
-    TransportKind, TransportView, TrustFault, UnitView, ZoneRisk,
-};
+pub use session::Session;
+pub use spec::RegionSpec;
 
-pub use primary::{Approval, Saving};
-pub use transport::{Connecting, ControlStream, Transport};
+#[doc(hidden)]
+pub use compat::root::*;
+
+// For the crates of this workspace that build on this one. Only their tests switch `bugs` on.
+#[doc(hidden)]
+pub use {backup::Bookmark, outlive_layout::bugs, outlive_proto::timing, session::BriefUse};
 
 /// Whether this build contains deliberate bugs, for the simulation. Released programs refuse to be
 /// built like this.
+#[doc(hidden)]
 pub const CAN_MAKE_MISTAKES: bool = cfg!(feature = "deliberate-bugs");
-
-pub use bytes::Bytes;
-pub use outlive_fabric::tcp::Rdma;
-pub use outlive_fabric::{PersistMethod, RegionId};
-pub use outlive_identity::Credentials;
-// Only the tests of this workspace switch deliberate bugs on.
-#[doc(hidden)]
-pub use outlive_layout::bugs;
-pub use outlive_layout::catalog::{Content, Duty, WHOLE_SITE};
-pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
-pub use outlive_layout::survey::{RawChunk, RawFormat};
-// For the crates of this workspace that build on this one.
-#[doc(hidden)]
-pub use outlive_proto::timing;
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;

@@ -1,12 +1,15 @@
 //! Status of units, regions and pairs, as the manager reports it.
 //!
+//! [`Session::status`](crate::Session::status) returns a [`StatusView`], which leads to each
+//! [`UnitView`], [`RegionView`] and [`PairView`]. [`RegionMetadata`] is read from the unit itself.
+//!
 //! The views have types of their own, and not those of the protocol's messages: the protocol may
 //! change, while released names stay. `Serialize` gives what `outlive status --json` prints, so the
 //! serialized names are released, too.
 
 use std::time::Duration;
 
-use outlive_fabric::{PersistMethod, RegionId};
+use outlive_fabric::PersistMethod;
 use outlive_proto::{formats, v1};
 use serde::Serialize;
 
@@ -36,6 +39,7 @@ pub use damage::{DamagePlace, DamagedPart};
 pub use held::{HeldState, Place};
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, MemberMove, RegionMember, SingleCopy, ZoneRisk};
+pub use outlive_fabric::RegionId;
 pub use pair::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
 };

@@ -50,13 +50,7 @@ impl Session {
         self.send_archive_status(report.into_proto())
     }
 
-    /// Like [`report_backup`](Self::report_backup), with the protocol's message.
-    #[deprecated(note = "use `report_backup`")]
-    pub fn report_archive(&self, report: ArchiveStatus) -> Result<u64> {
-        self.send_archive_status(report)
-    }
-
-    fn send_archive_status(&self, report: ArchiveStatus) -> Result<u64> {
+    pub(crate) fn send_archive_status(&self, report: ArchiveStatus) -> Result<u64> {
         let (control, region) = (self.control(), report.region.clone());
         let mut client = control.archives.clone();
         let answer = control.call_within(&region, Duration::ZERO, ATTEMPT, |_| async move {

@@ -12,8 +12,9 @@
 //! use std::sync::mpsc::{SyncSender, sync_channel};
 //! use std::time::Duration;
 //!
-//! use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
-//! use outlive::{Context, MemberKind, MemberOrders, MemberState, OpenOptions, Session};
+//! use outlive::membership::{Member, MemberOrders, Membership, Profile, Reporter, Standing};
+//! use outlive::status::{MemberKind, MemberState};
+//! use outlive::{Context, OpenOptions, Session};
 //!
 //! struct Owner {
 //!     generation: u64,
@@ -58,3 +59,5 @@ pub use handle::Membership;
 pub use outlive_proto::{boot_id, is_same_boot};
 pub use reporter::Reporter;
 pub use standing::{Member, Profile, Standing};
+
+pub use crate::holding::{MemberNotes, MemberOrders};

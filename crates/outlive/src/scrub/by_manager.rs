@@ -86,12 +86,6 @@ impl From<ScrubReport> for v1::ScrubResult {
 }
 
 impl ScrubReport {
-    /// The report as the manager sends it.
-    #[deprecated(note = "only a manager needs this message, and converts the report with `into`")]
-    pub fn into_result(self) -> v1::ScrubResult {
-        self.into()
-    }
-
     fn of_result(region: &str, result: v1::ScrubResult) -> Self {
         let order = |set: v1::ScrubbedSet| (set.generation, set.sequence);
         let finding = |finding: v1::ScrubFinding| ScrubFinding {
