@@ -53,6 +53,7 @@ mod snapshots_refer_to_a_raw_part;
 mod support;
 mod takeover_reads_only_what_was_unread;
 mod the_driver_steps_in;
+mod the_examples_work;
 mod the_last_verified_checkpoint_stays;
 mod the_medium_fails;
 mod the_unit_loses_power;
