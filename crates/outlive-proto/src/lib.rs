@@ -17,7 +17,6 @@ pub mod formats;
 mod known_hosts;
 pub mod location;
 mod secrets;
-pub mod sentences;
 pub mod timing;
 mod transports;
 #[cfg(feature = "server")]
@@ -38,6 +37,7 @@ pub mod v1 {
 pub use boot::{boot_id, is_same_boot};
 #[cfg(feature = "server")]
 pub use causes::with_causes;
+pub use compat::sentences;
 #[cfg(feature = "server")]
 pub use epoch::Epoch;
 pub use error::{ControlError, FromStatus};

@@ -1,4 +1,7 @@
-//! Traits that released messages had, and that prost no longer derives for them.
+//! What exists only for earlier releases: their [`sentences`], and traits that their messages had
+//! and that prost no longer derives.
+
+pub mod sentences;
 
 use std::hash::{Hash, Hasher};
 

@@ -1,0 +1,3 @@
+//! What exists only for regions of earlier releases.
+
+pub mod recognise;
