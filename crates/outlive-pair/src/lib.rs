@@ -1,8 +1,50 @@
 //! Process pairs: a service whose state, replies and clients survive the process that runs it.
 //!
-//! Implement [`State`] for a type that serde knows and join a [`Pair`] in each of two processes:
-//! see [`typed`]. Below it, a [`Service`] (apply a request, snapshot the state, restore it) and a
-//! [`Member`] take requests, replies and snapshots as bytes.
+//! Implement [`State`] for a type that serde supports, and [join](Pair::join) a [`Pair`] in each of
+//! two processes:
+//!
+//! ```no_run
+//! use outlive_pair::{Moment, Pair, State};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Clone, Default, Serialize, Deserialize)]
+//! struct Tally {
+//!     votes: u64,
+//! }
+//!
+//! #[derive(Serialize, Deserialize)]
+//! enum Command {
+//!     Vote { count: u64 },
+//! }
+//!
+//! impl State for Tally {
+//!     type Command = Command;
+//!     type Query = ();
+//!     type Reply = u64;
+//!
+//!     fn apply(&mut self, Command::Vote { count }: Command, _at: Moment) -> u64 {
+//!         self.votes += count;
+//!         self.votes
+//!     }
+//!
+//!     fn query(&self, (): (), _at: Moment) -> u64 {
+//!         self.votes
+//!     }
+//! }
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let tally = Pair::<Tally>::join("tally", "10.0.0.1:7000").await?;
+//! let client = tally.open_session().await?;
+//! let votes = tally.call(client, 1, Command::Vote { count: 3 }).await?;
+//! assert_eq!(tally.query(()).await?, votes);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`typed`] explains how to change these types later, and [`PairClient`] finds the primary for a
+//! client. The crate's example `order_book` is a whole service.
+//!
+//! # How a pair works
 //!
 //! The two members find their roles by themselves. The primary journals requests into the pair's
 //! region, many at a time. It releases a reply only when everything that the reply may reflect is
@@ -10,7 +52,10 @@
 //! the journal as it grows. When the primary dies or falls silent, the backup fences it at the
 //! unit, reads the rest of the journal, and serves.
 //!
-//! A service over bytes:
+//! # A service over bytes
+//!
+//! Below [`State`], a [`Service`] (apply a request, snapshot the state, restore it) and a
+//! [`Member`] take requests, replies and snapshots as bytes:
 //!
 //! ```no_run
 //! use outlive::{Context, RegionSpec, Session};
@@ -48,6 +93,8 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Guarantees and limits
 //!
 //! Not part of this crate: consensus (the unit decides which member owns the region), client
 //! protocols (`outlive-kv` has one), and state larger than memory.

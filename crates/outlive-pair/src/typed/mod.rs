@@ -2,45 +2,8 @@
 //!
 //! Implement [`State`] and [`join`](Pair::join) a pair. [`Pair`] then does the work that a plain
 //! [`Service`](crate::Service) does itself: it encodes requests and replies, saves snapshots while
-//! commands are carried out, and refuses data of another state.
-//!
-//! ```no_run
-//! use outlive_pair::{Moment, Pair, State};
-//! use serde::{Deserialize, Serialize};
-//!
-//! #[derive(Clone, Default, Serialize, Deserialize)]
-//! struct Tally {
-//!     votes: u64,
-//! }
-//!
-//! #[derive(Serialize, Deserialize)]
-//! enum Command {
-//!     Vote { count: u64 },
-//! }
-//!
-//! impl State for Tally {
-//!     type Command = Command;
-//!     type Query = ();
-//!     type Reply = u64;
-//!
-//!     fn apply(&mut self, Command::Vote { count }: Command, _at: Moment) -> u64 {
-//!         self.votes += count;
-//!         self.votes
-//!     }
-//!
-//!     fn query(&self, (): (), _at: Moment) -> u64 {
-//!         self.votes
-//!     }
-//! }
-//!
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let tally = Pair::<Tally>::join("tally", "10.0.0.1:7000").await?;
-//! let client = tally.open_session().await?;
-//! let votes = tally.call(client, 1, Command::Vote { count: 3 }).await?;
-//! assert_eq!(tally.query(()).await?, votes);
-//! # Ok(())
-//! # }
-//! ```
+//! commands are carried out, and refuses data of another state. The [crate's page](crate) has an
+//! example.
 //!
 //! # Changing the types
 //!
