@@ -24,6 +24,7 @@
 //! them.
 
 pub mod access;
+mod compat;
 #[doc(hidden)]
 pub mod conformance;
 mod contact;

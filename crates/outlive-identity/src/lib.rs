@@ -64,6 +64,8 @@ mod authority;
 #[cfg(feature = "server")]
 mod certificate;
 mod client;
+#[cfg(feature = "server")]
+mod compat;
 mod credentials;
 mod der;
 mod error;

@@ -49,12 +49,6 @@ impl AttachError {
             Self::Fabric(_) | Self::Thread(_) | Self::Catalog(_) | Self::Newer(_) => false,
         }
     }
-
-    /// The earlier name of [`is_transient`](Self::is_transient).
-    #[must_use]
-    pub fn is_passing(&self) -> bool {
-        self.is_transient()
-    }
 }
 
 pub(crate) fn invalid(message: impl Into<String>) -> ControlError {

@@ -57,6 +57,7 @@ mod access;
 mod api;
 mod archives;
 mod catalog;
+mod compat;
 mod directory;
 mod error;
 mod label;

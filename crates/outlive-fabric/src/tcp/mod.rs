@@ -34,12 +34,6 @@ mod socket;
 pub(crate) mod tls;
 mod wire;
 
-/// The messages of the handshake, under an old path that is kept for compatibility.
-#[deprecated(note = "they are in `handshake::messages`")]
-pub mod hello {
-    pub use super::handshake::messages::*;
-}
-
 pub(crate) use answers::Failure;
 pub use endpoint::{TcpEndpoint, connect};
 pub(crate) use frame::AttachStep;
@@ -49,3 +43,6 @@ pub use read_ahead::KEEPALIVE_EVERY;
 pub use retransmission::retransmit_sooner;
 pub use round_trip::shortest_round_trip;
 pub use tls::{DataCertificate, Encryption, PinnedCertificate, TlsError, TlsPolicy};
+
+#[allow(deprecated, reason = "this is its released path")]
+pub use crate::compat::hello;

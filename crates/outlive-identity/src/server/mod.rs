@@ -14,5 +14,6 @@ mod verifier;
 pub use connection::Connection;
 pub use listen::{Incoming, ListenEvent, ListenOptions, listen};
 pub use rejected::Rejected;
+pub(crate) use rejected::{REFUSED_BY_CLIENT, REFUSED_BY_US};
 pub(crate) use tls::Files;
 pub use tls::ServerTls;

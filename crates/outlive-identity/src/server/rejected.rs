@@ -13,8 +13,8 @@ const REFILL: Duration = Duration::from_secs(1);
 /// Sources in the table. A source that was removed starts again with a full burst.
 const MAX_SOURCES: usize = 1024;
 /// How the reasons begin that are about a certificate.
-pub(super) const REFUSED_BY_US: &str = "client certificate refused: ";
-pub(super) const REFUSED_BY_CLIENT: &str = "the client refused us: ";
+pub(crate) const REFUSED_BY_US: &str = "client certificate refused: ";
+pub(crate) const REFUSED_BY_CLIENT: &str = "the client refused us: ";
 
 /// A rejected client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,15 +27,6 @@ pub struct Rejected {
     pub reason: String,
     /// Number of earlier failures of the same source that were not reported.
     pub untold: u64,
-}
-
-impl Rejected {
-    /// Whether one side has refused the certificate of the other.
-    #[deprecated(note = "it goes by the words of the reason: use `ListenEvent::Distrusted`")]
-    #[must_use]
-    pub fn is_distrust(&self) -> bool {
-        self.reason.starts_with(REFUSED_BY_US) || self.reason.starts_with(REFUSED_BY_CLIENT)
-    }
 }
 
 /// Limits the reports with a token bucket per source.

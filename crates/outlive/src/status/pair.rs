@@ -3,7 +3,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use outlive_proto::timing;
 use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
@@ -431,10 +430,6 @@ impl From<&MemberReport> for v1::ReportMemberRequest {
 }
 
 impl MemberState {
-    /// Managers of earlier releases also list members that have ended. After this silence a member
-    /// counts as ended, because members report several times a second.
-    const SILENT_MS: u64 = timing::ms(timing::MEMBER_ABSENT);
-
     fn of(member: &v1::MemberStatus) -> Self {
         match member.state() {
             v1::MemberState::Primary => Self::Primary,
@@ -444,9 +439,7 @@ impl MemberState {
             v1::MemberState::Fenced => Self::Fenced,
             v1::MemberState::Gone => Self::Gone,
             v1::MemberState::Stopped => Self::Stopped,
-            v1::MemberState::Unspecified if member.silent_ms >= Self::SILENT_MS => Self::Gone,
-            v1::MemberState::Unspecified if member.role() == v1::Role::Primary => Self::Primary,
-            v1::MemberState::Unspecified => Self::Backup,
+            v1::MemberState::Unspecified => crate::compat::state_of(member),
         }
     }
 
