@@ -41,6 +41,7 @@ use self::guarded::{Fault, LINE, LineWriteBack};
 use self::platform::{Device, Domain};
 use crate::mapping::{Access, Mapping};
 use crate::media::check_range;
+use crate::ordering;
 use crate::superblock::{self, BLOCK, BLOCK_BYTES};
 use crate::{Authority, FileMedia, Media, MediaError, Persistence, Stored, bugs, file};
 
@@ -393,6 +394,7 @@ impl Media for DaxMedia {
             if !self.writable {
                 return Err(Errno::ROFS.into());
             }
+            ordering::before_store();
             if self.bad.within(at, len).is_none() {
                 let stream = self.write_back.is_some() && bytes.len() >= STREAMED;
                 match self.place(in_memory(at), bytes, stream) {
@@ -414,6 +416,7 @@ impl Media for DaxMedia {
                 guarded::copy_out(&self.mapping, in_memory(at), into).map_err(|fault| self.fault(at, fault))
             }
         };
+        ordering::after_load();
         loaded.map_err(|source| MediaError::Load { at, len, source })
     }
 

@@ -55,6 +55,7 @@ use crate::error::is_full;
 use crate::file_system::file_system;
 use crate::mapping::{Access, Mapping};
 use crate::media::check_range;
+use crate::ordering;
 use crate::superblock::{self, SPARSE_VERSION};
 use crate::{CachedBytes, Media, MediaError, Persistence, Stored, Trap};
 
@@ -278,6 +279,7 @@ impl FileMedia {
 
     /// Writes in the way that is cheapest on this file system.
     fn write(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        ordering::before_store();
         let direct = self.direct.as_ref().map(|direct| direct.write(bytes, at));
         let written = direct.unwrap_or_default();
         self.file.write_all_at(&bytes[..written.start], at)?;
@@ -393,6 +395,7 @@ impl Media for FileMedia {
             return bytes.copy_to(|offset, copy| self.store(at + offset, copy));
         }
         let _turn = self.filler.changing(len);
+        ordering::before_store();
         let written = bytes.write_to(&self.file, at);
         written.map_err(|source| self.not_written(at, len, source))?;
         self.room.was_written(&self.path, &self.file);
@@ -402,9 +405,9 @@ impl Media for FileMedia {
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {
         let len = into.len() as u64;
         check_range(at, len, self.len())?;
-        self.file
-            .read_exact_at(into, at)
-            .map_err(|source| MediaError::Load { at, len, source })
+        let loaded = self.file.read_exact_at(into, at);
+        ordering::after_load();
+        loaded.map_err(|source| MediaError::Load { at, len, source })
     }
 
     fn receive(&self, at: u64, len: u64, _: BorrowedFd<'_>) -> Result<Option<io::Result<usize>>, MediaError> {

@@ -39,6 +39,7 @@ mod mapping;
 pub mod media;
 pub mod medium;
 pub mod memory;
+mod ordering;
 mod page_cache;
 mod pages;
 mod read_ahead;

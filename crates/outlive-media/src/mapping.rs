@@ -4,7 +4,7 @@
 //! an overlapping store and load of two clients yield a mix of bytes and never undefined behaviour
 //! in this process. The layouts detect such a mix by checksum. At unaligned ends an access may be
 //! one byte wide while a concurrent one is a word wide; all supported hardware treats that as
-//! bytewise.
+//! bytewise. Whole stores and loads keep their [order](crate::ordering).
 
 #![allow(unsafe_code)]
 
@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use outlive_layout::checksum::Checksum;
 use rustix::mm::{Advice, MapFlags, MsyncFlags, ProtFlags, madvise, mmap, mmap_anonymous, msync, munmap};
 
+use crate::ordering::{after_load, before_store};
 use crate::pages::{self, page_size};
 
 /// Zeros are stored in pieces of up to this length.
@@ -92,6 +93,7 @@ impl Mapping {
 
     /// Copies `bytes` to `at`. Panics outside the mapping.
     pub(crate) fn store(&self, at: usize, bytes: &[u8]) {
+        before_store();
         let start = self.pointer(at, bytes.len());
         let (head, rest) = bytes.split_at(start.align_offset(WORD).min(bytes.len()));
         let (words, tail) = rest.as_chunks::<WORD>();
@@ -126,6 +128,7 @@ impl Mapping {
         for (index, byte) in tail.iter_mut().enumerate() {
             *byte = self.byte(at + index).load(Ordering::Relaxed);
         }
+        after_load();
     }
 
     /// Adds `len` bytes at `at` to `checksum`. Panics outside the mapping.
@@ -135,13 +138,16 @@ impl Mapping {
         let with_byte = |checksum: Checksum, at| checksum.with(&[self.byte(at).load(Ordering::Relaxed)]);
         let mut checksum = (at..at + head).fold(checksum, with_byte);
         checksum.update_shared(words);
-        (at + head + size_of_val(words)..at + len).fold(checksum, with_byte)
+        let checksum = (at + head + size_of_val(words)..at + len).fold(checksum, with_byte);
+        after_load();
+        checksum
     }
 
     /// Receives up to `len` bytes from `socket` to `at`, with one `recv`. Panics outside the
     /// mapping.
     pub(crate) fn receive(&self, at: usize, len: usize, socket: BorrowedFd<'_>) -> io::Result<usize> {
         let start = self.pointer(at, len);
+        before_store();
         // SAFETY: recv(2) writes at most `len` bytes at `start`; they lie inside the mapping, which
         // lives as long as `self`, and no Rust reference to them exists. The descriptor is open
         // while borrowed.
@@ -183,6 +189,7 @@ impl Mapping {
                 libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT,
             )
         };
+        after_load();
         usize::try_from(sent).map_err(|_| io::Error::last_os_error())
     }
 
@@ -194,12 +201,14 @@ impl Mapping {
         // SAFETY: pwrite(2) only reads `len` bytes at `start`. They lie inside the mapping, which
         // lives as long as `self`. The descriptor is open while borrowed.
         let written = unsafe { libc::pwrite(file.as_raw_fd(), start.cast(), len, offset) };
+        after_load();
         usize::try_from(written).map_err(|_| io::Error::last_os_error())
     }
 
     /// Zeroes a range. Private memory gives whole pages back to the system. A shared file keeps
     /// them, since others may have mapped them. Panics outside the mapping.
     pub(crate) fn zero(&self, at: usize, len: usize) -> io::Result<()> {
+        before_store();
         let end = self.pointer(at, len) as usize - self.start.as_ptr() as usize + len;
         let whole = pages::covered(at..end, page_size());
         if !self.anonymous || whole.is_empty() {
