@@ -77,7 +77,8 @@ pub struct FileMedia {
     len: Arc<AtomicU64>,
     /// Why a flush on this file system guarantees nothing.
     volatile: Option<Trap>,
-    copies_on_write: bool,
+    /// Why every write needs free space on this file system.
+    copies_on_write: Option<Trap>,
     room: Room,
     /// For large writes on a full disk, where that is cheaper.
     direct: Option<DirectFile>,
@@ -130,7 +131,7 @@ impl FileMedia {
             // Only a hint. If the kernel cannot follow it, reads are as good as the cache.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
             let media = Self::of(file, path, found.len()).announced();
-            if !media.copies_on_write {
+            if media.copies_on_write.is_none() {
                 media.take_space(found.blocks() * 512, holes);
             }
             return Ok((media, Stored::Before));
@@ -176,13 +177,14 @@ impl FileMedia {
         let (kind, traps) = file_system(path)
             .map(|found| (found.kind, found.traps))
             .unwrap_or_default();
-        let copies_on_write = traps.contains(&Trap::CopyOnWrite);
-        let is_in_place = kind == "btrfs" && !copies_on_write;
+        let copies = |trap: &&Trap| matches!(trap, Trap::CopyOnWrite | Trap::NeedsFreeSpace);
+        let copies_on_write = traps.iter().find(copies).cloned();
+        let is_in_place = kind == "btrfs" && copies_on_write.is_none();
         Self {
             clears: Clearing::on(&kind),
             direct: is_in_place.then(|| DirectFile::open(&file).ok()).flatten(),
+            room: Room::new(copies_on_write.is_some()),
             copies_on_write,
-            room: Room::new(copies_on_write),
             filler: Filler::new(),
             early: EarlyFlush::default(),
             file,
@@ -202,8 +204,8 @@ impl FileMedia {
                 "commits are placed only, not persistent, because of the file system: {trap}"
             );
         }
-        if self.copies_on_write {
-            tracing::error!(medium, "on its file system: {}", Trap::CopyOnWrite);
+        if let Some(trap) = &self.copies_on_write {
+            tracing::error!(medium, "on its file system: {trap}");
         }
         self
     }
@@ -442,14 +444,14 @@ impl Media for FileMedia {
 
     fn prepare_writes(&self, range: Range<u64>) {
         // With copy-on-write every write goes to a new place, so zeros written ahead save nothing.
-        if self.clears.is_some() && !self.copies_on_write {
+        if self.clears.is_some() && self.copies_on_write.is_none() {
             self.filler.fill(Work::Zeros, range, || self.another_flusher());
         }
     }
 
     fn allocate(&self, range: Range<u64>) -> Result<(), MediaError> {
         // With copy-on-write, no space can be reserved for later writes.
-        if range.is_empty() || self.copies_on_write {
+        if range.is_empty() || self.copies_on_write.is_some() {
             return Ok(());
         }
         let (at, len) = (range.start, range.end - range.start);

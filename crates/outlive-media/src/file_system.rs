@@ -39,7 +39,7 @@ pub enum Trap {
         option: String,
     },
     /// Each write goes to a new place. It needs free space on the disk even though the medium is
-    /// allocated whole.
+    /// allocated whole. On btrfs, an attribute of the file turns that off.
     CopyOnWrite,
     /// Blocks can be shared with a snapshot or a copy by reference. The next write to each shared
     /// block then needs free space.
@@ -50,6 +50,8 @@ pub enum Trap {
     Layer,
     /// A user-space program serves it (FUSE), and only that program knows what a flush does.
     Program,
+    /// Like [`CopyOnWrite`](Self::CopyOnWrite), but `chattr +C` is no remedy, as on ZFS.
+    NeedsFreeSpace,
 }
 
 /// Returns the file system of `path` and its pitfalls. If the file does not exist yet, uses the
@@ -121,6 +123,10 @@ impl fmt::Display for Trap {
             Self::CopyOnWrite => f.write_str(
                 "it copies on write: writes fail when the disk is full, though the medium has its space; a medium that `outlive serve` makes \
                  is written in place, an older one is after `cp --reflink=never` into a folder with `chattr +C`",
+            ),
+            Self::NeedsFreeSpace => f.write_str(
+                "it copies on write: writes fail when the disk is full, though the medium has its space; keep free space for it \
+                 (ZFS: a `reservation` larger than the medium), or put the medium on ext4 or XFS",
             ),
             Self::SharedBlocks => f.write_str(
                 "after a snapshot or `cp --reflink` of the medium its next writes need free space: keep some, or copy with `outlive copy`",
@@ -255,7 +261,8 @@ impl Mount {
             option: format!("mount option {option}"),
         }));
         match kind {
-            "btrfs" | "zfs" | "bcachefs" | "nilfs2" => traps.push(Trap::CopyOnWrite),
+            "btrfs" => traps.push(Trap::CopyOnWrite),
+            "zfs" | "bcachefs" | "nilfs2" => traps.push(Trap::NeedsFreeSpace),
             "xfs" | "ocfs2" => traps.push(Trap::SharedBlocks),
             "overlay" | "aufs" => traps.push(Trap::Layer),
             kind if NETWORK.contains(&kind) => traps.push(Trap::Network),
@@ -331,6 +338,7 @@ mod tests {
     fn what_only_surprises_takes_nothing_away() {
         let cases = [
             ("btrfs", Trap::CopyOnWrite),
+            ("zfs", Trap::NeedsFreeSpace),
             ("xfs", Trap::SharedBlocks),
             ("nfs4", Trap::Network),
             ("fuse.sshfs", Trap::Program),
@@ -342,6 +350,13 @@ mod tests {
             assert_eq!(found, [trap]);
         }
         assert!(traps("24 1 0:50 / /x rw - ext4 /dev/sda1 rw,barrier=1").is_empty());
+    }
+
+    #[test]
+    fn only_btrfs_gets_the_advice_for_btrfs() {
+        let advice = |kind: &str| traps(&format!("24 1 0:50 / /x rw - {kind} source rw"))[0].to_string();
+        assert!(advice("btrfs").contains("chattr +C"));
+        assert!(advice("zfs").contains("reservation") && !advice("zfs").contains("chattr"));
     }
 
     #[test]
