@@ -371,11 +371,16 @@ impl Heap {
     /// # Errors
     /// As there.
     pub fn abandon(mut self) -> Result<()> {
-        let closed = self.give_up();
+        // An error that has ended the heap is the better reason, and only the first one counts.
+        if let Ok(mut owner) = self.home.owner() {
+            owner.notice_end();
+        }
         let mistake = self.seat.board.notes().mistake.take();
         let why = mistake.unwrap_or_else(|| "its program has failed".to_owned());
-        self.seat.board.leave(Some(&why));
-        closed
+        // A former owner takes the region back as soon as it is closed, which ends a switchover.
+        // The manager must know the reason by then.
+        self.seat.report_failure(&why);
+        self.give_up()
     }
 
     fn give_up(&mut self) -> Result<()> {

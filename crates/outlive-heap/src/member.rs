@@ -96,6 +96,14 @@ impl Seat {
         }
     }
 
+    /// Ends the membership, and waits briefly until the manager knows `why`.
+    pub(crate) fn report_failure(&self, why: &str) {
+        self.board.leave(Some(why));
+        if let Some(reporter) = &self.reporter {
+            reporter.leave(Some(why));
+        }
+    }
+
     pub(crate) fn may_take_over(&self, suspected_for: Duration) -> bool {
         self.reporter.is_none() || self.board.membership.may_take_over(suspected_for)
     }

@@ -123,7 +123,7 @@ impl Owner {
         Ok(())
     }
 
-    fn notice_end(&mut self) {
+    pub(crate) fn notice_end(&mut self) {
         if let Some(error) = self.recorder.primary.ended() {
             self.fail(&error.into());
         }

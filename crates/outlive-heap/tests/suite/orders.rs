@@ -294,7 +294,7 @@ fn a_failed_switchover_names_the_cause_of_its_own_candidate() {
             operator.join().unwrap().unwrap_err().to_string()
         })
     };
-    attempt(&|mut heap| heap.fail_migration(&"an earlier mistake"));
+    let first = attempt(&|mut heap| heap.fail_migration(&"an earlier mistake"));
     let error = attempt(&|mut heap| {
         heap.migrate(|_, _| Ok::<_, Error>(())).unwrap();
         commit(&mut heap);
@@ -302,6 +302,7 @@ fn a_failed_switchover_names_the_cause_of_its_own_candidate() {
     });
     assert!(
         error.contains("its program has failed") && !error.contains("earlier"),
-        "{error}"
+        "{error}\nthe first attempt: {first}\nthe members now: {:#?}",
+        session.status().map(|status| status.pairs)
     );
 }
