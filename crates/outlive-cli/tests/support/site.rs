@@ -166,7 +166,8 @@ pub(crate) fn eventually(holds: impl FnMut() -> bool) {
     assert!(in_time(holds), "not in time");
 }
 
-fn in_time(mut holds: impl FnMut() -> bool) -> bool {
+/// Like [`eventually`], for a caller that has more to say about a failure.
+pub(crate) fn in_time(mut holds: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     while !holds() {
         if began.elapsed() >= PATIENCE {

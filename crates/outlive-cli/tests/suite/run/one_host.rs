@@ -1,15 +1,16 @@
 //! At most one host answers clients.
 
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Host, Hosts, IDLES, eventually};
 use crate::support::child_process::children;
-use crate::support::site::vacant;
+use crate::support::site::{in_time, vacant};
 
 /// Needs neither its directory nor the unit.
 const ANSWERS: &str = r#"while true; do echo $HOST >> "$OUT/answers"; sleep 0.01; done"#;
@@ -136,22 +137,52 @@ fn a_host_without_its_unit_refuses_clients_and_goes_on_when_the_unit_is_back() {
         &[&["--listen", &listen, "--port", &port], &hooks[..]].concat(),
         ANSWERS,
     );
+    thread::spawn(move || echo(&program));
+    let story = || {
+        format!(
+            "the hooks were {:?}, and the host said: {}",
+            hosts.read("hooks"),
+            host.said()
+        )
+    };
     host.await_event("running", 1);
     hosts.serve.process.stop();
-    eventually(|| hosts.read("hooks").ends_with("+-"));
+    assert!(in_time(|| hosts.read("hooks").ends_with("+-")), "{}", story());
     let refused = TcpStream::connect(&listen).and_then(|mut client| {
         client.set_read_timeout(Some(Duration::from_secs(20)))?;
         client.read(&mut [0])
     });
-    assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionReset);
-    let answers = hosts.read("answers").len();
+    let refused = refused.map_err(|error| error.kind());
+    assert_eq!(refused, Err(ErrorKind::ConnectionReset), "{}", story());
+
+    let (answers, hooks) = (hosts.read("answers").len(), hosts.read("hooks").len());
     hosts.serve.process.signal(Signal::CONT);
-    eventually(|| hosts.read("answers").len() > answers + 20);
-    let _client = TcpStream::connect(&listen).unwrap();
-    program.accept().unwrap();
-    let hooks = hosts.read("hooks");
-    assert!(hooks.ends_with("+-+"), "{hooks}: {}", host.said());
-    assert_eq!(host.said().matches("running").count(), 1);
+    assert!(in_time(|| is_echoed(&listen)), "{}", story());
+    // The first lease after the outage may be short, so a busy host may have released again.
+    assert!(hosts.read("hooks")[hooks..].starts_with('+'), "{}", story());
+    assert!(
+        in_time(|| hosts.read("answers").len() > answers + 20),
+        "{}",
+        story()
+    );
+    assert!(in_time(|| hosts.read("hooks").ends_with("+-+")), "{}", story());
+    assert_eq!(host.said().matches("running").count(), 1, "{}", story());
+}
+
+/// Stands for the program's port.
+fn echo(program: &TcpListener) {
+    for client in program.incoming().map_while(Result::ok) {
+        thread::spawn(move || io::copy(&mut &client, &mut &client));
+    }
+}
+
+fn is_echoed(address: &str) -> bool {
+    let exchange = |mut client: TcpStream| {
+        client.set_read_timeout(Some(Duration::from_secs(20)))?;
+        client.write_all(b"?")?;
+        client.read_exact(&mut [0])
+    };
+    TcpStream::connect(address).and_then(exchange).is_ok()
 }
 
 #[test]
