@@ -1,5 +1,7 @@
 //! `outlive doctor`: the guarantees that this host can give, and the reasons.
 
+mod kernel;
+
 use std::io;
 use std::path::PathBuf;
 
@@ -11,6 +13,7 @@ use outlive_server::files::home_folder;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
+use self::kernel::Kernel;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{size, table};
@@ -33,6 +36,7 @@ const HAS_RDMA: bool = !cfg!(target_feature = "crt-static");
 
 /// Properties of this host.
 struct Findings {
+    kernel: Kernel,
     adapters: Result<Vec<AdapterInfo>, VerbsError>,
     /// Why a client copies all its data for an adapter, if it does.
     copies: Option<Obstacle>,
@@ -65,6 +69,7 @@ impl Doctor {
             .flatten()
             .find_map(|adapter| verbs::obstacle(adapter.is_iwarp));
         let findings = Findings {
+            kernel: Kernel::running(),
             adapters,
             copies,
             memory: persistent_memory(),
@@ -233,6 +238,7 @@ impl Findings {
                     .to_owned(),
             );
         }
+        parts.push(self.kernel.text());
         parts.extend(self.places.iter().map(Place::text));
         let rows = self.promises();
         let rows = rows
@@ -256,6 +262,7 @@ impl Findings {
             "no_adapters": self.adapters.as_ref().err().map(ToString::to_string),
             "rdma_copies_because": self.copies.map(|why| why.to_string()),
             "build_has_rdma": HAS_RDMA,
+            "kernel": self.kernel.json(),
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
             "heap_finder": self.finder.as_ref().unwrap_or(&Finder::Compare).to_string(),
@@ -300,6 +307,7 @@ mod tests {
 
     fn findings(pinned: Option<u64>) -> Findings {
         Findings {
+            kernel: Kernel::running(),
             adapters: Ok(vec![AdapterInfo {
                 name: "mlx5_0".into(),
                 is_iwarp: false,
