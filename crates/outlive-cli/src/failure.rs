@@ -7,6 +7,7 @@ use std::path::Path;
 
 use outlive_identity::IdentityError;
 use outlive_proto::with_causes;
+use rustix::io::Errno;
 
 use crate::exit::Exit;
 use crate::running::{self, RunningServer};
@@ -93,7 +94,19 @@ impl Failure {
 
     /// Any other error, with its chain of causes.
     pub(crate) fn from_error(exit: Exit, error: &dyn StdError) -> Self {
-        Self::new(exit, with_causes(error))
+        Self::new(exit, with_causes(error)).with_kernel_advice(error)
+    }
+
+    /// Says what to do if `error` comes from a system call that the kernel lacks.
+    #[must_use]
+    pub(crate) fn with_kernel_advice(self, error: &dyn StdError) -> Self {
+        // Wrappers often keep only the text of the system's error.
+        if with_causes(error).contains(&io::Error::from(Errno::NOSYS).to_string()) {
+            return self.and(
+                "a system call is missing: upgrade the kernel to the version that `outlive doctor` names, or allow the call in the container's seccomp profile",
+            );
+        }
+        self
     }
 
     /// Appends more text to the message.
@@ -174,6 +187,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn a_missing_system_call_gets_advice() {
+        let said = |errno| Failure::from_error(Exit::Failure, &io::Error::from(errno)).message;
+        assert!(said(Errno::NOSYS).contains("upgrade the kernel"));
+        assert!(!said(Errno::PERM).contains("kernel"));
+    }
 
     #[test]
     fn nothing_that_others_sent_drives_a_terminal() {

@@ -97,10 +97,10 @@ impl Stop {
                 Exit::Failure,
                 format!("process {process} was asked to end, and still runs: its log says what it waits for"),
             )),
-            Err(error) => Err(Failure::new(
-                Exit::Failure,
-                format!("cannot end process {process}: {error}"),
-            )),
+            Err(error) => Err(
+                Failure::new(Exit::Failure, format!("cannot end process {process}: {error}"))
+                    .with_kernel_advice(&error),
+            ),
         }
     }
 

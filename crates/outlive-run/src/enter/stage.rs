@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use nix::sys::signal::{SigSet, Signal};
+use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, Signal as ProcessSignal, WaitOptions, pidfd_open, set_parent_process_death_signal, wait,
 };
@@ -25,6 +26,8 @@ const CANNOT_ENTER: i32 = 125;
 const CANNOT_START: i32 = 126;
 const NOT_FOUND: i32 = 127;
 const INTERRUPTED: i32 = 130;
+const ON_OLD_KERNEL: &str =
+    "enter the program's namespaces (upgrade the kernel if it is older than Linux 5.8)";
 
 /// What [`enter`](super::enter) tells the stage, as the arguments of its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +105,10 @@ fn enter_and_fork(process: Process) -> Result<Fork, EnterError> {
     // Checked with the process held, since its number may be taken again until then.
     let pid = Pid::from_raw(process.pid.cast_signed()).ok_or(io::ErrorKind::InvalidInput);
     let pid = pid.map_err(EnterError::failed("find the program"))?;
-    let held = pidfd_open(pid, PidfdFlags::empty()).map_err(EnterError::failed("find the program"))?;
+    let held = pidfd_open(pid, PidfdFlags::empty()).map_err(|errno| match errno {
+        Errno::NOSYS => EnterError::failed(ON_OLD_KERNEL)(errno),
+        _ => EnterError::failed("find the program")(errno),
+    })?;
     if !process.runs() {
         return Err(EnterError::failed("find the program")(io::Error::from(
             io::ErrorKind::NotFound,
@@ -112,8 +118,11 @@ fn enter_and_fork(process: Process) -> Result<Fork, EnterError> {
     if !same_user_namespace(process.pid) {
         kinds |= ThreadNameSpaceType::USER;
     }
-    move_into_thread_name_spaces(held.as_fd(), kinds)
-        .map_err(EnterError::failed("enter the program's namespaces"))?;
+    move_into_thread_name_spaces(held.as_fd(), kinds).map_err(|errno| match errno {
+        // An older kernel takes only the descriptor of a single namespace.
+        Errno::INVAL => EnterError::failed(ON_OLD_KERNEL)(errno),
+        _ => EnterError::failed("enter the program's namespaces")(errno),
+    })?;
     // Only processes that start now are in the PID namespace.
     fork().map_err(EnterError::failed("start a process"))
 }

@@ -83,10 +83,19 @@ impl Syncs {
     }
 
     fn answer(&self, id: u64, synced: &io::Result<()>) {
-        let (error, flags) = match synced {
-            Ok(()) => (0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE),
-            Err(_) => (-libc::EIO, 0),
-        };
+        // An answer fails with another error than EINVAL only if the caller was killed.
+        if synced.is_err() {
+            let _ = self.send(id, -libc::EIO, 0);
+        } else if self.send(id, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE) == Err(Errno::EINVAL) {
+            // Without an answer, the caller would wait for ever.
+            eprintln!(
+                "outlive: the directory is committed, but `sync` and `syncfs` flush nothing else: upgrade the kernel to Linux 5.5 or newer"
+            );
+            let _ = self.send(id, -libc::ENOSYS, 0);
+        }
+    }
+
+    fn send(&self, id: u64, error: i32, flags: libc::c_ulong) -> Result<(), Errno> {
         let flags = u32::try_from(flags).unwrap_or(0);
         let mut answer = libc::seccomp_notif_resp {
             id,
@@ -95,13 +104,14 @@ impl Syncs {
             flags,
         };
         // SAFETY: this request reads one `seccomp_notif_resp`. It fails if the caller was killed.
-        unsafe {
+        let sent = unsafe {
             libc::ioctl(
                 self.0.as_raw_fd(),
                 libc::SECCOMP_IOCTL_NOTIF_SEND,
                 &raw mut answer,
             )
         };
+        Errno::result(sent).map(drop)
     }
 }
 
