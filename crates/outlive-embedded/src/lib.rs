@@ -35,3 +35,8 @@ mod serving;
 pub use helper::init;
 pub use program::{Embedded, EmbeddedError, Options, open};
 pub use serving::{ServeError, Serving};
+
+/// Tests the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -159,3 +159,8 @@ pub use request::{CallError, ParseSessionIdError, Request, SessionId};
 pub use role::{MemberMetrics, Role, RoleView, Takeover};
 pub use service::{Frozen, Moment, RestoreError, Service, Weight};
 pub use typed::{Elsewhere, JoinError, Pair, PairClient, PairError, State};
+
+/// Tests the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

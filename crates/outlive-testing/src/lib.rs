@@ -44,3 +44,8 @@ pub use deterministic::{Difference, check_deterministic};
 pub use process::Process;
 pub use rehearsal::Rehearsal;
 pub use server::Server;
+
+/// Tests the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -133,3 +133,8 @@ pub const CAN_MAKE_MISTAKES: bool = cfg!(feature = "deliberate-bugs");
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
+
+/// Tests the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
