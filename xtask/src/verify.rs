@@ -297,6 +297,13 @@ mod tests {
     }
 
     #[test]
+    fn the_nightly_workflow_runs_every_long_part() {
+        let workflow = include_str!("../../.github/workflows/nightly.yml");
+        let long = names(&["--all"]).unwrap()[1..].join(", ");
+        assert!(workflow.contains(&format!("part: [{long}]")), "{long}");
+    }
+
+    #[test]
     fn the_arguments_select_the_parts() {
         assert_eq!(names(&[]).unwrap(), ["quick"]);
         assert_eq!(names(&["--all"]).unwrap().len(), PARTS.len());

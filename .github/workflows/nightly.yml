@@ -1,0 +1,31 @@
+# The long tier, with a job for each part. A test in xtask/src/verify.rs keeps the list complete.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+  RUSTUP_TOOLCHAIN: "1.95"
+
+jobs:
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, upgrade, browser, vm, torch]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The part `upgrade` builds earlier releases.
+          fetch-depth: 0
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      # Without root, the tests of `outlive run` and of network faults would be skipped.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo verify --all ${{ matrix.part }}
