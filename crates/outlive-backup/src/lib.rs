@@ -24,6 +24,7 @@
 //! | `format` | the bytes; no I/O and no clock |
 
 mod catalog;
+mod compat;
 mod contents;
 mod error;
 mod family;

@@ -4,7 +4,6 @@ use std::io::{self, BufRead, IsTerminal, Write};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::Output;
 
 /// Returns if `yes` was given or the user at the terminal agrees. Without a terminal, `yes` is
 /// required.
@@ -18,17 +17,6 @@ pub(crate) fn destroying(what: &str, yes: bool) -> Result<(), Failure> {
         return Err(Failure::new(Exit::NotConfirmed, message));
     }
     ask(what, &mut stdin.lock(), &mut io::stderr())
-}
-
-/// For commands that scripts of earlier releases run without `--yes`. Asks only if no stream is
-/// redirected from the terminal, and warns otherwise. `way_out` says how to keep the data.
-pub(crate) fn ask_or_warn(what: &str, way_out: &str, output: Output) -> Result<(), Failure> {
-    if io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal() {
-        output.note(way_out);
-        return destroying(what, false);
-    }
-    output.warn(what);
-    Ok(())
 }
 
 fn ask(what: &str, answers: &mut impl BufRead, questions: &mut impl Write) -> Result<(), Failure> {

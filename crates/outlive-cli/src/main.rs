@@ -5,6 +5,7 @@ mod background;
 mod backup_store;
 mod browser;
 mod commands;
+mod compat;
 mod confirm;
 mod contents;
 mod copier;

@@ -14,7 +14,7 @@ use super::pack::Loose;
 use super::purpose::{Copies, Purpose};
 use super::schedule::Schedule;
 use super::{Head, Id, optional};
-use crate::Result;
+use crate::{Result, compat};
 
 /// The name of the head that lists a site's descriptions. No region has it.
 pub(crate) const SITE: &str = "";
@@ -82,7 +82,7 @@ pub(crate) struct Commit {
     #[serde(deserialize_with = "optional")]
     schedule: Schedule,
     #[serde(deserialize_with = "optional")]
-    copies: Option<Copies>,
+    pub(crate) copies: Option<Copies>,
 }
 
 /// How many earlier commits a commit replaces.
@@ -113,16 +113,6 @@ pub(crate) struct Base {
     level: Level,
     heads: Heads,
     lengths: BTreeMap<Id, usize>,
-}
-
-/// A commit of format 1. Release 0.1.0 ignores what follows the head.
-#[derive(Deserialize)]
-struct Single {
-    head: Head,
-    #[serde(deserialize_with = "optional")]
-    root: Root,
-    #[serde(deserialize_with = "optional")]
-    copies: Option<Copies>,
 }
 
 impl Hint {
@@ -203,31 +193,14 @@ impl Commit {
                 frame::decode(id, &frame::open(id, Kind::Commit, object)?)?,
             ));
         }
-        let Single {
-            head,
-            mut root,
-            copies,
-        } = frame::decode(id, &frame::open(id, Kind::Head, object)?)?;
-        (root.writer, root.is_closed) = (head.writer, head.is_closed);
-        let heads = vec![head];
-        Ok((
-            Format::One,
-            Self {
-                root,
-                heads,
-                copies,
-                ..Self::default()
-            },
-        ))
+        Ok((Format::One, compat::open_commit(id, object)?))
     }
 
-    pub(crate) fn seal(mut self, id: Id, format: Format) -> Bytes {
-        if format == Format::Two {
-            return frame::seal(id, Kind::Commit, &frame::encode(&self));
+    pub(crate) fn seal(self, id: Id, format: Format) -> Bytes {
+        match format {
+            Format::One => compat::seal_commit(self, id),
+            Format::Two => frame::seal(id, Kind::Commit, &frame::encode(&self)),
         }
-        let mut head = self.heads.pop().unwrap_or_default();
-        (head.writer, head.is_closed) = (self.root.writer, self.root.is_closed);
-        frame::seal(id, Kind::Head, &frame::encode(&(head, self.root, self.copies)))
     }
 }
 

@@ -39,8 +39,8 @@ pub(crate) struct Id {
 pub(crate) struct Head {
     pub(crate) name: String,
     /// Format 1 keeps these two fields of the [root](commit::Root) here.
-    writer: u64,
-    is_closed: bool,
+    pub(crate) writer: u64,
+    pub(crate) is_closed: bool,
     /// Spans that end before this time have expired.
     pub(crate) kept_from_ms: u64,
     /// The spans before the current one, or the descriptions of a site, by time.
@@ -73,7 +73,9 @@ pub enum Doubt {
 
 /// Heads of earlier builds end before these fields.
 #[expect(clippy::unnecessary_wraps, reason = "serde prescribes the signature")]
-fn optional<'a, T: Deserialize<'a> + Default, D: Deserializer<'a>>(from: D) -> Result<T, D::Error> {
+pub(crate) fn optional<'a, T: Deserialize<'a> + Default, D: Deserializer<'a>>(
+    from: D,
+) -> Result<T, D::Error> {
     Ok(T::deserialize(from).unwrap_or_default())
 }
 

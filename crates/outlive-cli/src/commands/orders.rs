@@ -11,7 +11,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::{confirm, running};
+use crate::{compat, running};
 
 /// Members report several times a second.
 const OBEYS_WITHIN: Duration = Duration::from_secs(10);
@@ -122,7 +122,7 @@ impl Stop {
                 holder.address
             );
             let way_out = format!("`outlive status {name}` says how to keep that state");
-            confirm::ask_or_warn(&what, &way_out, invocation.output)?;
+            compat::ask_or_warn(&what, &way_out, invocation.output)?;
         }
         let primary = all().find(|it| it.state == MemberState::Primary);
         let mut directed = direct(&session, name, PairOrder::Stop, self.timeout)?;

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::{confirm, member, views};
+use crate::{compat, member, views};
 
 /// Overwrite a pair's region with the state of its running members
 ///
@@ -59,7 +59,7 @@ impl Rehome {
         let what = format!("overwriting region {name} with the state of its pair's members");
         let way_out =
             format!("to keep what the region holds as well, first run `outlive copy {name} {name}-before`");
-        confirm::ask_or_warn(&what, &way_out, invocation.output)
+        compat::ask_or_warn(&what, &way_out, invocation.output)
     }
 
     fn would_overwrite(&self, session: &Session) -> Result<bool, Failure> {
