@@ -55,6 +55,7 @@ use crate::error::is_full;
 use crate::file_system::file_system;
 use crate::mapping::{Access, Mapping};
 use crate::media::check_range;
+use crate::ordering;
 use crate::superblock::{self, SPARSE_VERSION};
 use crate::{CachedBytes, Media, MediaError, Persistence, Stored, Trap};
 
@@ -76,7 +77,8 @@ pub struct FileMedia {
     len: Arc<AtomicU64>,
     /// Why a flush on this file system guarantees nothing.
     volatile: Option<Trap>,
-    copies_on_write: bool,
+    /// Why every write needs free space on this file system.
+    copies_on_write: Option<Trap>,
     room: Room,
     /// For large writes on a full disk, where that is cheaper.
     direct: Option<DirectFile>,
@@ -129,7 +131,7 @@ impl FileMedia {
             // Only a hint. If the kernel cannot follow it, reads are as good as the cache.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
             let media = Self::of(file, path, found.len()).announced();
-            if !media.copies_on_write {
+            if media.copies_on_write.is_none() {
                 media.take_space(found.blocks() * 512, holes);
             }
             return Ok((media, Stored::Before));
@@ -175,13 +177,14 @@ impl FileMedia {
         let (kind, traps) = file_system(path)
             .map(|found| (found.kind, found.traps))
             .unwrap_or_default();
-        let copies_on_write = traps.contains(&Trap::CopyOnWrite);
-        let is_in_place = kind == "btrfs" && !copies_on_write;
+        let copies = |trap: &&Trap| matches!(trap, Trap::CopyOnWrite | Trap::NeedsFreeSpace);
+        let copies_on_write = traps.iter().find(copies).cloned();
+        let is_in_place = kind == "btrfs" && copies_on_write.is_none();
         Self {
             clears: Clearing::on(&kind),
             direct: is_in_place.then(|| DirectFile::open(&file).ok()).flatten(),
+            room: Room::new(copies_on_write.is_some()),
             copies_on_write,
-            room: Room::new(copies_on_write),
             filler: Filler::new(),
             early: EarlyFlush::default(),
             file,
@@ -201,8 +204,8 @@ impl FileMedia {
                 "commits are placed only, not persistent, because of the file system: {trap}"
             );
         }
-        if self.copies_on_write {
-            tracing::error!(medium, "on its file system: {}", Trap::CopyOnWrite);
+        if let Some(trap) = &self.copies_on_write {
+            tracing::error!(medium, "on its file system: {trap}");
         }
         self
     }
@@ -278,6 +281,7 @@ impl FileMedia {
 
     /// Writes in the way that is cheapest on this file system.
     fn write(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        ordering::before_store();
         let direct = self.direct.as_ref().map(|direct| direct.write(bytes, at));
         let written = direct.unwrap_or_default();
         self.file.write_all_at(&bytes[..written.start], at)?;
@@ -393,6 +397,7 @@ impl Media for FileMedia {
             return bytes.copy_to(|offset, copy| self.store(at + offset, copy));
         }
         let _turn = self.filler.changing(len);
+        ordering::before_store();
         let written = bytes.write_to(&self.file, at);
         written.map_err(|source| self.not_written(at, len, source))?;
         self.room.was_written(&self.path, &self.file);
@@ -402,9 +407,9 @@ impl Media for FileMedia {
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {
         let len = into.len() as u64;
         check_range(at, len, self.len())?;
-        self.file
-            .read_exact_at(into, at)
-            .map_err(|source| MediaError::Load { at, len, source })
+        let loaded = self.file.read_exact_at(into, at);
+        ordering::after_load();
+        loaded.map_err(|source| MediaError::Load { at, len, source })
     }
 
     fn receive(&self, at: u64, len: u64, _: BorrowedFd<'_>) -> Result<Option<io::Result<usize>>, MediaError> {
@@ -439,14 +444,14 @@ impl Media for FileMedia {
 
     fn prepare_writes(&self, range: Range<u64>) {
         // With copy-on-write every write goes to a new place, so zeros written ahead save nothing.
-        if self.clears.is_some() && !self.copies_on_write {
+        if self.clears.is_some() && self.copies_on_write.is_none() {
             self.filler.fill(Work::Zeros, range, || self.another_flusher());
         }
     }
 
     fn allocate(&self, range: Range<u64>) -> Result<(), MediaError> {
         // With copy-on-write, no space can be reserved for later writes.
-        if range.is_empty() || self.copies_on_write {
+        if range.is_empty() || self.copies_on_write.is_some() {
             return Ok(());
         }
         let (at, len) = (range.start, range.end - range.start);
