@@ -78,16 +78,11 @@ fn programs_are_told_of_a_detached_server_or_why_there_is_none() {
     assert!(said.contains("missing"), "{said}");
 }
 
-/// The first commands in the README.
+/// The shell commands in the README.
 fn first_commands() -> String {
-    let readme = include_str!("../../../../README.md");
-    let start = readme.split("\n## ").find(|part| part.starts_with("Start\n"));
-    let mut blocks = start.expect("the section").split("```");
-    let mut commands = String::new();
-    while let Some(block) = blocks.nth(1) {
-        commands.push_str(block.strip_prefix("sh\n").expect("commands for a shell"));
-    }
-    commands
+    let parts = include_str!("../../../../README.md").split("```");
+    let blocks = parts.skip(1).step_by(2);
+    blocks.filter_map(|block| block.strip_prefix("sh\n")).collect()
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! - `python` blocks of `python.md` and `heap.md` run in `python/tests/test_documentation.py`.
 //! - The blocks of `queues.md` are the settings of `testing/queues`, which compares them.
 //! - A `text` block directly below an `sh` or `python` block is compared with its [`output`].
-//! - Any other block follows a paragraph that begins with [`NOT_RUN`] and gives the reason.
+//! - Any other block follows a comment that begins with [`NOT_RUN`] and gives the reason.
 
 mod checkpoints;
 mod heap;
@@ -154,8 +154,18 @@ fn every_block_of_a_guide_is_run_or_marked() {
         let found = unchecked(&guide, &read(&format!("guides/{guide}")));
         assert!(
             found.is_empty(),
-            "{guide}: no test runs these blocks, and `{NOT_RUN} REASON` does not precede them: {found:#?}"
+            "{guide}: no test runs these blocks, and `{NOT_RUN} REASON -->` does not precede them: {found:#?}"
         );
+    }
+}
+
+#[test]
+fn the_readmes_rust_is_compiled() {
+    let mut rust = blocks(&read("../README.md"));
+    rust.retain(|block| block.language == "rust");
+    assert!(!rust.is_empty());
+    for block in rust {
+        assert!(is_checked("README.md", &block), "no test has:\n{}", block.code);
     }
 }
 
@@ -173,9 +183,9 @@ fn blocks_that_no_test_runs_are_found() {
         ("program.md", "```rust\nlet x = unknown();\n```\n".to_owned(), 1),
         ("program.md", "Run:\n\n    outlive status\n".to_owned(), 1),
         ("program.md", yaml.to_owned(), 1),
-        ("program.md", format!("{NOT_RUN}\n\n{yaml}"), 1),
-        ("program.md", format!("{NOT_RUN} a reason.\n\n{yaml}"), 0),
-        ("program.md", format!("{NOT_RUN} a reason.\n\n{yaml}\n{yaml}"), 1),
+        ("program.md", format!("{NOT_RUN} -->\n\n{yaml}"), 1),
+        ("program.md", format!("{NOT_RUN} why -->\n\n{yaml}"), 0),
+        ("program.md", format!("{NOT_RUN} why -->\n\n{yaml}\n{yaml}"), 1),
     ] {
         assert_eq!(unchecked(guide, &text).len(), expected, "{guide}: {text}");
     }

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::output::Output;
 
-/// Begins the paragraph before a block that no test runs. The reason follows.
-pub(super) const NOT_RUN: &str = "*Not run by the tests:*";
+/// Begins the HTML comment before a block that no test runs. The reason follows.
+pub(super) const NOT_RUN: &str = "<!-- Not run by the tests:";
 
 pub(super) struct Block {
     /// Empty for an indented block.
@@ -57,7 +57,7 @@ pub(super) fn blocks(text: &str) -> Vec<Block> {
                 });
             }
             let reason = paragraph.strip_prefix(NOT_RUN);
-            is_marked = reason.is_some_and(|reason| !reason.trim().is_empty());
+            is_marked = reason.is_some_and(|reason| reason.contains(char::is_alphabetic));
         }
     }
     blocks
