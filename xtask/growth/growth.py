@@ -1,6 +1,7 @@
 """Runs the commands and services of Outlive with some work, and with ten times as much.
 
-Marks those whose time or memory grows faster than the work. See docs/benchmarks.md.
+Marks those whose time or memory grows faster than the work.
+See docs/internals/performance.md.
 """
 
 import argparse
