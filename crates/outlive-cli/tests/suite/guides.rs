@@ -60,7 +60,8 @@ guides! {
     a_heap_survives_its_process: "heap.md" with shell_with_c_library();
     a_job_resumes_with_all_ranks: "mpi.md" with shell_with_mpi();
     a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);
-    a_site_that_has_burnt_down_is_restored: "lost-site.md" with Shell::with(&["redis-cli"]);
+    a_site_that_has_burnt_down_is_restored: "lost-site.md" with
+        Shell::with(&["redis-server", "redis-cli"]).filter(|_| can_run_programs());
     a_mistake_is_undone_from_a_backup: "backup.md" with
         Shell::with(&["pg_ctlcluster", "psql", "redis-cli", "runuser"]).filter(|_| can_run_programs());
 }
