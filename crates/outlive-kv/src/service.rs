@@ -296,6 +296,8 @@ impl Service for Kv {
 mod discard_tests;
 #[cfg(test)]
 mod read_tests;
+#[cfg(test)]
+mod session_tests;
 
 #[cfg(test)]
 mod tests {
