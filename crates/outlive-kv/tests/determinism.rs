@@ -192,13 +192,13 @@ fn a_snapshot_names_its_version_and_ends_where_it_ends() {
     let snapshot = kv.snapshot();
     let mut other = Kv::default();
     let mut newer = snapshot.clone();
-    newer[0] = 4;
+    newer[0] = 5;
     assert!(
         other
             .restore(&newer)
             .expect_err("a newer version")
             .to_string()
-            .contains("version 4")
+            .contains("version 5")
     );
     assert!(other.restore(&[&snapshot[..], b"x"].concat()).is_err());
     assert!(other.restore(&snapshot[..snapshot.len() - 1]).is_err());

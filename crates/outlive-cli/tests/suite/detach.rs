@@ -120,8 +120,10 @@ fn the_readmes_first_commands_work_as_they_stand() {
     let background = Background::of(&said);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}\n{errors}");
-    assert_eq!(background.0.len(), 3, "a server and two members: {said}");
-    for expected in ["\nOK\n", "\nhello\n"] {
-        assert!(said.contains(expected), "{expected} is missing in {said}");
-    }
+    assert_eq!(background.0.len(), 4, "a server, two members and a proxy: {said}");
+    let counted: String = (1..=30).map(|count| format!("{count}\n")).collect();
+    assert!(
+        said.contains(&counted) && said.contains("NO BACKUP"),
+        "{said}\n{errors}"
+    );
 }
