@@ -87,8 +87,8 @@ impl Kv {
         Some(led)
     }
 
-    /// Refuses a request that is too new for the site. If the site allows steps, the refusal is one,
-    /// so that backups of every release remember the same reply to a numbered request.
+    /// Refuses a request that is too new for the site. If the site allows steps, the refusal is a
+    /// step, so that backups of every release remember the same reply to a numbered request.
     fn refuse(&mut self, call: Call<'_>, refusal: CommandError, turn: Turn) -> Led {
         if check_level(VERSION_OF_STEPS, turn.format_level).is_err() {
             return refuse_until_upgraded();

@@ -18,7 +18,7 @@ pub(super) struct Deletions {
 }
 
 impl Step<'_> {
-    /// Adds the call to the effects if it continues a long row of deletions. Returns whether it did.
+    /// Records the call if it continues a long row of deletions. Returns whether it did.
     pub(super) fn pack_deletion(&mut self, call: &Call<'_>) -> Result<bool, CommandError> {
         if !matches!(call.command.manner, Manner::Deletes) {
             self.deletions.row_bytes = 0;
@@ -33,7 +33,7 @@ impl Step<'_> {
         self.effects.push_deletion(call.database, call.args());
         self.deletions.packed_bytes += bytes;
         self.version = NEWEST;
-        // No waiting client is served by a deletion, so a failure aborts the step and drops its effects.
+        // A deletion serves no waiting client, so a failure aborts the step and drops its effects.
         self.check_room(0).map(|()| true)
     }
 }
