@@ -170,6 +170,11 @@ impl Proxy {
         }
     }
 
+    /// Why no member counts as primary, with the answer of each. `None` while one does.
+    pub fn why_no_primary(&self) -> Option<String> {
+        self.0.finding.borrow().as_ref().err().map(ToString::to_string)
+    }
+
     fn welcome(&self, stream: TcpStream) -> (Presence, impl Future<Output = ()> + use<>) {
         let shared = self.0.clone();
         shared.connections.fetch_add(1, Relaxed);

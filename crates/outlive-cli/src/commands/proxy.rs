@@ -112,7 +112,6 @@ impl Proxy {
         let tls = tls
             .map(|(certificate, key)| read_tls(certificate, key))
             .transpose()?;
-        let max_clients = room_for("proxy", self.max_clients as usize, 2, output);
         spool::start();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = outlive::threads::check_room(1).and_then(|()| runtime.enable_all().build());
@@ -152,7 +151,7 @@ impl Proxy {
         };
         let ended = runtime.block_on(async {
             if kind == MemberKind::KeyValue {
-                let router = KeyValue::new(self.key_value_options(&report, tls, max_clients)?, address);
+                let router = KeyValue::new(self.key_value_options(&report, tls, output)?, address);
                 let (proxy, reports) = (router.proxy(), Reports::start(&session, report)?);
                 let (stop, stopped) = oneshot::channel::<()>();
                 let following = async {
@@ -161,7 +160,7 @@ impl Proxy {
                 };
                 tokio::join!(following, proxy.serve(listener, async { drop(stopped.await) })).0
             } else {
-                let options = self.relay_options(max_clients)?;
+                let options = self.relay_options(output)?;
                 let listener = listener.into_std().map_err(cannot_listen)?;
                 let router = Relayed::start(&session, &self.name, kind, listener, &options)?;
                 announcer
@@ -220,7 +219,7 @@ impl Proxy {
         &self,
         report: &Report,
         tls: Option<Tls>,
-        max_clients: usize,
+        output: Output,
     ) -> Result<ProxyOptions, Failure> {
         let (name, member) = (&self.name, report.members.first());
         let clients = member.and_then(|member| member.clients.as_ref());
@@ -246,14 +245,14 @@ impl Proxy {
         Ok(ProxyOptions {
             pair: name.clone(),
             patience: self.patience,
-            max_clients,
             tls,
             member_tls: member_tls.transpose()?.map(|tls| tls.config()),
+            max_clients: self.max_clients(output),
             requires_password: self.must_protect(),
         })
     }
 
-    fn relay_options(&self, max_connections: usize) -> Result<RelayOptions, Failure> {
+    fn relay_options(&self, output: Output) -> Result<RelayOptions, Failure> {
         if self.tls_ca.is_some() || self.tls_certificate.is_some() {
             return Err(Failure::usage(format!(
                 "the options for TLS are only for `outlive kv`: the proxy passes the bytes of {} on unchanged, including its own TLS",
@@ -261,9 +260,14 @@ impl Proxy {
             )));
         }
         Ok(RelayOptions {
-            max_connections,
+            max_connections: self.max_clients(output),
             patience: self.patience,
         })
+    }
+
+    /// Each client takes a descriptor for its own connection, and one for that to the member.
+    fn max_clients(&self, output: Output) -> usize {
+        room_for("proxy", self.max_clients as usize, 2, output)
     }
 
     fn log_path(&self, context: &Path, address: SocketAddr) -> PathBuf {

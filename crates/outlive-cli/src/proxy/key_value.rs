@@ -1,6 +1,7 @@
 //! Tells the proxy of `outlive-kv` which members a pair has. It asks them itself which is primary.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use outlive::{MemberKind, MemberView};
 use outlive_kv::proxy::{Proxy, ProxyOptions};
@@ -12,12 +13,16 @@ use super::{Router, kind};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
+/// A search for the primary that takes longer is no ordinary takeover, so its reason is printed.
+const SLOW_SEARCH: Duration = Duration::from_secs(2);
+
 pub(crate) struct KeyValue {
     proxy: Proxy,
     members: watch::Sender<Vec<String>>,
     listen: SocketAddr,
     uses_tls: bool,
     flaws: Vec<String>,
+    seeks_since: Option<Instant>,
 }
 
 impl KeyValue {
@@ -29,6 +34,7 @@ impl KeyValue {
             members,
             listen,
             flaws: Vec::new(),
+            seeks_since: None,
         }
     }
 
@@ -51,6 +57,8 @@ impl Router for KeyValue {
             let message = format!("the primary of {name} {change} uses TLS: start the proxy again");
             return Err(Failure::new(Exit::Failure, message));
         }
+        let since = self.seeks_since.unwrap_or_else(Instant::now);
+        self.seeks_since = self.awaits_report().then_some(since);
         // The owner may be a member that reaches its units, but not the manager.
         let owner = Some(&report.region.owner).filter(|owner| !owner.is_empty());
         let reported = report.members.iter().map(|member| &member.address);
@@ -92,6 +100,11 @@ impl Router for KeyValue {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.flaws.clone()
+        let is_slow = self
+            .seeks_since
+            .is_some_and(|since| since.elapsed() >= SLOW_SEARCH);
+        let why = self.proxy.why_no_primary().filter(|_| is_slow);
+        let search = why.map(|why| format!("no primary is found: {why}"));
+        self.flaws.iter().cloned().chain(search).collect()
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Relayed {
     /// With the time at which it became known.
     owner: Option<(Owner, Instant)>,
     state: State,
+    /// The report and the sighting are of different regions, so one of them is out of date.
+    has_two_regions: bool,
     /// How many owners have been given clients.
     primaries: u64,
 }
@@ -53,6 +55,7 @@ impl Relayed {
             sightings: owner::follow(session, name)?,
             owner: None,
             state: State::NoOwner,
+            has_two_regions: false,
             primaries: 0,
         })
     }
@@ -74,7 +77,15 @@ impl Router for Relayed {
     fn update(&mut self, report: &Report) -> Result<(), Failure> {
         kind::check_unchanged(report, self.kind)?;
         let sighted = self.sightings.borrow_and_update().owner.clone();
-        let owner = Owner::of(&report.region).or_later(sighted.as_ref());
+        self.has_two_regions = sighted.as_ref().is_some_and(|it| it.region != report.region.id);
+        // After a region was replaced, an old report alone would bring a former owner back.
+        let known = self.owner.as_ref().map(|(known, _)| known);
+        let other = if self.has_two_regions {
+            known
+        } else {
+            sighted.as_ref()
+        };
+        let owner = Owner::of(&report.region).or_later(other);
         let known_since = match self.owner.take() {
             Some((known, since)) if known == owner => since,
             // Also at the same address, which may have moved to another host.
@@ -100,7 +111,7 @@ impl Router for Relayed {
     }
 
     fn awaits_report(&self) -> bool {
-        self.state == State::Starting
+        self.state == State::Starting || self.has_two_regions
     }
 
     async fn changed(&mut self) {

@@ -10,7 +10,7 @@ use outlive_kv::transfer::ClientTls;
 use rustls::{ClientConnection, StreamOwned};
 
 use super::{Client, Proxy, connect};
-use crate::support::site::eventually;
+use crate::support::site::{Site, eventually};
 use crate::support::{Process, World};
 
 /// Writes a certificate for 127.0.0.1, its key and a password. Returns their paths.
@@ -78,6 +78,40 @@ fn one_connection_with_tls_and_a_password_outlives_every_member() {
         "failed_commands_total",
     ];
     eventually(|| figures.map(|name| proxy.metric(name)) == [1, 2, 0].map(Some));
+}
+
+#[test]
+fn a_connection_outlives_the_primary_while_no_manager_answers() {
+    let site = Site::new(3);
+    let (world, (_units, manager)) = (&site.world, site.start());
+    let (primary, _) = member(world, &["--retry-for", "50s"], "primary");
+    let _backup = member(world, &[], "backup");
+    eventually(|| world.json(&["status"])[0]["pairs"][0]["members"][1].is_object());
+    let proxy = Proxy::start(world, "cache", &[]);
+    let mut client = Client::of(proxy.address());
+    assert_eq!(client.ask("INCR n"), ":1");
+    manager.kill();
+    eventually(|| proxy.metric("has_manager") == Some(0));
+    primary.kill();
+    assert_eq!(client.ask("INCR n"), ":2");
+}
+
+#[test]
+fn a_proxy_says_that_it_does_not_trust_the_members() {
+    let world = World::new();
+    let (_server, log) = (world.serve(), world.path("proxy.log"));
+    let [certificate, key, _] = secrets(&world);
+    let _member = member(
+        &world,
+        &["--tls-certificate", &certificate, "--tls-key", &key],
+        "primary",
+    );
+    let _proxy = Process::start_logging(world.command(["proxy", "cache", "--listen", "127.0.0.1:0"]), &log);
+    eventually(|| {
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("invalid peer certificate")
+    });
 }
 
 #[test]

@@ -19,9 +19,9 @@ use crate::link::{Attach, Note, WINDOW_BYTES};
 use crate::reply::Reply;
 use crate::request::{ProtocolError, encode, length};
 use crate::server::answer::Answer;
-use crate::server::{auth, failure};
 use crate::server::link::Unchunked;
 use crate::server::replies::{Doubt, Due, Owed};
+use crate::server::{auth, failure};
 use crate::sessions::{Change, KEPT, Kept, Replies, Tag, unpack};
 
 /// Most reads that a session keeps after one write. Further ones cost no journal entry, and the next
