@@ -62,11 +62,13 @@ impl Relayed {
 
     /// A member owns its region before it has applied the state, and refuses requests until then.
     fn is_ready(&self, owner: &Owner, known_since: Instant, report: &Report) -> bool {
+        // The owner counts as fenced while a member of a deleted region has a higher generation.
+        let serves = |state| matches!(state, MemberState::Primary | MemberState::Fenced);
         let mut living = report.members.iter().filter(|it| it.state.lives());
         match living.find(|it| it.address == owner.address) {
             // The relay of `run` holds clients itself until the program has passed its check.
             _ if self.kind == MemberKind::Program => true,
-            Some(it) if it.state == MemberState::Primary && it.generation >= owner.generation => true,
+            Some(it) if serves(it.state) && it.generation >= owner.generation => true,
             Some(_) => known_since.max(report.received).elapsed() >= ANSWER_WITHIN,
             None => known_since.elapsed() >= ANSWER_WITHIN,
         }
