@@ -149,6 +149,7 @@ fn tcp_socket(line: &str) -> Option<TcpSocket> {
 }
 
 /// The kernel prints an address as words of 32 bits, in the host's byte order.
+#[allow(clippy::host_endian_bytes, reason = "the kernel chooses the order")]
 fn socket_address(field: &str) -> Option<SocketAddr> {
     let (words, port) = field.split_once(':')?;
     let word = |at: usize| {
