@@ -24,6 +24,8 @@ pub(crate) struct Relayed {
     /// With the time at which it became known.
     owner: Option<(Owner, Instant)>,
     state: State,
+    /// The report and the sighting are of different regions, so one of them is out of date.
+    has_two_regions: bool,
     /// How many owners have been given clients.
     primaries: u64,
 }
@@ -53,17 +55,20 @@ impl Relayed {
             sightings: owner::follow(session, name)?,
             owner: None,
             state: State::NoOwner,
+            has_two_regions: false,
             primaries: 0,
         })
     }
 
     /// A member owns its region before it has applied the state, and refuses requests until then.
     fn is_ready(&self, owner: &Owner, known_since: Instant, report: &Report) -> bool {
+        // The owner counts as fenced while a member of a deleted region has a higher generation.
+        let serves = |state| matches!(state, MemberState::Primary | MemberState::Fenced);
         let mut living = report.members.iter().filter(|it| it.state.lives());
         match living.find(|it| it.address == owner.address) {
             // The relay of `run` holds clients itself until the program has passed its check.
             _ if self.kind == MemberKind::Program => true,
-            Some(it) if it.state == MemberState::Primary && it.generation >= owner.generation => true,
+            Some(it) if serves(it.state) && it.generation >= owner.generation => true,
             Some(_) => known_since.max(report.received).elapsed() >= ANSWER_WITHIN,
             None => known_since.elapsed() >= ANSWER_WITHIN,
         }
@@ -74,7 +79,15 @@ impl Router for Relayed {
     fn update(&mut self, report: &Report) -> Result<(), Failure> {
         kind::check_unchanged(report, self.kind)?;
         let sighted = self.sightings.borrow_and_update().owner.clone();
-        let owner = Owner::of(&report.region).or_later(sighted.as_ref());
+        self.has_two_regions = sighted.as_ref().is_some_and(|it| it.region != report.region.id);
+        // After a region was replaced, an old report alone would bring a former owner back.
+        let known = self.owner.as_ref().map(|(known, _)| known);
+        let other = if self.has_two_regions {
+            known
+        } else {
+            sighted.as_ref()
+        };
+        let owner = Owner::of(&report.region).or_later(other);
         let known_since = match self.owner.take() {
             Some((known, since)) if known == owner => since,
             // Also at the same address, which may have moved to another host.
@@ -100,7 +113,7 @@ impl Router for Relayed {
     }
 
     fn awaits_report(&self) -> bool {
-        self.state == State::Starting
+        self.state == State::Starting || self.has_two_regions
     }
 
     async fn changed(&mut self) {
