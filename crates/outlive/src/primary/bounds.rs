@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Bytes of the [resend buffer](super::commit::resend_buffer). This is half of the fabric's window, so that
-/// posting rarely has to wait. A larger set is accepted when the buffer is empty.
+/// Bytes of the [resend buffer](super::commit::resend_buffer). This is half of the fabric's window,
+/// so that posting rarely has to wait. A larger set is accepted when the buffer is empty.
 pub(crate) const RESEND_BYTES: usize = 16 << 20;
 /// Sets in the resend buffer. Each takes at most two operations of the fabric's window of 4096.
 pub(crate) const RESEND_SETS: u64 = 1536;
@@ -68,8 +68,8 @@ pub(crate) const BYTES_COALESCED: usize = 256 << 10;
 pub(crate) const SPIN: Duration = Duration::from_micros(60);
 /// Longest spin, for the flushes of a fast device; see [`patience`](super::wait::patience).
 pub(crate) const SPIN_LONGEST: Duration = Duration::from_millis(1);
-/// How often the driver checks for work while it [watches](super::wait::watch). A save that no thread
-/// waits for, and futures behind one that is not polled again, take about this much longer.
+/// How often the driver checks for work while it [watches](super::wait::watch). A save that no
+/// thread waits for, and futures behind one that is not polled again, take about this much longer.
 pub(crate) const WATCH: Duration = Duration::from_millis(1);
 /// Longest time to block on the connection, so that a provider that buffers is polled again.
 pub(crate) const BLOCK: Duration = Duration::from_millis(50);

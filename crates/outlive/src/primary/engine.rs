@@ -1,5 +1,5 @@
-//! The primary's engine: it moves sets from the [window](super::commit::window) to the unit and takes what
-//! has completed. Everything here runs under the primary's lock.
+//! The primary's engine: it moves sets from the [window](super::commit::window) to the unit and
+//! takes what has completed. Everything here runs under the primary's lock.
 //!
 //! A set is committed once the flush that was posted behind it has completed; at level *placed*,
 //! once its own write has.

@@ -2,9 +2,9 @@
 //!
 //! The first thread that waits becomes the leader: it drives the connection itself, so a single
 //! commit costs one round trip and wakes no thread. Other threads sleep in the
-//! [queue](super::wait::wait_queue). While no thread waits, a future [leads](super::wait::polling) for a
-//! moment. The driver leads for futures that wait longer and for a snapshot, and otherwise only
-//! sends heartbeats.
+//! [queue](super::wait::wait_queue). While no thread waits, a future [leads](super::wait::polling)
+//! for a moment. The driver leads for futures that wait longer and for a snapshot, and otherwise
+//! only sends heartbeats.
 
 use std::ops::{Deref, DerefMut};
 use std::os::fd::OwnedFd;

@@ -1,10 +1,10 @@
 //! Writes a snapshot into a slot, phase by phase, between the appends.
 //!
 //! A flush takes longer the more was written since the last one, and the unit answers nothing
-//! meanwhile. So the payload is made persistent in [pieces](crate::primary::snapshot::pieces) while it is
-//! sent, and no flush grows with the state. Chunks are *confirmed* in order: a confirmed chunk is
-//! as durable as the medium allows, and the unit's checksum shows that it holds the chunk as it was
-//! sent. After a lost connection a save continues after the confirmed chunks.
+//! meanwhile. So the payload is made persistent in [pieces](crate::primary::snapshot::pieces) while
+//! it is sent, and no flush grows with the state. Chunks are *confirmed* in order: a confirmed
+//! chunk is as durable as the medium allows, and the unit's checksum shows that it holds the chunk
+//! as it was sent. After a lost connection a save continues after the confirmed chunks.
 
 mod approving;
 mod run;

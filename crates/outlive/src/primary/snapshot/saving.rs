@@ -16,10 +16,10 @@ use crate::primary::shared::PrimaryShared;
 use crate::primary::wait::target::Target;
 use crate::{Error, Result};
 
-/// A snapshot that was [begun](crate::primary::Primary::begin_save) and whose bytes are written now, by any
-/// one thread. They are sent to the unit as they come, so only some mebibytes are in memory,
-/// whatever the state's size. Dropping it without a [commit](Self::commit) abandons the snapshot;
-/// the previous one stays.
+/// A snapshot that was [begun](crate::primary::Primary::begin_save) and whose bytes are written
+/// now, by any one thread. They are sent to the unit as they come, so only some mebibytes are in
+/// memory, whatever the state's size. Dropping it without a [commit](Self::commit) abandons the
+/// snapshot; the previous one stays.
 pub struct Saving {
     pub(in crate::primary) shared: Arc<PrimaryShared>,
     /// Number of the save within this primary.
