@@ -19,7 +19,7 @@
 //!
 //! Large writes are flushed in place, their own range and no other.
 //!
-//! A medium has no log while it [grows](growth), or if an early release created it. All persists
+//! A medium has no log while it grows, or if an early release created it. All persists
 //! then flush in place.
 //!
 //! On a full disk a batch may find no space, or only space for its first part. It was not
