@@ -3,9 +3,11 @@
 Each line is `LIBRARY KIND NAME [THREAD]`, with one of these kinds:
 
 - `acknowledged`: the call that enqueued this job has returned.
+- `scheduled`: the call that enqueued this delayed job has returned.
 - `ran`: a worker has run this job.
 - `granted`: a client got this lock, counter value or hit. Each may be granted once.
 - `used`: a further feature worked, such as a result, a delayed job or the release of a lock.
+- `missed`: this result was stored, but its notification did not reach the client that waited.
 - `wrong`: such a feature gave a wrong answer.
 """
 

@@ -8,18 +8,16 @@ from pathlib import Path
 from processes import PATIENCE_SECONDS, Processes
 
 SERVE = "serve --media file:unit.media,size=256MiB --grow --control 127.0.0.1:0 --data 127.0.0.1:0"
-# The region is small, so that members also start from snapshots. The long suspicion keeps a busy
-# machine from causing takeovers, and does not delay the takeover after a kill.
-KV = "kv --pair jobs --size 16MiB --suspect-after 3s --crash-loop 1000 --listen"
-WATCH = "watch jobs --json --payload --retry-for 60s"
+# The region is small, so that members also start from snapshots.
+KV = "kv --pair jobs --size 16MiB --crash-loop 1000 --suspect-after"
 ROLE = re.compile(r"^pair jobs: (\w+).*, generation (\d+)", re.MULTILINE)
 
 
 class Pair:
     """The members' processes are named by their addresses."""
 
-    def __init__(self, outlive: Path, processes: Processes) -> None:
-        """Start the server, both members, and the process that records the journal."""
+    def __init__(self, outlive: Path, processes: Processes, suspect_after: str) -> None:
+        """Start the server and both members."""
         self._outlive, self._processes = outlive, processes
         # A socket that is bound but does not listen keeps a dead member's port from other use.
         self._ports = [socket.socket(), socket.socket()]
@@ -30,9 +28,8 @@ class Pair:
         processes.start("server", outlive, *SERVE.split())
         processes.wait("the server", lambda: "ready:" not in processes.log("server").read_text())
         for member in self.members:
-            processes.start(member, outlive, *KV.split(), member)
+            processes.start(member, outlive, *KV.split(), suspect_after, "--listen", member)
         self.await_backup()
-        processes.start("journal", outlive, *WATCH.split())
 
     def primary(self) -> tuple[int, str]:
         """Return the latest generation, and the member that served it."""
@@ -68,13 +65,16 @@ class Pair:
             check=True,
         )
 
-    def flush(self) -> None:
-        """Delete all data."""
+    def execute(self, *words: str) -> str:
+        """Send a command to the primary, and return its reply, which is a status or a number."""
+        request = f"*{len(words)}\r\n" + "".join(f"${len(it)}\r\n{it}\r\n" for it in words)
         host, port = self.primary()[1].split(":")
         with socket.create_connection((host, int(port)), PATIENCE_SECONDS) as connection:
-            connection.sendall(b"*1\r\n$8\r\nFLUSHALL\r\n")
-            if (reply := connection.makefile().readline()) != "+OK\n":
-                raise AssertionError(reply)
+            connection.sendall(request.encode())
+            reply = connection.makefile().readline()
+        if not reply.startswith(("+", ":")):
+            raise AssertionError(reply)
+        return reply[1:].strip()
 
     def _roles(self, member: str) -> list[tuple[str, str]]:
         return ROLE.findall(self._processes.log(member).read_text())

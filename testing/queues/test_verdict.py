@@ -6,7 +6,7 @@ import unittest
 from pathlib import Path
 
 from journal import History
-from verdict import cut_off
+from verdict import cut_off, skipped
 
 
 def popped(count: int) -> History:
@@ -41,6 +41,13 @@ class Excuses(unittest.TestCase):
             history = popped(1)
             history.apply(2, command, "a")
             assert not cut_off(history, {}, 1, [1])
+
+
+class Gaps(unittest.TestCase):
+    def test_each_missing_number_is_one_in_any_order(self) -> None:
+        assert skipped(["12", "8", "9", "9"]) == ["10", "11"]
+        assert not skipped(["0", "-1", "1"])
+        assert not skipped([])
 
 
 class Guide(unittest.TestCase):

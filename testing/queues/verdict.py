@@ -31,3 +31,10 @@ def cut_off(
 def repeated(names: list[str]) -> list[str]:
     """Return the names that occur more than once."""
     return [name for name, count in Counter(names).items() if count > 1]
+
+
+def skipped(names: list[str]) -> list[str]:
+    """Return the numbers that are missing between the smallest and the largest of these."""
+    numbers = set(map(int, names))
+    whole = range(min(numbers, default=0), max(numbers, default=0))
+    return [str(number) for number in whole if number not in numbers]

@@ -1,5 +1,5 @@
 //! `cargo verify --all queues`: runs real job queues and locks on `outlive kv` while its primary
-//! fails. The test itself is in `testing/queues`.
+//! fails, once through `outlive proxy` and once with Sentinel. The test is in `testing/queues`.
 
 use std::process::Command;
 
@@ -24,6 +24,9 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
         command
     };
     shown(interpreter().args(["-m", "unittest"]))?;
-    shown(interpreter().arg("run.py").arg(python::server()?))?;
+    let server = python::server()?;
+    for route in ["proxy", "sentinel"] {
+        shown(interpreter().args(["run.py", "--route", route]).arg(&server))?;
+    }
     Ok(Verdict::Holds)
 }

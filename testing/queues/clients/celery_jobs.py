@@ -1,18 +1,24 @@
 """Celery's tasks. As a program, it enqueues them and reads some results."""
 
 import threading
+from datetime import UTC, datetime
 
-from celery import Celery
+from celery import Celery, exceptions
 from recording import produce, record, repeat
-from stores import client
+from route import PROXY_URL, client
 
 MAX_BACKLOG = 20
+RESULT_READERS = 3
+# Much longer than a takeover and a full backlog take.
+RESULT_TIMEOUT_SECONDS = 10
 
-app = Celery(config_source="celeryconfig")
-# The test cannot wait an hour for an interrupted task.
-app.conf.broker_transport_options.update(
-    visibility_timeout=20, unacked_restore_throttle=1, unacked_mutex_expire=20
-)
+app = Celery()
+if not PROXY_URL:
+    app.config_from_object("celeryconfig")
+    # The test cannot wait an hour for an interrupted task.
+    app.conf.broker_transport_options.update(
+        visibility_timeout=20, unacked_restore_throttle=1, unacked_mutex_expire=20
+    )
 
 
 @app.task(name="work")  # type: ignore[untyped-decorator]
@@ -28,14 +34,27 @@ def double(number: int) -> int:
 
 
 def await_result(number: int) -> None:
-    """Use the result backend, which publishes each result."""
-    result = double.delay(number).get(timeout=5)
-    record("celery", "used" if result == 2 * number else "wrong", number)
+    """Use the result backend, which stores each result and then publishes it."""
+    result = double.delay(number)
+    try:
+        value = result.get(timeout=RESULT_TIMEOUT_SECONDS)
+    except exceptions.TimeoutError:
+        if not result.ready():
+            raise
+        # A result that was stored just now is only late.
+        if (datetime.now(UTC) - result.date_done).total_seconds() > RESULT_TIMEOUT_SECONDS / 2:
+            record("celery", "missed", number)
+        value = result.get()
+    record("celery", "used" if value == 2 * number else "wrong", number)
 
 
 if __name__ == "__main__":
     app.finalize()
-    threading.Thread(target=repeat, args=[await_result]).start()
+    # A worker that starts slowly must not use up the timeout of the first results.
+    while not app.control.ping():
+        pass
+    for _ in range(RESULT_READERS):
+        threading.Thread(target=repeat, args=[await_result]).start()
     produce(
         "celery",
         lambda: client.llen("celery") < MAX_BACKLOG,

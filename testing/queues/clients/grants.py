@@ -2,10 +2,11 @@
 
 import threading
 
+from django.conf import settings
 from django.core.cache import cache
 from limits import RateLimitItemPerYear, strategies
 from recording import record, repeat
-from stores import client, storage
+from route import PROXY_URL, client, storage
 
 DAY_SECONDS = 86_400
 
@@ -49,6 +50,9 @@ def increment(_: int) -> None:
     record("django-redis", "granted", cache.incr("counter"))
 
 
+if PROXY_URL:
+    backend = {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": PROXY_URL}
+    settings.configure(CACHES={"default": backend})
 for _ in range(2):
     for step in (Contender().lock, Contender().limit, increment):
         threading.Thread(target=repeat, args=[step]).start()

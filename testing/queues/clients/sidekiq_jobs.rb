@@ -1,7 +1,10 @@
 # Sidekiq's job. As a program, it enqueues the job. For the events, see `events.py`.
 require "sidekiq"
 require "sidekiq/api"
-require_relative "../settings/sidekiq"
+require_relative "../settings/sidekiq" unless ENV.key?("REDIS_URL")
+
+# The test reads the log while the worker runs.
+$stdout.sync = true
 
 PAUSE_SECONDS = 0.02
 MAX_BACKLOG = 20
@@ -27,7 +30,10 @@ unless Sidekiq.server?
 
     Work.perform_async("job-#{number}")
     record("acknowledged", "job-#{number}")
-    Delayed.perform_in(0.1, number) if (number % 20).zero?
+    next unless (number % 20).zero?
+
+    Delayed.perform_in(0.1, number)
+    record("scheduled", number)
   rescue RedisClient::Error => error
     warn error.inspect
   end
