@@ -64,7 +64,9 @@ impl Programs {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
         folders.extend(postgres_folders(Path::new("/")));
-        folders.push(self.unpacked.join("usr/bin"));
+        // A user's PATH often lacks the folder for servers.
+        folders.push("/usr/sbin".into());
+        folders.extend(["usr/bin", "usr/sbin"].map(|folder| self.unpacked.join(folder)));
         folders.extend(postgres_folders(&self.unpacked));
         folders
             .into_iter()

@@ -76,12 +76,17 @@ impl Server {
                 return Ok(());
             }
             if ended || Instant::now() > deadline {
-                return Err(PeerError::Start {
-                    server: self.name.clone(),
-                    log: self.process.last_lines(LOG_LINES, "; "),
-                });
+                return Err(self.failed_start());
             }
             std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    /// The error for a server that has not become ready, with the end of its log.
+    pub(crate) fn failed_start(&self) -> PeerError {
+        PeerError::Start {
+            server: self.name.clone(),
+            log: self.process.last_lines(LOG_LINES, "; "),
         }
     }
 

@@ -195,6 +195,15 @@ impl Unit {
         Ok([member("primary")?, member("backup")?])
     }
 
+    /// Starts `outlive proxy` for the pair, and waits until it listens at this address.
+    pub(crate) fn proxy(&self, address: SocketAddr) -> Result<Server> {
+        let mut command = Command::new(&self.program);
+        command
+            .args(["--json", "proxy", PAIR, "--listen", &address.to_string()])
+            .env("OUTLIVE_CONTEXT", &self.context);
+        Server::start("proxy", &self.folder, &command, r#""event":"listening""#)
+    }
+
     /// Starts a member of the pair and waits until it has this role. `name` is the name of its log.
     ///
     /// # Errors

@@ -71,19 +71,28 @@ fn ours(stage: &Stage<'_>, kills: usize) -> Result<Summary> {
     kill_members::<Client>(stage, &unit, unit.pair()?, kills)
 }
 
-/// Kills the primary of a pair again and again. Each time the backup takes over, and a new backup
-/// starts.
+/// [Kills each primary](kill_each) under a client that uses the members as its sentinels.
 pub(super) fn kill_members<F: Follower>(
     stage: &Stage<'_>,
     unit: &Unit,
-    [mut primary, mut backup]: [Member; 2],
+    members: [Member; 2],
     kills: usize,
 ) -> Result<Summary> {
-    let sentinels = [&primary, &backup].map(|member| member.listens.sentinel);
-    let mut client = F::connect(&sentinels)?;
+    let mut client = F::connect(&members.each_ref().map(|member| member.listens.sentinel))?;
+    kill_each(unit, members, kills, |primary| client.gap(stage, primary))
+}
+
+/// Lets `gap` kill the primary of a pair again and again. Each time the backup takes over, and a new
+/// backup starts.
+pub(super) fn kill_each(
+    unit: &Unit,
+    [mut primary, mut backup]: [Member; 2],
+    kills: usize,
+    mut gap: impl FnMut(&Server) -> Result<Duration>,
+) -> Result<Summary> {
     let mut took = Samples::default();
     for kill in 0..kills {
-        took.took(client.gap(stage, &primary.server)?);
+        took.took(gap(&primary.server)?);
         let listens = primary.listens;
         // Dropping it waits until it has ended, since the next member uses its address.
         drop(primary);

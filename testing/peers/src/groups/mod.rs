@@ -18,6 +18,7 @@ mod heap;
 mod memory;
 mod patroni;
 mod pgbench;
+mod proxy;
 mod redis;
 mod run;
 mod state;
@@ -30,6 +31,9 @@ pub(crate) enum Group {
     Redis,
     /// From the kill of a primary to the first write after it: against Redis Sentinel and etcd
     Failover,
+    /// `outlive proxy` before a pair, against HAProxy in TCP mode: rates, memory for idle clients,
+    /// and the time from a kill to the reply
+    Proxy,
     /// BullMQ on a mirrored pair against Redis and Sentinel: jobs a second, and from a kill to the
     /// next finished job; needs Node.js and npm
     Bullmq,
@@ -90,6 +94,7 @@ impl Group {
                 [redis_server::PROGRAMS, &[]]
             }
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
+            Self::Proxy => [redis_server::PROGRAMS, proxy::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
             Self::Run | Self::Resync => [redis_server::PROGRAMS, postgres::PROGRAMS],
@@ -106,6 +111,7 @@ impl Group {
         match self {
             Self::Redis => redis::measure(stage),
             Self::Failover => failover::measure(stage),
+            Self::Proxy => proxy::measure(stage),
             Self::Bullmq => bullmq::measure(stage),
             Self::Files => files::measure_small(stage),
             Self::Bulk => files::measure_bulk(stage),

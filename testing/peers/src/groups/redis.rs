@@ -118,7 +118,7 @@ fn placed(stage: &Stage<'_>) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-fn load(command: &'static str, clients: usize, pipeline: usize) -> Load {
+pub(super) fn load(command: &'static str, clients: usize, pipeline: usize) -> Load {
     Load {
         command,
         clients,
@@ -127,7 +127,7 @@ fn load(command: &'static str, clients: usize, pipeline: usize) -> Load {
 }
 
 /// Measures the servers in turns.
-fn compare<const N: usize>(
+pub(super) fn compare<const N: usize>(
     stage: &Stage<'_>,
     load: Load,
     addresses: [SocketAddr; N],
