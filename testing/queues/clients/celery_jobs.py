@@ -1,7 +1,7 @@
 """Celery's tasks. As a program, it enqueues them and reads some results."""
 
 import threading
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from celery import Celery, exceptions
 from recording import produce, record, repeat
@@ -9,8 +9,10 @@ from route import PROXY_URL, client
 
 MAX_BACKLOG = 20
 RESULT_READERS = 3
-# Much longer than a takeover and a full backlog take.
 RESULT_TIMEOUT_SECONDS = 10
+# A busy machine needs longer than one timeout for a full backlog. With Sentinel, a task can be
+# lost, and its reader must soon go on.
+RESULT_ATTEMPTS = 9 if PROXY_URL else 2
 
 app = Celery()
 if not PROXY_URL:
@@ -36,23 +38,23 @@ def double(number: int) -> int:
 def await_result(number: int) -> None:
     """Use the result backend, which stores each result and then publishes it."""
     result = double.delay(number)
-    try:
-        value = result.get(timeout=RESULT_TIMEOUT_SECONDS)
-    except exceptions.TimeoutError:
-        if not result.ready():
-            raise
-        # A result that was stored just now is only late.
-        if (datetime.now(UTC) - result.date_done).total_seconds() > RESULT_TIMEOUT_SECONDS / 2:
-            record("celery", "missed", number)
-        value = result.get()
-    record("celery", "used" if value == 2 * number else "wrong", number)
+    for _ in range(RESULT_ATTEMPTS):
+        try:
+            value = result.get(timeout=RESULT_TIMEOUT_SECONDS)
+        except exceptions.TimeoutError:
+            # A result that was stored in the last moment is only late.
+            overdue = datetime.now(UTC) - timedelta(seconds=2)
+            if result.ready() and result.date_done < overdue:
+                record("celery", "missed", number)
+        else:
+            record("celery", "used" if value == 2 * number else "wrong", number)
+            return
+    message = f"the task {result.id} has no result"
+    raise TimeoutError(message)
 
 
 if __name__ == "__main__":
     app.finalize()
-    # A worker that starts slowly must not use up the timeout of the first results.
-    while not app.control.ping():
-        pass
     for _ in range(RESULT_READERS):
         threading.Thread(target=repeat, args=[await_result]).start()
     produce(
