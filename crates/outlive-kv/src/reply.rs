@@ -134,8 +134,8 @@ pub(crate) fn write_bulk<'a>(out: &mut Vec<u8>, len: usize, parts: impl IntoIter
     out.extend_from_slice(b"\r\n");
 }
 
-/// As [`line()`] for a length, without allocating its text.
-fn length(out: &mut Vec<u8>, kind: u8, len: usize) {
+/// Appends a line with a length, without allocating its text.
+pub(crate) fn length(out: &mut Vec<u8>, kind: u8, len: usize) {
     fn digits(out: &mut Vec<u8>, number: usize) {
         if number >= 10 {
             digits(out, number / 10);

@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::error::CommandError;
 use crate::number::integer;
-use crate::reply::{ITEM_BYTES, write_bulk};
+use crate::reply::{ITEM_BYTES, length as write_length, write_bulk};
 
 /// Most words in one request, the traditional limit of Redis.
 pub const MAX_WORDS: i64 = 1 << 20;
@@ -182,9 +182,9 @@ pub fn encode<T: AsRef<[u8]>>(words: &[T]) -> Bytes {
 
 /// A request of the words in `head`, followed by `count` words that are encoded already.
 pub(crate) fn prefixed<T: AsRef<[u8]>>(head: &[T], count: usize, encoded: &[u8]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", head.len() + count).into_bytes();
-    let head = head.iter().map(T::as_ref);
-    out.reserve(encoded.len() + encoded_bytes(head.clone()) + ITEM_BYTES);
+    let (words, head) = (head.len() + count, head.iter().map(T::as_ref));
+    let mut out = Vec::with_capacity(encoded.len() + encoded_bytes(head.clone()) + 2 * ITEM_BYTES);
+    write_length(&mut out, b'*', words);
     head.for_each(|word| write_bulk(&mut out, word.len(), [word]));
     out.extend_from_slice(encoded);
     out

@@ -179,6 +179,8 @@ impl From<Session> for Replies {
 }
 
 impl Tag {
+    const MAX_BYTES: usize = 34;
+
     /// The words before a tagged command.
     pub(crate) fn words(&self) -> [Bytes; 2] {
         [ONCE.into(), pack(self).into()]
@@ -187,7 +189,9 @@ impl Tag {
     /// Puts the tag before an encoded request.
     pub(crate) fn before(&self, request: &[u8]) -> Vec<u8> {
         let (words, head_bytes) = length_of_head(request);
-        prefixed(&self.words(), words, &request[head_bytes..])
+        let mut room = [0; Self::MAX_BYTES];
+        let tag = postcard::to_slice(self, &mut room).expect("it has room for any tag");
+        prefixed(&[ONCE.as_bytes(), tag], words, &request[head_bytes..])
     }
 
     /// Takes a call of `outlive.once` apart.
@@ -212,9 +216,8 @@ impl Change {
 }
 
 pub(crate) fn pack(value: &impl Serialize) -> Vec<u8> {
-    /// Enough for a tag.
-    const USUAL_BYTES: usize = 32;
-    postcard::to_extend(value, Vec::with_capacity(USUAL_BYTES)).expect("a vector takes any number of bytes")
+    postcard::to_extend(value, Vec::with_capacity(Tag::MAX_BYTES))
+        .expect("a vector takes any number of bytes")
 }
 
 pub(crate) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CommandError> {
