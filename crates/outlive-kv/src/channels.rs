@@ -82,7 +82,8 @@ impl Channels {
         self.lock().add(kind, name, mailbox);
     }
 
-    /// Adds a subscription that began at an earlier primary. It also gets this primary's first messages.
+    /// Adds a subscription that began at an earlier primary. It also gets this primary's first
+    /// messages.
     pub(crate) fn renew(&self, kind: Kind, name: Bytes, mailbox: &Arc<Mailbox>) {
         let mut table = self.lock();
         table.add(kind, name.clone(), mailbox);

@@ -25,8 +25,8 @@
 //! 5. `server.rs`: listens, and passes requests to the pair's [`Member`](outlive_pair::Member).
 //!    `server/connection.rs` shows the path of one command.
 //! 6. `client.rs`: numbered requests for clients that need a request to be executed only once.
-//! 7. `proxy.rs`: keeps the connections of ordinary clients through a takeover. `link.rs` is what it
-//!    and a member say to each other, and `sessions.rs` the replies that the pair keeps for it.
+//! 7. `proxy.rs`: keeps the connections of ordinary clients through a takeover. `link.rs` is what
+//!    it and a member say to each other, and `sessions.rs` the replies that the pair keeps for it.
 //!
 //! `transfer.rs` is another client, which copies all keys from or to a Redis.
 //!
@@ -41,12 +41,10 @@
 //! let now = Moment { unix_ms: 1_000 };
 //! assert_eq!(primary.apply(&set, now), b"+OK\r\n");
 //!
-//! // The backup applies what the primary journalled, or begins with its snapshot. Either way it is the same.
-//! backup.restore(&primary.snapshot())?;
-//! let get = request::encode(&["GET", "greeting"]);
-//! assert!(backup.is_read_only(&get));
-//! assert_eq!(backup.query(&get, now), b"$5\r\nhello\r\n");
-//! // Time is part of what is journalled: ten seconds later the key is gone, in every member.
+//! // The backup applies what the primary journalled, or begins with its snapshot. Either way it is
+//! the same. backup.restore(&primary.snapshot())?; let get = request::encode(&["GET", "greeting"]);
+//! assert!(backup.is_read_only(&get)); assert_eq!(backup.query(&get, now), b"$5\r\nhello\r\n"); //
+//! Time is part of what is journalled: ten seconds later the key is gone, in every member.
 //! assert_eq!(backup.query(&get, Moment { unix_ms: 11_000 }), b"$-1\r\n");
 //! # Ok::<(), outlive_pair::RestoreError>(())
 //! ```

@@ -5,9 +5,9 @@
 //! what a successor must know of the connection. After a takeover, the proxy hands that to the new
 //! primary, and sends the rest of the stream again.
 //!
-//! A link begins with the command `OUTLIVE ATTACH VERSION ATTACH`, whose reply is `+OK` or an error.
-//! Then the proxy sends [`Chunk`]s, and the member [`Frame`]s. `docs/internals/proxy.md` has their
-//! layout.
+//! A link begins with the command `OUTLIVE ATTACH VERSION ATTACH`, whose reply is `+OK` or an
+//! error. Then the proxy sends [`Chunk`]s, and the member [`Frame`]s. `docs/internals/proxy.md` has
+//! their layout.
 
 use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,13 @@
 //! A proxy through which the clients of a pair do not notice a takeover.
 //!
 //! It keeps each client's connection, and the bytes that are not answered yet (`tape.rs`). It finds
-//! the primary by asking all members (`leader.rs`), and gives each client a [link](crate::link) to it
-//! (`client.rs`, `pump.rs`). When the primary changes, it sends those bytes again. The pair's
+//! the primary by asking all members (`leader.rs`), and gives each client a [link](crate::link) to
+//! it (`client.rs`, `pump.rs`). When the primary changes, it sends those bytes again. The pair's
 //! [sessions](crate::sessions) make sure that no command takes effect twice.
 //!
-//! The proxy does not interpret commands, so a client can do through it exactly what it can do at the
-//! member. It stores nothing, and knows a password only while the client that gave it is connected.
+//! The proxy does not interpret commands, so a client can do through it exactly what it can do at
+//! the member. It stores nothing, and knows a password only while the client that gave it is
+//! connected.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ const IDLE_DIALS: usize = 8;
 
 /// Options of a proxy.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ProxyOptions {
     /// The pair's name. A server of another pair is never used, whatever address it has.
     pub pair: String,
@@ -45,16 +47,18 @@ pub struct ProxyOptions {
     pub max_clients: usize,
     /// Encrypts the connections of clients.
     pub tls: Option<Tls>,
-    /// Encrypts the connections to members. A certificate must name the host that its member advertises.
+    /// Encrypts the connections to members. A certificate must name the host that its member
+    /// advertises.
     pub member_tls: Option<Arc<ClientConfig>>,
     /// Uses only members that demand a password.
     pub requires_password: bool,
 }
 
-impl Default for ProxyOptions {
-    fn default() -> Self {
+impl ProxyOptions {
+    /// The default options for a pair.
+    pub fn new(pair: &str) -> Self {
         Self {
-            pair: String::new(),
+            pair: pair.to_owned(),
             patience: Duration::from_secs(30),
             max_clients: 10_000,
             tls: None,
@@ -66,6 +70,7 @@ impl Default for ProxyOptions {
 
 /// What a proxy has counted since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Figures {
     /// The address of the primary, while one answers.
     pub primary: Option<String>,

@@ -1,8 +1,8 @@
 //! Lua scripts: `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT`.
 //!
 //! Only the primary runs a script, and the journal has the commands that it called (see
-//! [`Step`]). So a script need not be deterministic, and nothing here is part of the state. Only the
-//! [sessions](crate::sessions) of proxies keep the sources that they use.
+//! [`Step`]). So a script need not be deterministic, and nothing here is part of the state. Only
+//! the [sessions](crate::sessions) of proxies keep the sources that they use.
 //!
 //! A script that fails keeps its earlier writes, as in Redis. A script that exceeds a bound
 //! (`budget.rs`) aborts its step, and changes nothing.

@@ -1,8 +1,9 @@
-//! The replies that a [proxy](crate::proxy) may still need, so that it can repeat what was in flight.
+//! The replies that a [proxy](crate::proxy) may still need, so that it can repeat what was in
+//! flight.
 //!
 //! Each client of a proxy that has written has a session. A command's number is its *position*: the
-//! offset of its end in the client's stream. The member's connection puts a [`Tag`] before a request
-//! whose reply must survive a takeover:
+//! offset of its end in the client's stream. The member's connection puts a [`Tag`] before a
+//! request whose reply must survive a takeover:
 //!
 //! ```text
 //! outlive.once TAG COMMAND ARGUMENT…       runs the command, and keeps its reply
@@ -39,8 +40,9 @@ pub(crate) const KEPT: &str = "outlive.kept";
 /// The reply to a request whose connection no longer holds its session. No client sees it.
 pub(crate) const SUPERSEDED: &[u8] = b"-SUPERSEDED\r\n";
 
-/// Most bytes of one session's replies. A connection waits for acknowledgements long before, so only
-/// a few very large replies can reach this. Beyond it, a session notes only that a command ran.
+/// Most bytes of one session's replies. A connection waits for acknowledgements long before, so
+/// only a few very large replies can reach this. Beyond it, a session notes only that a command
+/// ran.
 const MAX_SESSION_BYTES: usize = 64 << 20;
 
 /// Identifies a client of a proxy, which draws it at random.

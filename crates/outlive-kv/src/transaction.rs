@@ -26,9 +26,9 @@
 //!
 //! That form, with an empty reply if need be, also holds effects on [sessions](crate::sessions).
 //!
-//! `WATCHED` is above 0 only in journals of earlier builds, and in [`ABORTED`]. A [stamp] says what a
-//! key held when the client began to watch it. If the key holds anything else, no command is carried
-//! out.
+//! `WATCHED` is above 0 only in journals of earlier builds, and in [`ABORTED`]. A [stamp] says what
+//! a key held when the client began to watch it. If the key holds anything else, no command is
+//! carried out.
 
 use std::io::{self, BufWriter, Write};
 
@@ -42,8 +42,8 @@ use crate::reply::write_bulk;
 use crate::request::prefixed;
 use crate::store::Entry;
 
-/// The entry of a transaction whose watched keys have changed, if backups must know its reply. No key
-/// has this stamp.
+/// The entry of a transaction whose watched keys have changed, if backups must know its reply. No
+/// key has this stamp.
 pub(crate) const ABORTED: [&[u8]; 5] = [b"outlive.exec", b"1", b"0", b"", b"-"];
 
 /// Bytes of a stamp. Two different values never have the same stamp in practice.

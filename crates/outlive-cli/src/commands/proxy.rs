@@ -242,14 +242,11 @@ impl Proxy {
         };
         let authorities = self.tls_ca.as_deref().map(read).transpose()?;
         let member_tls = uses_tls.then(|| ClientTls::from_pem(authorities.as_deref(), None));
-        Ok(ProxyOptions {
-            pair: name.clone(),
-            patience: self.patience,
-            tls,
-            member_tls: member_tls.transpose()?.map(|tls| tls.config()),
-            max_clients: self.max_clients(output),
-            requires_password: self.must_protect(),
-        })
+        let mut options = ProxyOptions::new(name);
+        options.member_tls = member_tls.transpose()?.map(|tls| tls.config());
+        (options.tls, options.requires_password) = (tls, self.must_protect());
+        (options.patience, options.max_clients) = (self.patience, self.max_clients(output));
+        Ok(options)
     }
 
     fn relay_options(&self, output: Output) -> Result<RelayOptions, Failure> {

@@ -158,8 +158,8 @@ impl Blocking {
         }
     }
 
-    /// Continues a wait that began at another primary, with the [`stream_ids`](Self::stream_ids) that
-    /// it had there.
+    /// Continues a wait that began at another primary, with the [`stream_ids`](Self::stream_ids)
+    /// that it had there.
     pub(crate) fn resume(&mut self, waited: Duration, ids: &[Vec<u8>]) {
         self.timeout = self.timeout.map(|timeout| timeout.saturating_sub(waited));
         if let Form::Read(read) = &mut self.form

@@ -18,13 +18,14 @@ use crate::link::{EXPELLED, MOVED};
 use crate::reply::Reply;
 use crate::server::{Input, Output};
 
-/// The pauses between failed attempts at the same primary double from the first to the longest. News
-/// of another primary ends a pause.
+/// The pauses between failed attempts at the same primary double from the first to the longest.
+/// News of another primary ends a pause.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// A link that has lasted this long was no failed attempt, even if the member had nothing to say.
 const SOUND_AFTER: Duration = Duration::from_secs(1);
-/// Most errors of one kind for a client's pipeline. Its further commands see only the connection's end.
+/// Most errors of one kind for a client's pipeline. Its further commands see only the connection's
+/// end.
 const MAX_ERRORS: usize = 10_000;
 
 /// A client's search for the primary.
@@ -90,8 +91,8 @@ fn has_left(tape: &Tape) -> bool {
 }
 
 impl Search<'_> {
-    /// Connects to the primary as soon as there is one. `None` if the client has left, or has waited
-    /// for too long.
+    /// Connects to the primary as soon as there is one. `None` if the client has left, or has
+    /// waited for too long.
     async fn link(&mut self, client: &mut Client) -> Option<(Link, Leader)> {
         let shared = self.shared;
         if !client.tape.can_resume() {

@@ -15,7 +15,8 @@ use crate::server::split_address;
 /// Longest wait for a connection and its handshake. TCP waits longer and longer between its own
 /// attempts, also when the host is back.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A connection that gets no acknowledgement for this long is replaced, even if its member answers others.
+/// A connection that gets no acknowledgement for this long is replaced, even if its member answers
+/// others.
 const DEAD_AFTER: Duration = Duration::from_secs(30);
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(15))

@@ -1,8 +1,8 @@
 //! Finds the primary by asking every member, so that a takeover needs no manager.
 //!
-//! A member answers as soon as its role changes. The highest generation wins, because a former primary
-//! may not know yet that it was replaced. A wrong choice costs only time: such a member can neither
-//! commit nor confirm a read.
+//! A member answers as soon as its role changes. The highest generation wins, because a former
+//! primary may not know yet that it was replaced. A wrong choice costs only time: such a member can
+//! neither commit nor confirm a read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use super::dial::{Stream, dial};
 use crate::link::Claim;
 use crate::request::encode;
 
-/// A member that does not answer for this long no longer counts as primary. It answers every second.
+/// A member that does not answer for this long no longer counts as primary. It answers every
+/// second.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The pause after a failed attempt to reach a member.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -19,8 +19,8 @@ const READ_BYTES: usize = 16 << 10;
 const KEPT_BYTES: usize = 20 << 10;
 /// The proxy stops reading from the member while the client has left this much unread.
 const MAX_UNREAD_BYTES: usize = 1 << 20;
-/// The same in a transaction. Libraries send all of it before they read, and a member lets 8 million
-/// `QUEUED` replies wait.
+/// The same in a transaction. Libraries send all of it before they read, and a member lets 8
+/// million `QUEUED` replies wait.
 const MAX_UNREAD_QUEUED_BYTES: usize = 80 << 20;
 /// Longest reply to `OUTLIVE ATTACH`.
 const MAX_GREETING_BYTES: usize = 4 << 10;

@@ -133,8 +133,9 @@ impl Tape {
         !self.has_gone && !self.is_full() && self.end() - self.link.next < MAX_UNSENT_BYTES
     }
 
-    /// Whether the link must be replaced, because the client has gone before its replies came. The end
-    /// of the link keeps a waiting client from taking anything, and the next one gets what is left.
+    /// Whether the link must be replaced, because the client has gone before its replies came. The
+    /// end of the link keeps a waiting client from taking anything, and the next one gets what is
+    /// left.
     pub(super) fn has_outlived_link(&self) -> bool {
         self.has_gone && !self.link.knows_end && !self.is_answered() && self.can_resume()
     }
@@ -177,7 +178,8 @@ impl Tape {
         to.extend_from_slice(&restoring);
     }
 
-    /// The member has accepted the link. Returns the number of commands that it gets for the second time.
+    /// The member has accepted the link. Returns the number of commands that it gets for the second
+    /// time.
     pub(super) fn accept(&mut self) -> usize {
         self.generation = Some(self.link.generation);
         self.count(self.link.sent_before).sent
@@ -212,7 +214,8 @@ impl Tape {
         }
     }
 
-    /// Moves the replies of all whole frames from `input` to `output`. Returns whether there was a frame.
+    /// Moves the replies of all whole frames from `input` to `output`. Returns whether there was a
+    /// frame.
     pub(super) fn receive(
         &mut self,
         input: &mut BytesMut,

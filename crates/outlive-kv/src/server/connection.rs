@@ -500,8 +500,8 @@ impl Reader {
         })
     }
 
-    /// Whether the connection ends in place of this error. A proxy gets no error that a repetition at
-    /// the next primary would avoid.
+    /// Whether the connection ends in place of this error. A proxy gets no error that a repetition
+    /// at the next primary would avoid.
     fn is_ended_by(&self, error: &CallError, doubt: Doubt) -> bool {
         self.peer.standing.is_ended_by(error) || self.doubt(doubt).hides(error)
     }

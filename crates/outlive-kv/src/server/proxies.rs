@@ -13,7 +13,8 @@ use crate::link::{Attach, Claim, EXPELLED, MOVED, VERSION};
 use crate::reply::Reply;
 use crate::sessions::unpack;
 
-/// A member answers `OUTLIVE PRIMARY` after this time even if nothing has changed, to show that it lives.
+/// A member answers `OUTLIVE PRIMARY` after this time even if nothing has changed, to show that it
+/// lives.
 const CLAIM_EVERY: Duration = Duration::from_secs(1);
 
 /// Whether these are the first words of a proxy's commands, which need no password. They reveal no
@@ -43,7 +44,8 @@ fn generation(view: &RoleView) -> u64 {
     }
 }
 
-/// `OUTLIVE ATTACH VERSION ATTACH`. A refusal ends the connection, because chunks follow the command.
+/// `OUTLIVE ATTACH VERSION ATTACH`. A refusal ends the connection, because chunks follow the
+/// command.
 pub(super) fn attach(shared: &Shared, peer: &Peer, args: Args<'_>) -> Answer {
     match check(shared, peer, args) {
         Ok(attach) => Answer::Attach(Box::new(attach)),

@@ -1,8 +1,9 @@
 //! Which connection holds which session at the primary.
 //!
 //! A proxy may connect again while requests of its earlier connection are still queued. Those must
-//! not run after the new connection has read the session's replies. Nor may a connection go on after
-//! this member has lost and regained its role, because some of its requests were refused meanwhile.
+//! not run after the new connection has read the session's replies. Nor may a connection go on
+//! after this member has lost and regained its role, because some of its requests were refused
+//! meanwhile.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

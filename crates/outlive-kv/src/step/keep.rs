@@ -10,14 +10,15 @@ use crate::sessions::{Change, Tag};
 
 /// Room for the effect that notes that a tagged step has run.
 pub(super) const NOTE_BYTES: usize = 128;
-/// The longest reply that is journalled for a step without effects, which could as well be repeated.
+/// The longest reply that is journalled for a step without effects, which could as well be
+/// repeated.
 const MAX_IDLE_REPLY_BYTES: usize = 1 << 20;
 /// The longest reply that is journalled in a full pair, whose journal must last for the deletions.
 const MAX_FULL_REPLY_BYTES: usize = 256;
 
 impl Step<'_> {
-    /// Carries out the plain command that serves a waiting client. If it writes, the client's session
-    /// keeps the reply.
+    /// Carries out the plain command that serves a waiting client. If it writes, the client's
+    /// session keeps the reply.
     pub(crate) fn run_for(&mut self, tag: Option<Tag>, call: Call<'_>) -> Outcome {
         self.waiter = tag;
         let outcome = self.run(call);

@@ -82,8 +82,8 @@ pub(super) fn kill_members<F: Follower>(
     kill_each(unit, members, kills, |primary| client.gap(stage, primary))
 }
 
-/// Lets `gap` kill the primary of a pair again and again. Each time the backup takes over, and a new
-/// backup starts.
+/// Lets `gap` kill the primary of a pair again and again. Each time the backup takes over, and a
+/// new backup starts.
 pub(super) fn kill_each(
     unit: &Unit,
     [mut primary, mut backup]: [Member; 2],

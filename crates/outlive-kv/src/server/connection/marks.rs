@@ -17,8 +17,8 @@ use crate::server::replies::{Due, Owed};
 const SETTERS: [&str; 6] = ["auth", "hello", "select", "client", "reset", "outlive"];
 
 impl Reader {
-    /// Adds the mark to a command's reply, if this connection is a link. Returns `None` for a command
-    /// that only restores the connection, because the client has its reply already.
+    /// Adds the mark to a command's reply, if this connection is a link. Returns `None` for a
+    /// command that only restores the connection, because the client has its reply already.
     pub(super) fn mark(&mut self, mut due: Due, mut notes: Vec<Note>, buffer: &BytesMut) -> Option<Due> {
         if self.proxied.is_none() {
             return Some(due);

@@ -2,9 +2,9 @@
 //!
 //! After a takeover, the proxy sends again what was not answered. A write must not run twice, and a
 //! read must not see a write that came after it. So **a write runs only when the reply of every
-//! earlier command is acknowledged, or kept by the session.** A client that waits for each reply meets
-//! that rule without delay, and its reads need no journal entry. In a pipeline, the reads that follow
-//! a write are kept, so that the next write need not wait either.
+//! earlier command is acknowledged, or kept by the session.** A client that waits for each reply
+//! meets that rule without delay, and its reads need no journal entry. In a pipeline, the reads
+//! that follow a write are kept, so that the next write need not wait either.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,8 +24,8 @@ use crate::server::replies::{Doubt, Due, Owed};
 use crate::server::{auth, failure};
 use crate::sessions::{Change, KEPT, Kept, Replies, Tag, unpack};
 
-/// Most reads that a session keeps after one write. Further ones cost no journal entry, and the next
-/// write waits for one round trip instead.
+/// Most reads that a session keeps after one write. Further ones cost no journal entry, and the
+/// next write waits for one round trip instead.
 const MAX_KEPT_READS: u32 = 256;
 
 const SESSION_LOST: &str = "OUTCOMEUNKNOWN The pair no longer has the session of this client, so the command may \
@@ -136,8 +136,8 @@ impl Reader {
         self.adopt_session();
     }
 
-    /// Lets this link close the session of an earlier one when the client leaves. That is a write, so
-    /// it needs the password.
+    /// Lets this link close the session of an earlier one when the client leaves. That is a write,
+    /// so it needs the password.
     pub(super) fn adopt_session(&mut self) {
         if self.proxied().session == Session::Unread && auth::is_given(&self.shared, &self.peer) {
             self.link.has_session.store(true, Relaxed);
@@ -238,8 +238,8 @@ impl Reader {
         proxied.session == Session::Open && proxied.last_unkept.max(bulky_until) <= answered
     }
 
-    /// Opens the session if need be, and waits until the proxy has every earlier reply. The proxy must
-    /// know of the session before its first write, or a missing session would prove nothing.
+    /// Opens the session if need be, and waits until the proxy has every earlier reply. The proxy
+    /// must know of the session before its first write, or a missing session would prove nothing.
     async fn prepare_write(&mut self, buffer: &mut BytesMut) -> Result<(), Instead> {
         let mut notes = vec![Note::Ask];
         if self.proxied().session == Session::None {
@@ -294,7 +294,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Lets the session drop large replies as soon as the proxy has them, and not only at its next write.
+    /// Lets the session drop large replies as soon as the proxy has them, and not only at its next
+    /// write.
     pub(super) async fn release_bulky(&mut self) {
         let (answered, until) = (self.link.answered.load(Relaxed), &self.link.bulky_until);
         let is_due = |until: u64| (1..=answered).contains(&until).then_some(0);

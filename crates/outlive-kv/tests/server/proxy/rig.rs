@@ -33,10 +33,7 @@ impl Rig {
     }
 
     pub(crate) fn start_with(configure: fn(&mut KvOptions), change: impl FnOnce(&mut ProxyOptions)) -> Self {
-        let mut options = ProxyOptions {
-            pair: PAIR.into(),
-            ..ProxyOptions::default()
-        };
+        let mut options = ProxyOptions::new(PAIR);
         change(&mut options);
         let (listed, members) = watch::channel(Vec::new());
         let (proxy, runtime) = (Proxy::new(options, members), Runtime::new().expect("a runtime"));
