@@ -23,7 +23,7 @@
 //! 4. `request.rs` and `reply.rs`: convert bytes to commands and replies to bytes, with the
 //!    `redis-protocol` crate.
 //! 5. `server.rs`: listens, and passes requests to the pair's [`Member`](outlive_pair::Member).
-//!    `server/connection.rs` shows the path of one command.
+//!    `server/connection/commands.rs` shows the path of one command.
 //! 6. `client.rs`: numbered requests for clients that need a request to be executed only once.
 //! 7. `proxy.rs`: keeps the connections of ordinary clients through a takeover. `link.rs` is what
 //!    it and a member say to each other, and `sessions.rs` the replies that the pair keeps for it.

@@ -189,7 +189,7 @@ async fn send_all(
                     link.ask_about(&mut mark);
                 }
                 Frame::write(&mark, &reply, &mut gathered);
-                if mark.notes.last() == Some(&Note::End) {
+                if mark.notes.contains(&Note::End) {
                     link.is_ended.store(true, Relaxed);
                     return send(output, &mut gathered, stats).await.map(|()| false);
                 }
