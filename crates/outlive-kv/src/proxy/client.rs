@@ -28,6 +28,15 @@ const SOUND_AFTER: Duration = Duration::from_secs(1);
 /// end.
 const MAX_ERRORS: usize = 10_000;
 
+/// Why the proxy gives up on a client's commands.
+enum Failure {
+    NoPrimary,
+    /// It no longer has the beginning of the request in progress.
+    Overlong,
+    /// The client has gone, and so has the primary of that moment.
+    Gone,
+}
+
 /// A client's search for the primary.
 struct Search<'a> {
     shared: &'a Shared,
@@ -51,85 +60,98 @@ pub(super) async fn serve(shared: &Shared, input: Input, output: Output) {
         pause: Duration::ZERO,
         failure: String::new(),
     };
-    while !has_left(&client.tape) {
-        let Some((mut link, leader)) = search.link(&mut client).await else {
-            search.give_up(&mut client);
-            break;
-        };
-        let began = Instant::now();
-        let stop = search.carry(&mut client, &mut link, &leader).await;
-        if link.has_served || link.is_accepted && began.elapsed() >= SOUND_AFTER {
-            (search.since, search.pause) = (None, Duration::ZERO);
-        } else {
-            search.fail(format!("{} has closed the connection", leader.address));
-        }
-        match stop {
-            Some(Stop::Ended) => break,
-            Some(Stop::Refused(error)) if error.starts_with(EXPELLED) => break,
-            // The member has too many clients, for example, and would have said so to this one.
-            Some(Stop::Refused(error)) if !error.starts_with(MOVED) && client.tape.is_new() => {
-                client
-                    .replies
-                    .bytes
-                    .extend_from_slice(&Reply::Error(error).to_vec());
-                break;
-            }
-            Some(Stop::Refused(error)) => search.failure = format!("{} answers: {error}", leader.address),
-            Some(Stop::Lost) => {}
-            None if client.tape.is_idle() => {}
-            None => {
-                search.give_up(&mut client);
-                break;
-            }
-        }
+    if let Err(why) = search.follow(&mut client).await {
+        search.give_up(&mut client, why);
     }
     poll_fn(|context| client.poll_close(context)).await;
 }
 
-fn has_left(tape: &Tape) -> bool {
-    tape.has_gone && tape.is_answered()
-}
-
 impl Search<'_> {
-    /// Connects to the primary as soon as there is one. `None` if the client has left, or has
-    /// waited for too long.
-    async fn link(&mut self, client: &mut Client) -> Option<(Link, Leader)> {
+    /// Leads the client to each primary in turn, until its connection is to end.
+    async fn follow(&mut self, client: &mut Client) -> Result<(), Failure> {
+        loop {
+            let Some((mut link, leader)) = self.link(client).await? else {
+                let leader = self.findings.borrow().clone().ok();
+                return self.finish(client, leader).await;
+            };
+            let began = Instant::now();
+            let stop = self.carry(client, &mut link, &leader).await;
+            if link.has_served || link.is_accepted && began.elapsed() >= SOUND_AFTER {
+                (self.since, self.pause) = (None, Duration::ZERO);
+            } else {
+                self.fail(format!("{} has closed the connection", leader.address));
+            }
+            drop(link);
+            match stop {
+                Some(Stop::Ended) => return Ok(()),
+                Some(Stop::Refused(error)) if error.starts_with(EXPELLED) => return Ok(()),
+                // The member has too many clients, for example, and would have told this one.
+                Some(Stop::Refused(error)) if !error.starts_with(MOVED) && client.tape.is_new() => {
+                    client
+                        .replies
+                        .bytes
+                        .extend_from_slice(&Reply::Error(error).to_vec());
+                    return Ok(());
+                }
+                Some(Stop::Refused(error)) => self.failure = format!("{} answers: {error}", leader.address),
+                None if !client.tape.is_idle() => return Err(Failure::NoPrimary),
+                Some(Stop::Lost) | None => {}
+            }
+            if client.tape.has_gone {
+                return self.finish(client, Some(leader)).await;
+            }
+        }
+    }
+
+    /// Gets the last replies for a client that has gone, from the member that was primary then.
+    ///
+    /// No later primary gets its commands. The client may have timed out, and its application may
+    /// have sent the same command or a newer value over another connection since.
+    async fn finish(&mut self, client: &mut Client, leader: Option<Leader>) -> Result<(), Failure> {
+        if client.tape.is_answered() {
+            return Ok(());
+        }
+        let leader = leader.filter(|_| client.tape.can_resume()).ok_or(Failure::Gone)?;
+        let mut link = tokio::select! {
+            biased;
+            _ = self.findings.wait_for(|finding| finding.as_ref() != Ok(&leader)) => return Err(Failure::Gone),
+            stream = dial(&leader.address, &self.shared.options) => Link::new(stream.or(Err(Failure::Gone))?),
+        };
+        match self.carry(client, &mut link, &leader).await {
+            Some(Stop::Ended) => Ok(()),
+            _ => Err(Failure::Gone),
+        }
+    }
+
+    /// Connects to the primary as soon as there is one. `None` if the client goes first.
+    async fn link(&mut self, client: &mut Client) -> Result<Option<(Link, Leader)>, Failure> {
         let shared = self.shared;
         if !client.tape.can_resume() {
-            return None;
+            return Err(Failure::Overlong);
         }
-        let mut dialled = None;
         if client.tape.is_idle() {
+            self.since = None;
             let in_turn = async {
                 let _turn = shared.idle_dials.acquire().await;
                 self.dial().await
             };
             tokio::select! {
+                biased;
                 () = poll_fn(|context| client.poll_alone(context, |tape| tape.has_gone || !tape.is_idle())) => {}
-                link = in_turn => dialled = Some(link),
+                dialled = in_turn => return Ok(Some(dialled)),
             }
-            self.since = None;
         }
-        let (mut link, leader) = match dialled {
-            Some(dialled) => dialled,
-            None => {
-                let waited = self.since.get_or_insert_with(Instant::now).elapsed();
-                let left = shared.options.patience.checked_sub(waited)?;
-                tokio::select! {
-                    biased;
-                    () = poll_fn(|context| client.poll_alone(context, has_left)) => return None,
-                    dialled = timeout(left, self.dial()) => dialled.ok()?,
-                }
-            }
-        };
-        let now = std::time::Instant::now();
-        client.tape.attach(
-            &shared.options.pair,
-            leader.generation,
-            now,
-            &mut link.chunks.bytes,
-        );
-        Some((link, leader))
+        let waited = self.since.get_or_insert_with(Instant::now).elapsed();
+        let left = shared
+            .options
+            .patience
+            .checked_sub(waited)
+            .ok_or(Failure::NoPrimary)?;
+        tokio::select! {
+            biased;
+            () = poll_fn(|context| client.poll_alone(context, |tape| tape.has_gone)) => Ok(None),
+            dialled = timeout(left, self.dial()) => dialled.map(Some).or(Err(Failure::NoPrimary)),
+        }
     }
 
     /// Tries until a primary accepts a connection.
@@ -162,6 +184,10 @@ impl Search<'_> {
     /// for too long. Until then the link stays, because its member may only be slow.
     async fn carry(&mut self, client: &mut Client, link: &mut Link, leader: &Leader) -> Option<Stop> {
         let (shared, mut findings) = (self.shared, self.findings.clone());
+        let (pair, now) = (&shared.options.pair, Instant::now().into_std());
+        client
+            .tape
+            .attach(pair, leader.generation, now, &mut link.chunks.bytes);
         let moved = async {
             loop {
                 drop(findings.wait_for(|finding| finding.as_ref() != Ok(leader)).await);
@@ -188,19 +214,15 @@ impl Search<'_> {
     }
 
     /// Answers each waiting command with an error that says whether it may have run.
-    fn give_up(&self, client: &mut Client) {
-        if has_left(&client.tape) {
-            return;
-        }
-        let why = match &*self.findings.borrow() {
-            _ if !client.tape.can_resume() => {
-                "The primary changed during a request that is too long".to_owned()
-            }
-            finding => format!(
-                "The proxy has reached no primary for {:?} ({})",
+    fn give_up(&self, client: &mut Client, failure: Failure) {
+        let why = match failure {
+            Failure::NoPrimary => format!(
+                "The proxy has reached no primary for {:?} ({}; see `outlive status`)",
                 self.shared.options.patience,
-                finding.as_ref().err().map_or(&self.failure[..], |why| why)
+                (self.findings.borrow().as_ref().err()).map_or(&self.failure[..], |why| why)
             ),
+            Failure::Overlong => "The primary changed during a request that is too long".to_owned(),
+            Failure::Gone => "The client closed its connection before a primary had answered".to_owned(),
         };
         let unanswered = client.tape.unanswered();
         let failed = unanswered.sent + unanswered.unsent;

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -41,7 +42,15 @@ async fn connect(address: &str, options: &ProxyOptions) -> io::Result<Box<dyn St
     };
     let (host, _) = split_address(address).unwrap_or_default();
     let name = ServerName::try_from(host).map_err(io::Error::other)?;
-    Ok(Box::new(
-        TlsConnector::from(config.clone()).connect(name, stream).await?,
-    ))
+    let stream = TlsConnector::from(config.clone()).connect(name, stream).await;
+    Ok(Box::new(stream.map_err(with_advice)?))
+}
+
+fn with_advice(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => io::Error::other(
+            format!("{error}: give the proxy the members' authority with --tls-ca"),
+        ),
+        _ => error,
+    }
 }

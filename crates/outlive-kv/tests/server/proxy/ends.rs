@@ -31,7 +31,7 @@ fn odd_input_gets_the_same_bytes_as_from_the_member() {
 }
 
 #[test]
-fn a_client_that_has_gone_takes_no_job_and_leaves_no_session() {
+fn a_client_that_has_gone_takes_no_job() {
     let mut rig = Rig::start();
     let [mut before, mut during] = [(); 2].map(|()| rig.client());
     before.send("BLPOP jobs 0");
@@ -43,11 +43,27 @@ fn a_client_that_has_gone_takes_no_job_and_leaves_no_session() {
     rig.cable(1).hold_replies(true);
     rig.kill();
     during.hang_up();
+    eventually(|| (rig.proxy.figures().clients == 0).then_some(()));
     rig.direct().ask("RPUSH jobs a");
     rig.cable(0).hold_replies(false);
-    rig.direct().await_info("proxy_sessions", 0);
-    assert_eq!(rig.direct().ask("LLEN jobs"), ":1");
-    eventually(|| (rig.proxy.figures().clients == 0).then_some(()));
+    assert_eq!(rig.client().ask("LLEN jobs"), ":1");
+}
+
+#[test]
+fn the_next_primary_gets_no_command_of_a_client_that_has_given_up() {
+    let mut rig = Rig::start();
+    let (mut impatient, mut other) = (rig.client(), rig.client());
+    impatient.ask("SET k first");
+    rig.cable(1).hold_replies(true);
+    rig.kill();
+    eventually(|| rig.proxy.figures().primary.is_none().then_some(()));
+    impatient.send("SET k old;INCR n");
+    impatient.hang_up();
+    let error = send_and_read_to_end(rig.socket(), b"INCR n\r\n");
+    assert!(error.starts_with("-MASTERDOWN The client closed"), "{error}");
+    eventually(|| (rig.proxy.figures().failed_commands == 3).then_some(()));
+    rig.cable(0).hold_replies(false);
+    assert_eq!(other.ask("MGET k n"), "*2 first $-1");
 }
 
 #[test]
