@@ -41,10 +41,12 @@
 //! let now = Moment { unix_ms: 1_000 };
 //! assert_eq!(primary.apply(&set, now), b"+OK\r\n");
 //!
-//! // The backup applies what the primary journalled, or begins with its snapshot. Either way it is
-//! the same. backup.restore(&primary.snapshot())?; let get = request::encode(&["GET", "greeting"]);
-//! assert!(backup.is_read_only(&get)); assert_eq!(backup.query(&get, now), b"$5\r\nhello\r\n"); //
-//! Time is part of what is journalled: ten seconds later the key is gone, in every member.
+//! // The backup applies what the primary journalled, or begins with its snapshot. Either way it is the same.
+//! backup.restore(&primary.snapshot())?;
+//! let get = request::encode(&["GET", "greeting"]);
+//! assert!(backup.is_read_only(&get));
+//! assert_eq!(backup.query(&get, now), b"$5\r\nhello\r\n");
+//! // Time is part of what is journalled: ten seconds later the key is gone, in every member.
 //! assert_eq!(backup.query(&get, Moment { unix_ms: 11_000 }), b"$-1\r\n");
 //! # Ok::<(), outlive_pair::RestoreError>(())
 //! ```
