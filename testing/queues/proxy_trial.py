@@ -16,6 +16,7 @@ from verdict import repeated, skipped
 SUSPECT_AFTER = "1s"
 PROXY = "proxy jobs --listen 127.0.0.1:0 --metrics 127.0.0.1:0"
 LISTENING = re.compile(r"listening on (\S+), metrics http://(\S+)/metrics")
+DEPARTED = re.compile(r'commands=(\d+) why="The client closed its connection')
 
 
 class ProxyTrial(Trial):
@@ -66,9 +67,14 @@ class ProxyTrial(Trial):
         jobs = self.await_jobs()
         self.check_logs()
         again, failed = self.metric("repeated_commands"), self.metric("failed_commands")
-        counts = f"the proxy has sent {again} commands again, and answered {failed} with an error"
+        # A client may close its connection without waiting for a reply, also during a takeover.
+        departed = sum(map(int, DEPARTED.findall(self.processes.log("proxy").read_text())))
+        counts = (
+            f"the proxy has sent {again} commands again, dropped {departed} of clients that had "
+            f"gone, and answered {failed - departed} with an error"
+        )
         # Without a repeated command, no fault would have interrupted a client.
-        if failed or not again:
+        if failed != departed or not again:
             raise AssertionError(counts)
         self.print_counts(jobs)
         print(f"sidekiq: {len(scheduled)} scheduled jobs ran once")

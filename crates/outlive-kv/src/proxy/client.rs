@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
+use outlive_proto::events;
 use ring::rand::{SystemRandom, generate};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -243,6 +244,6 @@ impl Search<'_> {
                 break;
             }
         }
-        tracing::warn!(commands = failed, "a client is disconnected: {why}");
+        tracing::warn!(target: events::TARGET, commands = failed, why, "the proxy gave up on a client");
     }
 }

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
+use outlive_proto::events;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Sleep, sleep};
 
@@ -191,6 +192,7 @@ impl Client {
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(GIVE_UP_AFTER)));
         stall.as_mut().poll(context).map(|()| {
             tracing::warn!(
+                target: events::TARGET,
                 "a client is disconnected, because it leaves its replies unread: use shorter pipelines"
             );
         })
