@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use hashbrown::HashTable;
 
+use crate::compat::{self, versions};
 use crate::error::CommandError;
 use crate::number::count;
 use crate::reply::Reply;
@@ -27,7 +28,6 @@ mod lists;
 mod mpop;
 mod packed;
 mod pubsub;
-mod released;
 mod sampling;
 mod scan;
 mod server;
@@ -42,7 +42,6 @@ mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
 pub(crate) use packed::PackedKeys;
-pub(crate) use released::{NEEDS_LEVEL_2, NEWEST, VERSION_OF_STEPS, check_level, journal_version};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
@@ -119,7 +118,7 @@ pub(crate) struct Command {
     /// Clients poll with this command, so a step records it only if it has an effect.
     pub idle_reply: Option<IdleReply>,
     pub manner: Manner,
-    /// The first version of the journal whose readers know it: see [`released`].
+    /// The first version of the journal whose readers know it: see [`versions`].
     pub version: u8,
     pub is_for_scripts: bool,
     is_internal: bool,
@@ -158,6 +157,7 @@ const FAMILIES: &[&[Command]] = &[
     crate::script::COMMANDS,
     TRANSACTIONS,
     SESSIONS,
+    compat::COMMANDS,
 ];
 
 /// The forms of a transaction, and the command that begins to watch its keys.
@@ -174,7 +174,7 @@ const SESSIONS: &[Command] = &[
     Command::new(sessions::KEPT, 2, NO_KEYS, Handler::Kept).internal(),
 ];
 
-const fn read(
+pub(crate) const fn read(
     name: &'static str,
     arity: i8,
     keys: (i8, i8, i8),
@@ -219,7 +219,7 @@ impl Command {
             movable_keys: None,
             idle_reply: None,
             manner: Manner::Usual,
-            version: NEWEST,
+            version: versions::NEWEST,
             is_for_scripts: true,
             is_internal: false,
             is_random: false,
@@ -303,7 +303,7 @@ impl Command {
         static ALL: LazyLock<Vec<Command>> = LazyLock::new(|| {
             let mut all = FAMILIES.concat();
             for command in &mut all {
-                command.version = released::version_of(command.name);
+                command.version = versions::version_of(command.name);
             }
             all
         });

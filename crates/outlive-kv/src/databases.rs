@@ -7,6 +7,7 @@ use outlive_pair::Weight;
 
 use crate::commands::blocking::with_key;
 use crate::commands::{Call, DATABASES, Handler, Manner, Outcome};
+use crate::compat::stamps;
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::memory::in_slabs;
@@ -15,7 +16,7 @@ use crate::reply::Reply;
 use crate::sessions::{Sessions, Tag, pack, unpack};
 use crate::stats::Stats;
 use crate::store::{Entry, Store};
-use crate::transaction::{Transaction, stamp};
+use crate::transaction::Transaction;
 use crate::watches::{Name, Watches};
 
 #[derive(Clone, Debug, Default)]
@@ -165,10 +166,7 @@ impl Databases {
         now_ms: u64,
     ) -> Result<Option<Vec<Call<'a>>>, CommandError> {
         let transaction = Transaction::parse(whole)?;
-        let is_current = transaction.watched.iter().all(|[database, key, then]| {
-            let store = count(database).ok().and_then(|at| self.stores.get(at));
-            store.is_some_and(|store| stamp(store.view_at(now_ms).entry(key)) == *then)
-        });
+        let is_current = stamps::are_current(transaction.watched, &self.stores[..], now_ms);
         Ok(is_current.then_some(transaction.calls))
     }
 

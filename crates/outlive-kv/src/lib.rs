@@ -28,7 +28,8 @@
 //! 7. `proxy.rs`: keeps the connections of ordinary clients through a takeover. `link.rs` is what
 //!    it and a member say to each other, and `sessions.rs` the replies that the pair keeps for it.
 //!
-//! `transfer.rs` is another client, which copies all keys from or to a Redis.
+//! `transfer.rs` is another client, which copies all keys from or to a Redis. `compat/` has what
+//! exists only for earlier releases.
 //!
 //! The same without a network:
 //!
@@ -102,6 +103,7 @@
 mod channels;
 pub mod client;
 mod commands;
+mod compat;
 mod cow;
 mod databases;
 mod deadline;

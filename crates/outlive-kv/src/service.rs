@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
-use crate::commands::{Args, Call, Handler, NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
+use crate::commands::{Args, Call, Handler};
+use crate::compat::versions::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -397,7 +398,7 @@ mod tests {
     fn stamps_in_the_journal_of_an_earlier_build_still_decide() {
         let (mut kv, at) = (Kv::default(), Moment { unix_ms: 1 });
         kv.apply(&encode(&["SET", "key", "value"]), at);
-        let then = crate::transaction::stamp(kv.databases.stores[0].view().entry(b"key"));
+        let then = crate::compat::stamps::stamp(kv.databases.stores[0].view().entry(b"key"));
         let words: [&[u8]; 8] = [b"outlive.exec", b"1", b"0", b"key", &then, b"2", b"DEL", b"key"];
         assert_eq!(kv.apply(&encode(&words), at), b"*1\r\n:1\r\n");
         assert_eq!(kv.apply(&encode(&words), at), b"*-1\r\n");

@@ -12,7 +12,8 @@ use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
 use crate::commands::blocking::with_key;
-use crate::commands::{Args, Call, Handler, Manner, NEWEST, Outcome, VERSION_OF_STEPS, address, check_level};
+use crate::commands::{Args, Call, Handler, Manner, Outcome, address};
+use crate::compat::versions::{NEWEST, VERSION_OF_STEPS, check_level};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;

@@ -26,30 +26,20 @@
 //!
 //! That form, with an empty reply if need be, also holds effects on [sessions](crate::sessions).
 //!
-//! `WATCHED` is above 0 only in journals of earlier builds, and in [`ABORTED`]. A [stamp] says what
-//! a key held when the client began to watch it. If the key holds anything else, no command is
-//! carried out.
-
-use std::io::{self, BufWriter, Write};
+//! `WATCHED` is above 0 only in [`ABORTED`], and in the journals of earlier releases, which have
+//! [stamps](crate::compat::stamps).
 
 use bytes::Bytes;
-use ring::digest::{Context, SHA256};
 
 use crate::commands::{Args, Call, Handler, PackedKeys, address};
 use crate::error::CommandError;
 use crate::number::count;
 use crate::reply::write_bulk;
 use crate::request::prefixed;
-use crate::store::Entry;
 
 /// The entry of a transaction whose watched keys have changed, if backups must know its reply. No
 /// key has this stamp.
 pub(crate) const ABORTED: [&[u8]; 5] = [b"outlive.exec", b"1", b"0", b"", b"-"];
-
-/// Bytes of a stamp. Two different values never have the same stamp in practice.
-const STAMP_BYTES: usize = 16;
-/// Size of the buffer between the encoder, which writes single bytes, and the digest.
-const BUFFER_BYTES: usize = 4 << 10;
 
 /// The arguments of `outlive.exec`, `outlive.guarded` or `outlive.replied`.
 pub(crate) struct Transaction<'a> {
@@ -197,28 +187,4 @@ fn split_counted<'a>(words: Args<'a>, group: usize) -> Result<(Args<'a>, Args<'a
     length
         .and_then(|length| rest.split_at_checked(length))
         .ok_or(CommandError::Syntax)
-}
-
-/// A digest of a key's value and deadline; empty if the key does not exist.
-pub(crate) fn stamp(entry: Option<&Entry>) -> Vec<u8> {
-    struct Digest(Context);
-    impl Write for Digest {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.update(bytes);
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    let Some(entry) = entry else {
-        return Vec::new();
-    };
-    let mut digest = Digest(Context::new(&SHA256));
-    let buffer = BufWriter::with_capacity(BUFFER_BYTES, &mut digest);
-    // The encoding is that of snapshots, which members of different versions share.
-    let encoded = postcard::to_io(entry, buffer).map(|mut buffer| buffer.flush());
-    assert!(matches!(encoded, Ok(Ok(()))), "a digest takes any bytes");
-    digest.0.finish().as_ref()[..STAMP_BYTES].to_vec()
 }

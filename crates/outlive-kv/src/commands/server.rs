@@ -8,11 +8,6 @@ use crate::store::{Store, View};
 
 pub(super) const COMMANDS: &[Command] = &[
     read("dbsize", 1, NO_KEYS, |view, _| Ok(Reply::count(view.len()))),
-    // Clients and the journals of earlier releases can have this form, which lacks the mean.
-    read("outlive.keyspace", 1, NO_KEYS, |view, _| {
-        let counts = [view.len(), view.expiring().0];
-        Ok(Reply::Array(counts.map(Reply::count).into()))
-    }),
     // The data for `INFO keyspace`. The connection answers the other sections of `INFO` itself.
     read("outlive.counts", 1, NO_KEYS, |view, _| {
         let (expiring, mean_ttl_ms) = view.expiring();

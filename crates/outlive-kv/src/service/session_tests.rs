@@ -35,7 +35,10 @@ impl Pair {
         };
         if let Some(entry) = entry {
             assert!(entry.len() <= turn.room_bytes);
-            assert_eq!(self.backup.journal_version(entry), crate::commands::NEWEST);
+            assert_eq!(
+                self.backup.journal_version(entry),
+                crate::compat::versions::NEWEST
+            );
             self.backup.follow(entry, turn.at).expect("an entry");
         }
         assert!(self.primary.snapshot() == self.backup.snapshot());

@@ -1,7 +1,8 @@
 //! Packs the keys of a long row of deletions, so that a script can delete many keys.
 
 use super::Step;
-use crate::commands::{Call, Manner, NEWEST, check_level};
+use crate::commands::{Call, Manner};
+use crate::compat::versions::{NEWEST, check_level};
 use crate::error::CommandError;
 use crate::request::encoded_bytes;
 

@@ -9,7 +9,7 @@ use redis::{Cmd, FromRedisValue, Parser, RedisError, Value, cmd};
 use super::endpoint::{ClientTls, Endpoint, Socket};
 use super::error::{Result, TransferError};
 use crate::client::words;
-use crate::commands::NEEDS_LEVEL_2;
+use crate::compat::versions::NEEDS_LEVEL_2;
 use crate::request::encoded_bytes;
 
 /// The keys, or items of one key, that one request asks for.

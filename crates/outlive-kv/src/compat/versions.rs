@@ -1,7 +1,7 @@
 //! Which releases know which commands. A member must refuse a set of the journal that has a command
 //! which it would skip, so each set has the version of its newest command.
 
-use super::{Args, Call, Command, Handler};
+use crate::commands::{Args, Call, Command, Handler};
 use crate::error::CommandError;
 use crate::transaction::Transaction;
 
@@ -57,7 +57,7 @@ const NEEDS_LEVEL_3: CommandError = CommandError::text(
     "ERR this command needs format level 3, and the site's upgrade is not finished: run `outlive upgrade finish`",
 );
 
-pub(super) fn version_of(name: &str) -> u8 {
+pub(crate) fn version_of(name: &str) -> u8 {
     let has_it = |(_, names): &(u8, &str)| names.split(' ').any(|known| known == name);
     let first = RELEASED.into_iter().find(has_it);
     first.map_or(NEWEST, |(version, _)| version)
