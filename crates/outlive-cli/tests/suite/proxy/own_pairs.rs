@@ -160,6 +160,8 @@ fn a_takeover_is_followed_without_a_manager_and_without_a_mirror() {
         site.await_whole(NAME);
         let mut backup = b.stand_by();
         backup.read_all().unwrap();
+        // Its first tickets leave out a unit that answers late.
+        eventually(|| backup.await_failure(Duration::ZERO).is_ok() && backup.incarnations().count() == 3);
         let proxy = Proxy::start(world, NAME, &[]);
         let mut old = Client::of(proxy.address());
         assert_eq!(old.ask("one"), "a one");
