@@ -20,12 +20,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, upgrade, browser, vm, torch]
+        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, upgrade, browser, vm, arm, torch]
     steps:
       - uses: actions/checkout@v4
         with:
           # The part `upgrade` builds earlier releases.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      - if: matrix.part == 'arm'
+        run: |
+          rustup target add aarch64-unknown-linux-gnu
+          sudo apt-get update && sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
       # Without root, the tests of `outlive run` and of network faults would be skipped.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo verify --all ${{ matrix.part }}

@@ -1,6 +1,7 @@
 //! The project's own commands: `cargo verify`, the long campaigns, and packaging.
 
 mod advisories;
+mod arm;
 mod book;
 mod chart;
 mod claims;
@@ -76,7 +77,7 @@ Commands:
                 install the Helm chart on a Kubernetes cluster in namespaces (as root), and lose each node under
                 writing clients; `cargo xtask kube --help` shows every option and its exit codes
   chart         only the check of the Helm chart (skipped without Helm)
-  dist [--try]  make what people install, in target/dist: a static binary in an archive, a Debian package, an OCI image,
+  dist [--try]  make what people install, in target/dist: an archive, a Debian package, an OCI image and
                 a Python wheel; with --try (as root) start each where nothing else is
   python        build the Python package, and run its checks and tests (skipped without Python 3.11)
   torch         the same types and tests with torch, transformers, accelerate and Lightning, which it installs (several

@@ -84,6 +84,11 @@ const PARTS: &[Part] = &[
         run: |_| vm::verify(),
     },
     Part {
+        name: "arm",
+        about: "formats, released media and takeovers on aarch64, under qemu-user",
+        run: |_| step::run_if_possible("aarch64 under emulation", crate::arm::check),
+    },
+    Part {
         name: "torch",
         about: "the Python package with torch, which takes several gigabytes",
         run: |_| step::run_if_possible("Python: tests with torch", python::check_with_torch),

@@ -125,8 +125,11 @@ impl World {
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> Command {
-        let mut command = self.on(Command::new(env!("CARGO_BIN_EXE_outlive")), &[]);
-        command.args(arguments);
+        // Under qemu-user, a program for another processor cannot be started directly.
+        let emulator = std::env::var_os("OUTLIVE_EMULATOR");
+        let mut words = emulator.into_iter().chain([env!("CARGO_BIN_EXE_outlive").into()]);
+        let mut command = self.on(Command::new(words.next().unwrap()), &[]);
+        command.args(words).args(arguments);
         command
     }
 
