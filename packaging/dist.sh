@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # `cargo xtask dist` runs this to build a tar archive, a Debian package and an OCI image, all
-# reproducibly. Only the package has RDMA, whose libraries a static binary cannot load.
+# reproducibly. docs/internals/decisions.md explains which of them has which build of the command.
+# Run by hand, it links with this host's glibc, and not with the old one of compiler.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -29,6 +30,8 @@ musl_notice=/usr/share/doc/musl/copyright
 authorities=/usr/share/ca-certificates/mozilla
 authorities_notice=/usr/share/doc/ca-certificates/copyright
 [[ -d $authorities && -f $authorities_notice ]] || missing ca-certificates "run \`apt-get install --reinstall ca-certificates\`"
+rdma_packages=(libibverbs1 librdmacm1 ibverbs-providers)
+dpkg-query --listfiles "${rdma_packages[@]}" &> /dev/null || missing rdma-core "run \`apt-get install ${rdma_packages[*]}\`"
 case $machine in
     x86_64) architecture=amd64 ;;
     aarch64) architecture=arm64 ;;
@@ -60,10 +63,9 @@ trap 'rm -rf "$work"' EXIT
 # What every form has, as it lies below /.
 root=$work/root
 docs=usr/share/doc/outlive
-add_binary() { # FOLDER BINARY C_LIBRARY
-    install -Dm 755 "$2" "$1/usr/bin/outlive"
-    strip --remove-section=.comment "$1/usr/bin/outlive"
-    python3 packaging/notices.py "$machine-unknown-linux-$3" > "$1/$docs/NOTICES-crates"
+add_binary() { # BINARY PATH
+    install -Dm 755 "$1" "$2"
+    strip --remove-section=.comment "$2"
 }
 add_library() { # PREFIX
     crates/outlive-c/install.sh "$1" "$(dirname "$dynamic")"
@@ -72,6 +74,7 @@ add_library() { # PREFIX
 }
 install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
 cp -r --no-preserve=mode docs "$root/$docs"
+python3 packaging/notices.py "$machine"-unknown-linux-{gnu,musl} > "$root/$docs/NOTICES-crates"
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
 install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/backup/*.env packaging/kv/*.env packaging/proxy/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
@@ -88,16 +91,17 @@ gzip --best --no-name "$root"/usr/share/man/man1/*
 find "$root" -type d -exec chmod 755 {} +
 package=$work/package
 cp -r "$root" "$package"
-add_binary "$package" "$dynamic" gnu
+add_binary "$dynamic" "$package/usr/bin/outlive"
 add_library "$package/usr"
-add_binary "$root" "$binary" musl
+add_binary "$binary" "$root/usr/bin/outlive"
+add_binary "$dynamic" "$root/usr/bin/outlive-rdma"
 install -m 644 -t "$root/$docs" LICENSE-APACHE LICENSE-MIT
 install -m 644 $musl_notice "$root/$docs/NOTICES-musl"
 
-# 1. An archive to be unpacked anywhere: its folder holds the binary itself, and the rest beside it.
+# 1. An archive to be unpacked anywhere: its folder holds the binaries, and the rest beside them.
 name=outlive-$version-$machine-linux
 mkdir -p "$work/archive/$name"
-cp -r "$root/usr/bin/outlive" "$root/usr/lib" "$root/usr/share" "$work/archive/$name"
+cp -r "$root"/usr/bin/* "$root/usr/lib" "$root/usr/share" "$work/archive/$name"
 add_library "$work/archive/$name"
 pack "$work/archive" | gzip --no-name > "$out/$name.tar.gz"
 
@@ -154,6 +158,7 @@ chmod 1777 "$work/layer/tmp"
 mkdir -p "$work/layer/etc/ssl/certs"
 (LC_ALL=C && awk 1 "$authorities"/*.crt) > "$work/layer/etc/ssl/certs/ca-certificates.crt"
 install -m 644 $authorities_notice "$work/layer/$docs/NOTICES-ca-certificates"
+packaging/libraries.sh "$work/layer" "$dynamic" "${rdma_packages[@]}"
 put() { # FILE: into the image; prints what refers to it
     local digest size
     digest=$(sha256sum "$1" | cut -d ' ' -f 1)
@@ -193,10 +198,10 @@ END
 echo '{"imageLayoutVersion":"1.0.0"}' > "$image/oci-layout"
 pack "$image" > "$out/outlive-$version-$architecture.oci.tar"
 
-# 4. The Python package, which `cargo xtask dist` has made before, with the static binary.
+# 4. The Python package, which `cargo xtask dist` has made before, with the dynamic binary.
 if [[ -n ${WHEEL:-} ]]; then
     cp "$WHEEL"/*.whl "$out"
-    python3 python/backend/with_command.py "$out"/*.whl "$root/usr/bin/outlive" "$root/$docs"/NOTICES-*
+    python3 python/backend/with_command.py "$out"/*.whl "$package/usr/bin/outlive" "$root/$docs"/NOTICES-{crates,rust.html}
 fi
 
 (cd "$out" && sha256sum -- * > SHA256SUMS && cat SHA256SUMS)

@@ -1,6 +1,6 @@
 """Prints the licence notices of the crates that are linked into the `outlive` command.
 
-Usage: notices.py TARGET. A text that several crates share is printed once.
+Usage: notices.py TARGET... A text that several crates share is printed once.
 """
 
 from __future__ import annotations
@@ -23,12 +23,13 @@ def cargo(*arguments: str) -> str:
     return subprocess.run(line, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-def linked(target: str) -> list[dict[str, Any]]:
+def linked(targets: list[str]) -> list[dict[str, Any]]:
     """Return the crates of others, without those that run only during the build."""
-    only = ["--package", "outlive-cli", "--edges", "normal,no-proc-macro", "--target", target]
-    tree = cargo("tree", *only, "--prefix", "none")
+    only = ["--package", "outlive-cli", "--edges", "normal,no-proc-macro"]
+    tree = cargo("tree", *only, *(f"--target={it}" for it in targets), "--prefix", "none")
     wanted = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    metadata = json.loads(cargo("metadata", "--format-version", "1", "--filter-platform", target))
+    platforms = (f"--filter-platform={it}" for it in targets)
+    metadata = json.loads(cargo("metadata", "--format-version", "1", *platforms))
     crates = [it for it in metadata["packages"] if (it["name"], f"v{it['version']}") in wanted]
     crates.append(next(it for it in metadata["packages"] if it["name"] == LUA))
     return sorted((it for it in crates if it["source"]), key=lambda it: (it["name"], it["version"]))
@@ -52,11 +53,11 @@ def lua_notice(folder: Path) -> str:
     return "\n".join(line.lstrip("* ") for line in comment.splitlines()).strip()
 
 
-def main(target: str) -> None:
+def main(targets: list[str]) -> None:
     """Print the list of crates, then their notices."""
     users: dict[str, list[str]] = {}
     print("The outlive command contains these crates. Their notices follow the list.\n")
-    for crate in linked(target):
+    for crate in linked(targets):
         name = f"{crate['name']} {crate['version']}"
         found = dict.fromkeys(texts(crate))
         for text in found:
@@ -70,4 +71,4 @@ def main(target: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(sys.argv[1:])

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Checks that each package, alone in a root folder, keeps a state across a server's crash.
+# Checks that each package, alone in a root folder, keeps a state across a server's crash, that
+# it needs no glibc after 2.28, and that it can load the RDMA libraries.
 set -euo pipefail
 dist=$(realpath "${1:-$(dirname "$0")/../target/dist}")
 [[ $(id --user) == 0 ]] || { echo "try-dist: chroot needs root" >&2; exit 1; }
 
 chroot=$(PATH=$PATH:/usr/sbin command -v chroot)
+compiler=$("$(dirname "$0")/compiler.sh" "$(dirname "$0")/../target/glibc")
 work=$(mktemp -d)
 server=
 trap '[[ -z $server ]] || kill -9 "$server" 2> /dev/null || true; rm -rf "$work"' EXIT
@@ -37,8 +39,40 @@ try() { # NAME ROOT PROGRAM
 }
 
 try_library() { # NAME PREFIX
-    cc "$2/share/doc/outlive/examples/words.c" -I"$2/include" -L"$2/lib" -loutlive -o "$work/words"
-    echo "$1: an example links with its library"
+    local example=("$2/share/doc/outlive/examples/words.c" -I"$2/include" -o "$work/words")
+    "$compiler" "${example[@]}" -L"$2/lib" -loutlive
+    "$compiler" "${example[@]}" "$2/lib/liboutlive.a" -lpthread -lm -ldl
+    echo "$1: an example links with its libraries and glibc 2.28"
+}
+
+add_old_glibc() { # ROOT
+    mkdir -p "$1/lib64" "$1/lib"
+    cp -a "$("$compiler" -print-sysroot)"/lib64/{ld-,lib{c,dl,m,pthread,rt,util}[.-]}*so* "$1/lib64"
+    cp --dereference "$("$compiler" -print-file-name=libgcc_s.so.1)" "$1/lib64"
+    # The loader's folder on aarch64.
+    ln -sr "$1"/lib64/ld-linux* "$1/lib"
+}
+
+# The command loads the libraries only if the kernel lists an adapter, and needs /proc to find itself.
+with_adapter() { # ROOT COMMAND...
+    mkdir -p "$1/sys/class/infiniband/pretended"
+    # shellcheck disable=SC2016
+    unshare --mount sh -c 'mount --rbind /proc "$1/proc" && exec "$0" "$@"' "$chroot" "$@"
+}
+
+# Prints which build of the command has run, and how far it came with RDMA.
+rdma_in() { # ROOT PROGRAM
+    case $(with_adapter "$@" doctor --json) in
+        *'"no_adapters":"this static binary'*) echo static ;;
+        *'"no_adapters":"libibverbs.so.1 cannot be loaded'*) echo dynamic ;;
+        *'"no_adapters":"'*'cannot be loaded'*) echo incomplete ;;
+        *'"build_has_rdma":true'*) echo loaded ;;
+    esac
+}
+
+expect() { # WHAT EXPECTED FOUND
+    [[ $2 == "$3" ]] || { echo "try-dist: $1: expected \"$2\", found \"$3\"" >&2; exit 1; }
+    echo "$1: $2"
 }
 
 mkdir "$work/archive" "$work/prefix"
@@ -46,13 +80,27 @@ tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/prefix" -
 try_library archive "$work/prefix"
 tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/archive" --strip-components=2
 try archive "$work/archive" /outlive
+expect "archive without glibc" static "$(rdma_in "$work/archive" /outlive)"
+add_old_glibc "$work/archive"
+expect "archive with glibc 2.28" dynamic "$(rdma_in "$work/archive" /outlive)"
+"$compiler" -x c - -o "$work/archive/outlive-rdma" <<< 'int puts(const char *); int main(void) { return puts("outlive 0.0.0") < 0; }'
+expect "archive with another version beside it" static "$(rdma_in "$work/archive" /outlive)"
+
+# `cargo xtask dist` has checked the version of glibc that the Python module needs.
+for wheel in "$dist"/*.whl; do
+    [[ -e $wheel ]] || { echo "SKIPPED: there is no wheel"; break; }
+    python3 -m zipfile --extract "$wheel" "$work/wheel"
+    install "$work"/wheel/*.data/scripts/outlive "$work/wheel"
+    add_old_glibc "$work/wheel"
+    try wheel "$work/wheel" /outlive
+    expect "wheel with glibc 2.28" dynamic "$(rdma_in "$work/wheel" /outlive)"
+done
 
 dpkg-deb --extract "$dist"/outlive_*.deb "$work/package"
 try_library package "$work/package/usr"
-# The libraries of its dependencies.
-ldd "$work/package/usr/bin/outlive" | grep --only-matching '/[^ ]*' | xargs cp --dereference --parents --target-directory "$work/package"
+add_old_glibc "$work/package"
 try package "$work/package" /usr/bin/outlive
-"$work/package/usr/bin/outlive" doctor --json | grep '"build_has_rdma":true' > /dev/null
+expect "package with glibc 2.28" dynamic "$(rdma_in "$work/package" /usr/bin/outlive)"
 if command -v lintian > /dev/null; then
     lintian --allow-root --fail-on error "$dist"/outlive_*.deb
 else
@@ -71,6 +119,10 @@ entry=$(sed -n 's/.*"Entrypoint":\["\([^"]*\)"\].*/\1/p' "$work/image/blobs/sha2
 try image "$work/container" "$entry"
 grep --quiet 'BEGIN CERTIFICATE' "$work/container/etc/ssl/certs/ca-certificates.crt"
 echo "image: has the public authorities"
+expect "image, its RDMA libraries" loaded "$(rdma_in "$work/container" "$entry")"
+with_adapter "$work/container" "$entry" install /installed
+cmp "$work/container/installed/outlive" "$work/container/usr/bin/outlive"
+echo "image: installs the static binary, also on a host with an adapter"
 
 # Both ways in which engines read the archive.
 if command -v skopeo > /dev/null; then

@@ -1,18 +1,43 @@
-//! `cargo xtask dist`: builds and tests the release packages, most of them with two scripts in
+//! `cargo xtask dist`: builds and tests the release packages, most of them with the scripts in
 //! `packaging/`, and packages the crates as for a registry.
 
-use std::path::Path;
+use std::env::consts::ARCH;
 use std::process::Command;
 
 use crate::python;
-use crate::step::{Failure, cargo, root, shown};
+use crate::step::{Failure, captured, cargo, root, shown};
+
+/// The path of a C compiler that links with the oldest glibc that the packages support.
+pub(crate) struct Compiler(String);
+
+impl Compiler {
+    /// That version of glibc, as wheels name it.
+    pub(crate) const MANYLINUX: &str = "manylinux_2_28";
+
+    fn fetch() -> Result<Self, Failure> {
+        let path = captured(script("compiler.sh").arg("target/glibc"))?;
+        Ok(Self(String::from_utf8_lossy(&path).trim().to_owned()))
+    }
+
+    pub(crate) fn target() -> String {
+        format!("{ARCH}-unknown-linux-gnu")
+    }
+
+    /// The variables with which Cargo uses it for that target.
+    pub(crate) fn variables(&self) -> [(String, &str); 2] {
+        let target = Self::target().replace('-', "_");
+        let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase());
+        [(format!("CC_{target}"), &self.0), (linker, &self.0)]
+    }
+}
 
 /// Builds the archive, the Debian package, the image, the Python package and the crates. If `tries`
 /// is set, each of the first three is started in a clean root folder, the Python package is
 /// installed in a clean environment, and the packaged crates are compiled.
 pub(crate) fn run(tries: bool) -> Result<(), Failure> {
-    let wheel = python::wheel()?;
-    script("dist.sh", &wheel)?;
+    let compiler = Compiler::fetch()?;
+    let wheel = python::wheel(&compiler)?;
+    shown(script("dist.sh").envs(compiler.variables()).env("WHEEL", wheel))?;
     let packages = [
         "package",
         "--workspace",
@@ -24,17 +49,12 @@ pub(crate) fn run(tries: bool) -> Result<(), Failure> {
         return shown(&mut cargo(&[&packages[..], &["--no-verify"]].concat()));
     }
     python::try_wheel(&root().join("target/dist"))?;
-    script("try-dist.sh", &wheel)?;
+    shown(&mut script("try-dist.sh"))?;
     shown(&mut cargo(&packages))
 }
 
-fn script(name: &str, wheel: &Path) -> Result<(), Failure> {
-    let path = root().join("packaging").join(name);
-    let command = format!("packaging/{name}");
-    let mut script = Command::new(path);
-    match script.env("WHEEL", wheel).current_dir(root()).status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::Command { command, status }),
-        Err(source) => Err(Failure::Start { command, source }),
-    }
+fn script(name: &str) -> Command {
+    let mut script = Command::new(root().join("packaging").join(name));
+    script.current_dir(root());
+    script
 }

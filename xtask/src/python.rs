@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::dist::Compiler;
 use crate::step::{Failure, Verdict, root, shared_build, shown};
 
 /// Names of interpreters, the usual one first.
@@ -134,15 +135,21 @@ fn try_growth(tools: &Tools) -> Result<(), Failure> {
 }
 
 /// Makes a wheel for every Python from 3.11 on, and returns its folder. It lacks the command, which
-/// `packaging/dist.sh` adds.
-pub(crate) fn wheel() -> Result<PathBuf, Failure> {
+/// `packaging/dist.sh` adds. The build fails if it needs a newer glibc than that of `compiler`.
+pub(crate) fn wheel(compiler: &Compiler) -> Result<PathBuf, Failure> {
     let tools = Tools::find().map_err(|why| Failure::check("cannot make the Python package", why))?;
     let folder = root().join("target/python/wheel");
     // Of an earlier version.
     let _ = fs::remove_dir_all(&folder);
-    let mut build = tools.run(&["maturin", "build", "--release", "--locked", "--out"]);
+    let mut build = tools.run(&["maturin", "build", "--release", "--locked"]);
+    build.args([
+        "--compatibility",
+        Compiler::MANYLINUX,
+        "--target",
+        &Compiler::target(),
+    ]);
     build.env("MATURIN_NO_MISSING_BUILD_BACKEND_WARNING", "1");
-    shown(build.arg(&folder))?;
+    shown(build.envs(compiler.variables()).arg("--out").arg(&folder))?;
     Ok(folder)
 }
 

@@ -12,6 +12,7 @@ mod copier;
 mod creation;
 mod data_tls;
 mod descendants;
+mod dynamic_build;
 mod exit;
 mod failure;
 mod fetch;
@@ -58,6 +59,7 @@ use std::sync::Arc;
 
 use outlive_server::daemon::{first_process, service};
 
+use crate::arguments::Command;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -90,6 +92,13 @@ fn main() -> ExitCode {
             return failure.exit.into();
         }
     };
+    // `install` copies this very program, which must run in any image.
+    if !matches!(arguments.command, Command::Install(_))
+        && let Err(failure) = dynamic_build::switch_if_needed(&line)
+    {
+        report(&failure, arguments.shared.json);
+        return failure.exit.into();
+    }
     logging::start(arguments.shared.verbose, arguments.shared.json);
     outlive_proto::formats::set_version(VERSION);
     outgrow_limits_alive();

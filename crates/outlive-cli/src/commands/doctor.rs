@@ -17,7 +17,7 @@ use self::kernel::Kernel;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{size, table};
-use crate::running;
+use crate::{dynamic_build, running};
 
 /// Say what this host can promise, and why
 ///
@@ -30,9 +30,6 @@ pub(crate) struct Doctor {
     #[arg(value_name = "MEDIUM")]
     media: Vec<String>,
 }
-
-/// Whether this build can load the RDMA libraries.
-const HAS_RDMA: bool = !cfg!(target_feature = "crt-static");
 
 /// Properties of this host.
 struct Findings {
@@ -208,9 +205,12 @@ impl Findings {
     }
 
     fn text(&self) -> String {
-        let mut parts = vec![match HAS_RDMA {
+        let mut parts = vec![match dynamic_build::has_rdma() {
             true => "build         with RDMA".to_owned(),
-            false => format!("build         without RDMA: {}", VerbsError::Static),
+            false => format!(
+                "build         without RDMA: this static binary needs `{}` of the same version beside it, and glibc 2.28 or newer",
+                dynamic_build::NAME
+            ),
         }];
         parts.push(match &self.adapters {
             Err(error) => format!("rdma          none: {error}"),
@@ -261,7 +261,7 @@ impl Findings {
             })).collect::<Vec<_>>(),
             "no_adapters": self.adapters.as_ref().err().map(ToString::to_string),
             "rdma_copies_because": self.copies.map(|why| why.to_string()),
-            "build_has_rdma": HAS_RDMA,
+            "build_has_rdma": dynamic_build::has_rdma(),
             "kernel": self.kernel.json(),
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
