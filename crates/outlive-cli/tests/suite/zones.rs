@@ -95,7 +95,8 @@ fn a_mirror_changes_places_with_the_witness_although_the_command_and_the_manager
     let (mut writer, mut lines) = site.writer();
     eventually(|| {
         writeln!(lines, "more").unwrap();
-        assert!(writer.json_line()["copies"].as_u64() >= Some(2));
+        let receipt = writer.json_line();
+        assert!(receipt["copies"].as_u64() >= Some(2), "{receipt}");
         world.json(&["region", "show", "orders"])[0]["moving"].is_null()
     });
     drop(lines);

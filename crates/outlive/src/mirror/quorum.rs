@@ -286,6 +286,15 @@ impl Quorum {
         Some(later.fold(first.in_sync, Members::or))
     }
 
+    /// The mirrors that have every committed set, whichever of the posted views comes to count.
+    pub(super) fn holders(&self) -> Members {
+        let Some(first) = self.views.front().filter(|view| view.is_settled) else {
+            return Members::default();
+        };
+        let later = self.views.iter().map(|view| view.in_sync);
+        later.fold(first.in_sync, Members::and)
+    }
+
     /// Whether the newest view may be written to a member. The mirror that held the region alone
     /// gets it first. R6: a blank one gets only a view that was posted after it was found blank,
     /// that does not name it in sync, and that all other members have confirmed.
@@ -379,6 +388,22 @@ mod tests {
         quorum.confirmed(W, 3);
         assert_eq!(quorum.awaited(), Some(set(&[A])));
         assert!(quorum.is_settled());
+    }
+
+    #[test]
+    fn a_view_that_is_not_settled_costs_only_the_holders_that_it_leaves_out() {
+        let mut quorum = quorum();
+        let mut holders = |number, in_sync: &[usize]| {
+            quorum.post(number, set(in_sync));
+            let posted = quorum.holders().count();
+            quorum.confirmed(A, number);
+            quorum.confirmed(W, number);
+            (posted, quorum.holders().count())
+        };
+        assert_eq!(holders(1, &[A]), (0, 1));
+        assert_eq!(holders(2, &[A, B]), (1, 2));
+        assert_eq!(holders(3, &[A, B]), (2, 2), "as when only the witness changes");
+        assert_eq!(holders(4, &[A]), (1, 1));
     }
 
     #[test]

@@ -39,8 +39,10 @@ pub(crate) enum MemberState {
 /// See the module. Shared by the connection, the primary, and the thread that reports to the
 /// manager.
 pub(crate) struct MirrorStatus {
-    /// Mirrors that have every committed set.
+    /// Mirrors that are in sync. 0 while the newest view is not settled.
     copies: AtomicU32,
+    /// Mirrors that have every committed set, also while the view changes.
+    holders: AtomicU32,
     /// Mirrors that must have a set before it is committed.
     least_copies: AtomicU32,
     is_busy: AtomicBool,
@@ -102,6 +104,7 @@ impl MirrorStatus {
     pub(super) fn new(news: Sender<MemberEvent>) -> Self {
         Self {
             copies: AtomicU32::new(0),
+            holders: AtomicU32::new(0),
             least_copies: AtomicU32::new(1),
             is_busy: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
@@ -128,9 +131,18 @@ impl MirrorStatus {
         }
     }
 
-    /// On how many units a committed set is.
+    /// On how many units the next commit will be. 0 while that is not settled.
     pub(crate) fn copies(&self) -> u32 {
         self.copies.load(Ordering::Relaxed)
+    }
+
+    /// On how many units a committed set is.
+    pub(crate) fn holders(&self) -> u32 {
+        self.holders.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_holders(&self, holders: u32) {
+        self.holders.store(holders, Ordering::Relaxed);
     }
 
     /// Whether a mirror is being verified or resynced, or a view is not settled yet: then the

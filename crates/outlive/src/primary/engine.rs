@@ -172,9 +172,15 @@ impl Engine {
         self.saves.run.is_some() || self.channel.link.as_ref().is_some_and(Link::is_busy)
     }
 
-    /// On how many units a committed set is.
+    /// On how many units the next commit will be. 0 while that is not settled.
     pub(super) fn copies(&self) -> u32 {
         self.channel.link.as_ref().map_or(1, Link::copies)
+    }
+
+    /// On how many units a committed set is, as far as that is known now.
+    pub(super) fn holders(&self) -> u32 {
+        let mirrors = self.channel.link.as_ref().and_then(|link| link.mirrors.as_ref());
+        mirrors.map_or(1, |mirrors| mirrors.holders().max(1))
     }
 
     /// Appends a planned set. It is posted together with those that follow it. Returns its index.

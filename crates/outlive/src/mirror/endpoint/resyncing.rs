@@ -276,6 +276,7 @@ impl Mirrors {
             || self.repairs.has_work()
             || settled == 0
             || !self.late().without(gone).is_empty();
+        self.status.set_holders(self.quorum.holders().count());
         self.status.set(settled, is_busy, change, || {
             if (1..self.status.least_copies()).contains(&settled) && self.resync.is_none() {
                 tracing::warn!(target: events::TARGET, region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");

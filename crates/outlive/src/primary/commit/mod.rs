@@ -151,7 +151,7 @@ impl Commit {
         Ok(Receipt {
             region: self.pending.shared.id,
             level: engine.level,
-            copies: engine.copies().max(1),
+            copies: engine.holders(),
             method: engine.method,
             incarnation,
             generation: self.pending.shared.generation,
