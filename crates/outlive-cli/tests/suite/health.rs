@@ -72,6 +72,7 @@ fn every_command_that_a_kind_offers_is_complete() {
         "outlive backup forget NAME",
         "outlive region mirror NAME",
         "outlive region mirror NAME --min-copies 1",
+        "outlive region move NAME",
         "outlive rehome NAME",
         "outlive resume NAME",
         "outlive takeover NAME",

@@ -78,6 +78,7 @@ fn an_empty_medium_is_made_where_the_operator_says_so() {
     fs::remove_file(world.medium()).unwrap();
     let said = world.fails(&serving(&media), MEDIA_FAILED, "or remove ");
     let (_, records) = said.trim().rsplit_once("or remove ").unwrap();
+    let (records, _advice) = records.split_once(". If ").unwrap();
     for record in records.split(" and ") {
         fs::remove_file(record).unwrap();
     }

@@ -310,6 +310,15 @@ fn the_authoritys_key_is_replaced_without_a_restart() {
             .chain(contexts)
             .all(|pem| new.renew(&pem, new.certificate_pem()).is_ok())
     });
+    // The listener reads its files a moment later. The manual waits an hour between the steps.
+    let mut strict: Value = serde_json::from_str(&read(alice.clone().into())).unwrap();
+    strict["authority"] = new.certificate_pem().into();
+    let path = copy(Path::new(&alice), world.path("strict.json"));
+    until("the manager shows its new certificate", || {
+        fs::write(&path, strict.to_string()).unwrap();
+        let context = path.to_str().unwrap();
+        world.run(&["access", "whoami", "--context", context]).code == 0
+    });
     replace("authority.pem", new.certificate_pem());
     all_trust(1);
     world.ok(&[
