@@ -7,6 +7,8 @@ use crate::packages::Scope;
 use crate::step::{Failure, Verdict, captured, root, shown};
 
 const TARGET: &str = "aarch64-unknown-linux-gnu";
+/// Has the toolchain and the build. With a folder of its own, the long build blocks no other.
+const FOLDER: &str = "target/arm";
 const EMULATOR: &str = "qemu-aarch64";
 /// The exit code of `toolchain.sh` if this machine lacks a tool.
 const IMPOSSIBLE: i32 = 3;
@@ -25,7 +27,7 @@ const OF_THE_COMMAND: [&str; 5] = [
 
 pub(crate) fn check() -> Result<Verdict, Failure> {
     let mut toolchain = Command::new(root().join("testing/arm/toolchain.sh"));
-    let sysroot = match captured(toolchain.arg(root().join("target/arm"))) {
+    let sysroot = match captured(toolchain.arg(root().join(FOLDER))) {
         Err(Failure::Command { status, .. }) if status.code() == Some(IMPOSSIBLE) => {
             return Ok(Verdict::Skipped("a tool for aarch64 is missing".to_owned()));
         }
@@ -53,7 +55,14 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
 /// A `cargo test` that builds these packages for aarch64, and emulates it.
 fn test(sysroot: &str, packages: &[&str]) -> Command {
     let scope = Scope::Only(packages.iter().map(|name| (*name).to_owned()).collect());
-    let mut test = scope.cargo(&["test", "--no-fail-fast", "--target", TARGET]);
+    let mut test = scope.cargo(&[
+        "test",
+        "--no-fail-fast",
+        "--target",
+        TARGET,
+        "--target-dir",
+        FOLDER,
+    ]);
     for (name, value) in [
         ("linker", "\"aarch64-linux-gnu-gcc\"".to_owned()),
         ("runner", format!("{EMULATOR:?}")),
