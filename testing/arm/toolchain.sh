@@ -27,7 +27,8 @@ if [[ ! -d $sysroot/$libraries ]]; then
         --no-deps "rust-src=$version" >&2 || impossible "run \`rustup target add $target\`"
     cargo init --quiet --vcs none --lib --name empty empty
     RUSTC_BOOTSTRAP=1 __CARGO_TESTS_ONLY_SRC_ROOT=$work/source/lib/rustlib/src/rust/library \
-        cargo build --quiet --release -Zbuild-std --manifest-path empty/Cargo.toml --target $target --target-dir built
+        cargo build --quiet --release -Zbuild-std=std,test --manifest-path empty/Cargo.toml \
+        --target $target --target-dir built
     mkdir -p "$sysroot/$libraries.new"
     cp built/$target/release/deps/*.{rlib,rmeta} "$sysroot/$libraries.new"
     mv "$sysroot/$libraries.new" "$sysroot/$libraries"

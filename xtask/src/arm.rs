@@ -10,18 +10,34 @@ const TARGET: &str = "aarch64-unknown-linux-gnu";
 /// Has the toolchain and the build. With a folder of its own, the long build blocks no other.
 const FOLDER: &str = "target/arm";
 const EMULATOR: &str = "qemu-aarch64";
+/// An old processor, which shows that no newer instruction is needed. With the default one, QEMU 7
+/// announces `dc cvap` and then refuses it.
+const PROCESSOR: &str = "cortex-a72";
 /// The exit code of `toolchain.sh` if this machine lacks a tool.
 const IMPOSSIBLE: i32 = 3;
 
-/// The packages whose own tests all run. They have the stored formats, and the code that depends on
+/// The packages whose unit tests run. They have the stored formats, and the code that depends on
 /// the processor.
 const LIBRARIES: [&str; 3] = ["outlive-fabric", "outlive-layout", "outlive-media"];
-/// The beginnings of the names of the command's tests that run.
-const OF_THE_COMMAND: [&str; 5] = [
-    "released::",
-    "upgrade::released_",
-    "upgrade::newer_formats::",
-    "takeover::a_primary_that_slept_through_the_takeover_changes_nothing",
+/// Their tests that the emulator cannot run.
+const NOT_EMULATED: [&str; 5] = [
+    // It starts no further program for aarch64.
+    "local::gate::tests::a_writer_that_",
+    "dax::tests::faults_elsewhere_still_end_the_process",
+    // It does not pass `TCP_INFO` on.
+    "tcp::round_trip::",
+    // It does nothing for `dc cvac`, so that cannot fault.
+    "dax::tests::a_persist_writes_back_what_an_adapter_may_have_placed",
+    // It takes a SIGBUS that a thread sends to itself for a fault of its own.
+    "dax::guarded::tests::damage_that_nobody_was_about_to_read",
+];
+/// The command's tests that run. Sites of several hosts would miss their timeouts under emulation.
+const OF_THE_COMMAND: [&str; 6] = [
+    "released::a_medium_of_the_first_release_holds_all_that_was_put_there",
+    "upgrade::released_media::released_layers_are_recognised_until_they_declare_themselves",
+    "upgrade::released_media::a_pair_a_directory_and_their_backups_open_whole",
+    "upgrade::released_level_2::queues_open_whole_from_their_medium_and_from_an_encrypted_backup",
+    "upgrade::released_level_2::typed_roots_and_a_group_of_heaps_resume",
     "pair::a_killed_primary_is_followed_and_status_tells_of_the_takeover",
 ];
 
@@ -33,7 +49,9 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
         }
         printed => String::from_utf8_lossy(&printed?).trim().to_owned(),
     };
-    shown(test(&sysroot, &LIBRARIES).args(["--lib", "--", "--quiet"]))?;
+    let mut libraries = test(&sysroot, &LIBRARIES);
+    libraries.args(["--lib", "--", "--quiet"]);
+    shown(libraries.args(NOT_EMULATED.map(|name| format!("--skip={name}"))))?;
 
     let suite = || {
         let mut suite = test(&sysroot, &["outlive-cli"]);
@@ -43,9 +61,9 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
     // The harness passes if a name matches no test.
     let listed = captured(suite().arg("--list"))?;
     let listed = String::from_utf8_lossy(&listed);
-    let is_missing = |name: &&str| !listed.lines().any(|test| test.starts_with(name));
+    let is_missing = |name: &&str| !listed.contains(&format!("{name}: test"));
     if let Some(name) = OF_THE_COMMAND.into_iter().find(is_missing) {
-        let what = format!("no test's name begins with {name}");
+        let what = format!("there is no test {name}");
         return Err(Failure::check(what, "correct the list in xtask/src/arm.rs"));
     }
     shown(suite().args(OF_THE_COMMAND))?;
@@ -70,7 +88,8 @@ fn test(sysroot: &str, packages: &[&str]) -> Command {
     ] {
         test.arg(format!("--config=target.{TARGET}.{name}={value}"));
     }
-    test.env("QEMU_LD_PREFIX", "/usr/aarch64-linux-gnu");
+    test.env("QEMU_LD_PREFIX", "/usr/aarch64-linux-gnu")
+        .env("QEMU_CPU", PROCESSOR);
     test.env("OUTLIVE_EMULATOR", EMULATOR)
         .env("CARGO_INCREMENTAL", "0");
     test

@@ -85,7 +85,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "arm",
-        about: "formats, released media and takeovers on aarch64, under qemu-user",
+        about: "formats, released media and a takeover on aarch64, under qemu-user",
         run: |_| step::run_if_possible("aarch64 under emulation", crate::arm::check),
     },
     Part {
