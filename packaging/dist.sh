@@ -20,7 +20,7 @@ if [[ -z ${STATIC:-} ]]; then
     [[ -d $sysroot/lib/rustlib/$musl/lib ]] || missing "Rust's library for $musl" "run \`rustup target add $musl\`"
     command -v musl-gcc > /dev/null || missing musl-gcc "run \`apt-get install musl-tools\`"
 fi
-command -v dpkg-shlibdeps > /dev/null || missing dpkg-shlibdeps "run \`apt-get install dpkg-dev\`"
+command -v dpkg-deb > /dev/null || missing dpkg-deb "build on Debian or Ubuntu"
 command -v python3 > /dev/null || missing python3 "run \`apt-get install python3\`"
 rust_notices=$sysroot/share/doc/rust/COPYRIGHT-library.html
 [[ -f $rust_notices ]] || missing "$rust_notices" "install Rust with rustup"
@@ -127,9 +127,8 @@ gzip --best --no-name "$package/$docs"/{CHANGELOG.md,NOTICES-crates}
 install -Dm 755 -t "$package/DEBIAN" packaging/debian/postinst
 echo 'activate-noawait ldconfig' > "$package/DEBIAN/triggers"
 echo "liboutlive 0 outlive (>= $version)" > "$package/DEBIAN/shlibs"
-# dpkg-shlibdeps runs only in a folder with this file.
-install -D /dev/null "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O "$package/usr/bin/outlive" "$package/usr/lib/liboutlive.so.0")
+# dpkg-shlibdeps would go by this host's glibc, in which functions have moved between the libraries.
+glibc=$(readelf --version-info "$package"/usr/{bin/outlive,lib/liboutlive.so.0} | grep -oP 'GLIBC_\K[0-9.]+' | sort --version-sort | tail -1)
 (cd "$package" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum > DEBIAN/md5sums)
 cat > "$package/DEBIAN/control" << END
 Package: outlive
@@ -137,7 +136,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $(du -sk --apparent-size "$package/usr" | cut -f 1)
-Depends: ${libraries#shlibs:Depends=}
+Depends: libc6 (>= $glibc), libgcc-s1 | libgcc1
 Recommends: ca-certificates, libibverbs1, librdmacm1, ibverbs-providers
 Section: admin
 Priority: optional

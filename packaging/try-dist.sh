@@ -76,7 +76,7 @@ expect() { # WHAT EXPECTED FOUND
 }
 
 mkdir "$work/archive" "$work/prefix"
-tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/prefix" --strip-components=1
+tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/prefix" --strip-components=2
 try_library archive "$work/prefix"
 tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/archive" --strip-components=2
 try archive "$work/archive" /outlive
@@ -97,6 +97,7 @@ for wheel in "$dist"/*.whl; do
 done
 
 dpkg-deb --extract "$dist"/outlive_*.deb "$work/package"
+dpkg --compare-versions "$(dpkg-deb --field "$dist"/outlive_*.deb Depends | grep -oP 'libc6 \(>= \K[0-9.]+')" le 2.28
 try_library package "$work/package/usr"
 add_old_glibc "$work/package"
 try package "$work/package" /usr/bin/outlive

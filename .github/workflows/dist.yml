@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default --target ${{ matrix.processor }}-unknown-linux-musl
-      - run: sudo apt-get update && sudo apt-get install --yes musl-tools dpkg-dev python3-venv libibverbs1 librdmacm1 ibverbs-providers
+      - run: sudo apt-get update && sudo apt-get install --yes musl-tools python3-venv libibverbs1 librdmacm1 ibverbs-providers
       - uses: mamba-org/setup-micromamba@v2
       - run: cargo xtask dist
       - uses: actions/upload-artifact@v4
