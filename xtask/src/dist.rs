@@ -4,8 +4,8 @@
 use std::env::consts::ARCH;
 use std::process::Command;
 
-use crate::python;
 use crate::step::{Failure, captured, cargo, root, shown};
+use crate::{packages, python};
 
 /// The path of a C compiler that links with the oldest glibc that the packages support.
 pub(crate) struct Compiler(String);
@@ -38,19 +38,18 @@ pub(crate) fn run(tries: bool) -> Result<(), Failure> {
     let compiler = Compiler::fetch()?;
     let wheel = python::wheel(&compiler)?;
     shown(script("dist.sh").envs(compiler.variables()).env("WHEEL", wheel))?;
-    let packages = [
-        "package",
-        "--workspace",
-        "--exclude=outlive-python",
-        "--locked",
-        "--quiet",
-    ];
+    let mut package = cargo(&["package", "--locked", "--quiet"]);
+    package.args(
+        packages::published()?
+            .iter()
+            .map(|name| format!("--package={name}")),
+    );
     if !tries {
-        return shown(&mut cargo(&[&packages[..], &["--no-verify"]].concat()));
+        return shown(package.arg("--no-verify"));
     }
     python::try_wheel(&root().join("target/dist"))?;
     shown(&mut script("try-dist.sh"))?;
-    shown(&mut cargo(&packages))
+    shown(&mut package)
 }
 
 fn script(name: &str) -> Command {

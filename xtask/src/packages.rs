@@ -24,6 +24,8 @@ pub(crate) enum Scope {
 struct Package {
     name: String,
     manifest_path: PathBuf,
+    /// The registries to which it may go, if not to all.
+    publish: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -106,6 +108,12 @@ fn features(mut tree: Command) -> Result<BTreeSet<String>, Failure> {
         .lines()
         .map(|it| it.trim_end_matches(" (*)").to_owned())
         .collect())
+}
+
+/// The names of the members that are meant for a registry.
+pub(crate) fn published() -> Result<Vec<String>, Failure> {
+    let published = members()?.into_iter().filter(|it| it.publish.is_none());
+    Ok(published.map(|it| it.name).collect())
 }
 
 fn members() -> Result<Vec<Package>, Failure> {
