@@ -53,11 +53,12 @@ add_old_glibc() { # ROOT
     ln -sr "$1"/lib64/ld-linux* "$1/lib"
 }
 
-# The command loads the libraries only if the kernel lists an adapter, and needs /proc to find itself.
+# The command loads the libraries only if the kernel lists an adapter. It needs /proc and /dev/null
+# to start its dynamic build.
 with_adapter() { # ROOT COMMAND...
     mkdir -p "$1/sys/class/infiniband/pretended"
     # shellcheck disable=SC2016
-    unshare --mount sh -c 'mount --rbind /proc "$1/proc" && exec "$0" "$@"' "$chroot" "$@"
+    unshare --mount sh -c 'mount --rbind /proc "$1/proc" && mount --rbind /dev "$1/dev" && exec "$0" "$@"' "$chroot" "$@"
 }
 
 # Prints which build of the command has run, and how far it came with RDMA.

@@ -88,7 +88,10 @@ pub(crate) fn changed_files(checkout: &Path, revision: &str) -> Result<Vec<PathB
 pub(crate) fn check_features() -> Result<(), Failure> {
     let (wanted, mut found) = (features(Scope::Workspace.cargo(&["tree"]))?, BTreeSet::new());
     found.extend(features(Scope::Workspace.cargo(&["tree", "--edges=no-dev"]))?);
-    for Package { name, manifest_path } in members()? {
+    for Package {
+        name, manifest_path, ..
+    } in members()?
+    {
         if fs::read_to_string(&manifest_path).is_ok_and(|manifest| manifest.contains(FEATURES)) {
             found.extend(features(cargo(&["tree", "--locked", "--package", &name]))?);
         }
