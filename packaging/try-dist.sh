@@ -90,8 +90,8 @@ expect "archive with another version beside it" static "$(rdma_in "$work/archive
 # `cargo xtask dist` has checked the version of glibc that the Python module needs.
 for wheel in "$dist"/*.whl; do
     [[ -e $wheel ]] || { echo "SKIPPED: there is no wheel"; break; }
-    python3 -m zipfile --extract "$wheel" "$work/wheel"
-    install "$work"/wheel/*.data/scripts/outlive "$work/wheel"
+    python3 -m zipfile --extract "$wheel" "$work/unzipped"
+    install -D -t "$work/wheel" "$work"/unzipped/*.data/scripts/outlive
     add_old_glibc "$work/wheel"
     try wheel "$work/wheel" /outlive
     expect "wheel with glibc 2.28" dynamic "$(rdma_in "$work/wheel" /outlive)"
