@@ -1,9 +1,9 @@
 //! A proxy through which the clients of a pair do not notice a takeover.
 //!
 //! It keeps each client's connection, and the bytes that are not answered yet (`tape.rs`). It finds
-//! the primary by asking all members (`leader.rs`), and gives each client a [link](crate::link) to
-//! it (`client.rs`, `pump.rs`). When the primary changes, it sends those bytes again. The pair's
-//! [sessions](crate::sessions) make sure that no command takes effect twice.
+//! the primary by asking all members (`leader.rs`), and gives each client a link (`link.rs`) to it
+//! (`client.rs`, `pump.rs`). When the primary changes, it sends those bytes again. The pair's
+//! sessions (`sessions.rs`) make sure that no command takes effect twice.
 //!
 //! The proxy does not interpret commands, so a client can do through it exactly what it can do at
 //! the member. It stores nothing, and knows a password only while the client that gave it is
