@@ -13,8 +13,6 @@ const EMULATOR: &str = "qemu-aarch64";
 /// An old processor, which shows that no newer instruction is needed. With the default one, QEMU 7
 /// announces `dc cvap` and then refuses it.
 const PROCESSOR: &str = "cortex-a72";
-/// The exit code of `toolchain.sh` if this machine lacks a tool.
-const IMPOSSIBLE: i32 = 3;
 
 /// The packages whose unit tests run. They have the stored formats, and the code that depends on
 /// the processor.
@@ -44,7 +42,7 @@ const OF_THE_COMMAND: [&str; 6] = [
 pub(crate) fn check() -> Result<Verdict, Failure> {
     let mut toolchain = Command::new(root().join("testing/arm/toolchain.sh"));
     let sysroot = match captured(toolchain.arg(root().join(FOLDER))) {
-        Err(Failure::Command { status, .. }) if status.code() == Some(IMPOSSIBLE) => {
+        Err(failure) if failure.is_impossible_here() => {
             return Ok(Verdict::Skipped("a tool for aarch64 is missing".to_owned()));
         }
         printed => String::from_utf8_lossy(&printed?).trim().to_owned(),

@@ -7,13 +7,11 @@ use crate::python;
 use crate::step::{Failure, Verdict, root, shown};
 
 pub(crate) const SOURCES: &str = "testing/queues";
-/// The exit code of `install.sh` if this machine cannot get the libraries.
-const IMPOSSIBLE: i32 = 3;
 
 pub(crate) fn check() -> Result<Verdict, Failure> {
     let sources = root().join(SOURCES);
     match shown(&mut Command::new(sources.join("install.sh"))) {
-        Err(Failure::Command { status, .. }) if status.code() == Some(IMPOSSIBLE) => {
+        Err(failure) if failure.is_impossible_here() => {
             return Ok(Verdict::Skipped("the libraries cannot be installed".to_owned()));
         }
         installed => installed?,

@@ -6,6 +6,9 @@ use std::process::{Command, ExitStatus};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+/// The exit code of a script if this machine lacks what it needs.
+pub(crate) const IMPOSSIBLE: u8 = 3;
+
 /// One line for each step that has ended, for [`print_times`].
 static FINISHED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
@@ -36,6 +39,11 @@ impl Failure {
             0 => Ok(()),
             count => Err(Self::Findings { check, count }),
         }
+    }
+
+    /// Whether a script has ended with [`IMPOSSIBLE`].
+    pub(crate) fn is_impossible_here(&self) -> bool {
+        matches!(self, Self::Command { status, .. } if status.code() == Some(IMPOSSIBLE.into()))
     }
 
     /// The check could not be completed, for this reason.

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use self::cluster::Cluster;
-use crate::step::{Failure, captured, cargo, root};
+use crate::step::{Failure, IMPOSSIBLE, captured, cargo, root};
 
 const HELP: &str = "\
 Installs the Helm chart on a Kubernetes cluster of three nodes, with Redis and a kv pair. Clients write through
@@ -36,9 +36,6 @@ Exit codes: 0 nothing was lost, even if a target was missed, 1 a write was lost 
 3 this machine cannot run the cluster
 ";
 
-/// Exit code of `tools.sh`, and of the command, if this machine cannot run the cluster.
-const IMPOSSIBLE: u8 = 3;
-
 #[derive(Debug, PartialEq, Eq)]
 struct Options {
     binary: Option<PathBuf>,
@@ -60,13 +57,12 @@ pub(crate) fn command(arguments: &[&str]) -> ExitCode {
     };
     let folder = std::env::var_os("OUTLIVE_KUBE_CACHE");
     let folder = folder.map_or_else(|| root().join("target/kube"), PathBuf::from);
-    match cluster::fetch_tools(&folder).and_then(|()| run(&options, &folder)) {
+    let fetched = cluster::fetch_tools(&folder);
+    if fetched.as_ref().is_err_and(Failure::is_impossible_here) {
+        return ExitCode::from(IMPOSSIBLE);
+    }
+    match fetched.and_then(|()| run(&options, &folder)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Command { command, status })
-            if command.starts_with("tools.sh") && status.code() == Some(IMPOSSIBLE.into()) =>
-        {
-            ExitCode::from(IMPOSSIBLE)
-        }
         Err(failure) => {
             eprintln!("\nfailed: {failure}");
             ExitCode::FAILURE

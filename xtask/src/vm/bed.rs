@@ -9,12 +9,10 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use super::Trouble;
-use crate::step::{Failure, root};
+use crate::step::{Failure, IMPOSSIBLE, root};
 
 /// The environment variable for a cache folder other than `target/vm`.
 const CACHE: &str = "OUTLIVE_VM_CACHE";
-/// The scripts' exit code if packages cannot be downloaded here.
-const UNAVAILABLE: i32 = 3;
 
 /// A kernel for the guest, and the Debian suite that contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,7 +185,7 @@ impl Script {
         match output.status.code() {
             Some(0) => fs::write(&recipe, self.recipe)
                 .map_err(|error| Failure::check(format!("cannot write {}", recipe.display()), error).into()),
-            Some(UNAVAILABLE) => {
+            Some(code) if code == i32::from(IMPOSSIBLE) => {
                 let why = said.trim().lines().last().unwrap_or_default();
                 Err(Trouble::Unavailable(why.to_owned()))
             }
