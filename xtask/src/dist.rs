@@ -1,35 +1,11 @@
 //! `cargo xtask dist`: builds and tests the release packages, most of them with the scripts in
 //! `packaging/`, and packages the crates as for a registry.
 
-use std::env::consts::ARCH;
 use std::process::Command;
 
-use crate::step::{Failure, captured, cargo, root, shown};
+use crate::compiler::Compiler;
+use crate::step::{Failure, cargo, root, shown};
 use crate::{packages, python};
-
-/// The path of a C compiler that links with the oldest glibc that the packages support.
-pub(crate) struct Compiler(String);
-
-impl Compiler {
-    /// That version of glibc, as wheels name it.
-    pub(crate) const MANYLINUX: &str = "manylinux_2_28";
-
-    fn fetch() -> Result<Self, Failure> {
-        let path = captured(script("compiler.sh").arg("target/glibc"))?;
-        Ok(Self(String::from_utf8_lossy(&path).trim().to_owned()))
-    }
-
-    pub(crate) fn target() -> String {
-        format!("{ARCH}-unknown-linux-gnu")
-    }
-
-    /// The variables with which Cargo uses it for that target.
-    pub(crate) fn variables(&self) -> [(String, &str); 2] {
-        let target = Self::target().replace('-', "_");
-        let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase());
-        [(format!("CC_{target}"), &self.0), (linker, &self.0)]
-    }
-}
 
 /// Builds the archive, the Debian package, the image, the Python package and the crates. If `tries`
 /// is set, each of the first three is started in a clean root folder, the Python package is

@@ -5,6 +5,7 @@ mod arm;
 mod book;
 mod chart;
 mod claims;
+mod compiler;
 mod console;
 mod crash_states;
 mod dependencies;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::dist::Compiler;
+use crate::compiler::Compiler;
 use crate::step::{Failure, Verdict, root, shared_build, shown};
 
 /// Names of interpreters, the usual one first.
