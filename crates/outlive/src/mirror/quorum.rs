@@ -281,18 +281,18 @@ impl Quorum {
     /// R1: the mirrors that must complete an operation before it is acknowledged: those of the
     /// newest settled view, and of every later one. R2: `None` before one is settled.
     pub(super) fn awaited(&self) -> Option<Members> {
-        let first = self.views.front().filter(|view| view.is_settled)?;
-        let later = self.views.iter().map(|view| view.in_sync);
-        Some(later.fold(first.in_sync, Members::or))
+        self.in_sync_since_settled(Members::or)
     }
 
     /// The mirrors that have every committed set, whichever of the posted views comes to count.
     pub(super) fn holders(&self) -> Members {
-        let Some(first) = self.views.front().filter(|view| view.is_settled) else {
-            return Members::default();
-        };
-        let later = self.views.iter().map(|view| view.in_sync);
-        later.fold(first.in_sync, Members::and)
+        self.in_sync_since_settled(Members::and).unwrap_or_default()
+    }
+
+    /// Combines the mirrors of the newest settled view with those of every later one.
+    fn in_sync_since_settled(&self, combine: impl Fn(Members, Members) -> Members) -> Option<Members> {
+        self.views.front().filter(|view| view.is_settled)?;
+        self.views.iter().map(|view| view.in_sync).reduce(combine)
     }
 
     /// Whether the newest view may be written to a member. The mirror that held the region alone
