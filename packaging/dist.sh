@@ -73,7 +73,7 @@ add_library() { # PREFIX
     strip --strip-debug --enable-deterministic-archives --remove-section=.llvmbc "$1/lib/liboutlive.a"
 }
 install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
-cp -r --no-preserve=mode docs "$root/$docs"
+cp -r --no-preserve=mode "${MANUAL:-docs}" "$root/$docs/docs"
 python3 packaging/notices.py "$machine"-unknown-linux-{gnu,musl} > "$root/$docs/NOTICES-crates"
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf

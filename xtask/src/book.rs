@@ -1,15 +1,16 @@
-//! Builds the manual as a searchable site with mdBook.
+//! Builds the manual as a searchable site with mdBook, and copies it for the packages.
 //!
-//! The pages are written to be read in the repository. mdBook gets a copy of them, in which the
-//! links that would lead nowhere on a site are adapted.
+//! The pages are written to be read in the repository. So each copy adapts the links that would
+//! lead nowhere in its place.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
 use crate::step::{Failure, Verdict, root, shown};
 
-const COPY: &str = "target/book-source";
+/// Rewrites a page that lies so many folders below `docs`.
+type Adapt = fn(&str, usize) -> String;
 
 /// Writes the site to the folder that `book.toml` names.
 pub(crate) fn build() -> Result<Verdict, Failure> {
@@ -17,32 +18,42 @@ pub(crate) fn build() -> Result<Verdict, Failure> {
     if version.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(Verdict::Skipped("mdBook is not installed".to_owned()));
     }
-    let copy = root().join(COPY);
-    let failed = |error| Failure::check(format!("cannot copy docs to {COPY}"), error);
-    if copy.exists() {
-        fs::remove_dir_all(&copy).map_err(failed)?;
-    }
-    copy_pages(&root().join("docs"), &copy, 0).map_err(failed)?;
+    let copy = copy("target/book-source", for_site)?;
     let mut mdbook = Command::new("mdbook");
     shown(
         mdbook
             .arg("build")
-            .env("MDBOOK_BOOK__SRC", COPY)
+            .env("MDBOOK_BOOK__SRC", copy)
             .current_dir(root()),
     )?;
     Ok(Verdict::Holds)
 }
 
+/// Returns a folder with the manual for readers who have no sources.
+pub(crate) fn for_packages() -> Result<PathBuf, Failure> {
+    copy("target/manual", without_sources)
+}
+
+fn copy(folder: &str, adapt: Adapt) -> Result<PathBuf, Failure> {
+    let copy = root().join(folder);
+    let failed = |error| Failure::check(format!("cannot copy docs to {folder}"), error);
+    if copy.exists() {
+        fs::remove_dir_all(&copy).map_err(failed)?;
+    }
+    copy_pages(&root().join("docs"), &copy, 0, adapt).map_err(failed)?;
+    Ok(copy)
+}
+
 /// `depth` is the number of folders between `docs` and the files in `from`.
-fn copy_pages(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
+fn copy_pages(from: &Path, to: &Path, depth: usize, adapt: Adapt) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
         let (source, target) = (from.join(&name), to.join(&name));
         if source.is_dir() {
-            copy_pages(&source, &target, depth + 1)?;
+            copy_pages(&source, &target, depth + 1, adapt)?;
         } else if source.extension().is_some_and(|it| it == "md") && name != "SUMMARY.md" {
-            fs::write(target, for_site(&fs::read_to_string(source)?, depth))?;
+            fs::write(target, adapt(&fs::read_to_string(source)?, depth))?;
         } else {
             fs::copy(source, target)?;
         }
@@ -51,8 +62,7 @@ fn copy_pages(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
 }
 
 /// Replaces each link that leaves the manual by its text and the file's path in the repository.
-/// Links to a `README.md` get the name under which mdBook publishes that page.
-fn for_site(page: &str, depth: usize) -> String {
+fn without_sources(page: &str, depth: usize) -> String {
     let to_root = "../".repeat(depth + 1);
     let mut parts = page.split("](");
     let mut adapted = parts.next().unwrap_or_default().to_owned();
@@ -61,13 +71,23 @@ fn for_site(page: &str, depth: usize) -> String {
         if let (Some(path), Some(opening)) = (target.strip_prefix(&to_root), adapted.rfind('[')) {
             adapted.remove(opening);
             adapted += &format!(" (`{path}`{rest}");
-        } else if target.contains("://") {
-            adapted += &format!("]({part}");
         } else {
-            adapted += &format!("]({}{rest}", target.replace("README.md", "index.md"));
+            adapted += &format!("]({part}");
         }
     }
     adapted
+}
+
+/// Also gives links to a `README.md` the name under which mdBook publishes that page.
+fn for_site(page: &str, depth: usize) -> String {
+    let page = without_sources(page, depth);
+    let rename = |(index, part): (usize, &str)| match part.split_once(')') {
+        Some((target, rest)) if index > 0 && !target.contains("://") => {
+            format!("{}){rest}", target.replace("README.md", "index.md"))
+        }
+        _ => part.to_owned(),
+    };
+    page.split_inclusive("](").enumerate().map(rename).collect()
 }
 
 #[cfg(test)]
@@ -82,6 +102,14 @@ mod tests {
                 1
             ),
             "See [a](../index.md#part), and the\nrules (`packaging/a.yml`)."
+        );
+    }
+
+    #[test]
+    fn a_package_keeps_the_names_of_its_pages() {
+        assert_eq!(
+            without_sources("[a](README.md) and [b](../crates/README.md)", 0),
+            "[a](README.md) and b (`crates/README.md`)"
         );
     }
 

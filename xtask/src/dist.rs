@@ -5,15 +5,18 @@ use std::process::Command;
 
 use crate::compiler::Compiler;
 use crate::step::{Failure, cargo, root, shown};
-use crate::{packages, python};
+use crate::{book, packages, python};
 
 /// Builds the archive, the Debian package, the image, the Python package and the crates. If `tries`
 /// is set, each of the first three is started in a clean root folder, the Python package is
 /// installed in a clean environment, and the packaged crates are compiled.
 pub(crate) fn run(tries: bool) -> Result<(), Failure> {
     let compiler = Compiler::fetch()?;
-    let wheel = python::wheel(&compiler)?;
-    shown(script("dist.sh").envs(compiler.variables()).env("WHEEL", wheel))?;
+    let made = [
+        ("MANUAL", book::for_packages()?),
+        ("WHEEL", python::wheel(&compiler)?),
+    ];
+    shown(script("dist.sh").envs(compiler.variables()).envs(made))?;
     let mut package = cargo(&["package", "--locked", "--quiet"]);
     package.args(
         packages::published()?
