@@ -130,6 +130,8 @@ fn what(path: &Path) -> &'static str {
         "an authority, certificates and keys"
     } else if name.ends_with(".pairs") {
         "what members of pairs remember"
+    } else if name.ends_with(".proxies") {
+        "the logs of proxies"
     } else if name == "programs" {
         "where programs of `outlive run` can be entered"
     } else if name.contains("served") {
@@ -172,5 +174,16 @@ fn remove(folder: &Path) -> io::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_logs_beside_a_context_file_are_not_taken_for_one() {
+        assert_eq!(what(Path::new("context.json.proxies")), "the logs of proxies");
+        assert!(what(Path::new("context.json")).contains("key"));
     }
 }
