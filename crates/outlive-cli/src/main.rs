@@ -83,6 +83,7 @@ const VERSION: &str = env!("OUTLIVE_VERSION");
 fn main() -> ExitCode {
     // `outlive run` starts this program again for the steps that need a process of their own.
     outlive_run::run_stage_if_asked();
+    dynamic_build::fail_probe_if_static();
     let line: Vec<OsString> = std::env::args_os().collect();
     let arguments = match usage::parse(&line) {
         Ok(arguments) => arguments,

@@ -34,6 +34,8 @@ pub(crate) struct Doctor {
 /// Properties of this host.
 struct Findings {
     kernel: Kernel,
+    /// Why this build of the command cannot load the RDMA libraries, if it cannot.
+    build_without_rdma: Option<String>,
     adapters: Result<Vec<AdapterInfo>, VerbsError>,
     /// Why a client copies all its data for an adapter, if it does.
     copies: Option<Obstacle>,
@@ -67,6 +69,7 @@ impl Doctor {
             .find_map(|adapter| verbs::obstacle(adapter.is_iwarp));
         let findings = Findings {
             kernel: Kernel::running(),
+            build_without_rdma: dynamic_build::obstacle(),
             adapters,
             copies,
             memory: persistent_memory(),
@@ -205,12 +208,9 @@ impl Findings {
     }
 
     fn text(&self) -> String {
-        let mut parts = vec![match dynamic_build::has_rdma() {
-            true => "build         with RDMA".to_owned(),
-            false => format!(
-                "build         without RDMA: this static binary needs `{}` of the same version beside it, and glibc 2.28 or newer",
-                dynamic_build::NAME
-            ),
+        let mut parts = vec![match &self.build_without_rdma {
+            None => "build         with RDMA".to_owned(),
+            Some(why) => format!("build         without RDMA: {why}"),
         }];
         parts.push(match &self.adapters {
             Err(error) => format!("rdma          none: {error}"),
@@ -261,7 +261,8 @@ impl Findings {
             })).collect::<Vec<_>>(),
             "no_adapters": self.adapters.as_ref().err().map(ToString::to_string),
             "rdma_copies_because": self.copies.map(|why| why.to_string()),
-            "build_has_rdma": dynamic_build::has_rdma(),
+            "build_has_rdma": self.build_without_rdma.is_none(),
+            "build_lacks_rdma_because": self.build_without_rdma,
             "kernel": self.kernel.json(),
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
@@ -308,6 +309,7 @@ mod tests {
     fn findings(pinned: Option<u64>) -> Findings {
         Findings {
             kernel: Kernel::running(),
+            build_without_rdma: None,
             adapters: Ok(vec![AdapterInfo {
                 name: "mlx5_0".into(),
                 is_iwarp: false,
