@@ -46,6 +46,11 @@ build() { # C_LIBRARY [ARGUMENT...]: prints where the binary is
 }
 binary=${STATIC:-$(build musl)}
 dynamic=${DYNAMIC:-$(build gnu --package outlive-c)}
+# The version names the commit, and the static binary starts no dynamic one of another version.
+if [[ $("$binary" --version) != "$("$dynamic" --version)" ]]; then
+    echo "dist: the two builds differ in their versions: run it again, and leave the checkout alone meanwhile" >&2
+    exit 1
+fi
 
 # Times in archives are the commit's.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || echo 0)}
@@ -197,10 +202,11 @@ END
 echo '{"imageLayoutVersion":"1.0.0"}' > "$image/oci-layout"
 pack "$image" > "$out/outlive-$version-$architecture.oci.tar"
 
-# 4. The Python package, which `cargo xtask dist` has made before, with the dynamic binary.
+# 4. The Python package, which `cargo xtask dist` has made before, with both binaries.
 if [[ -n ${WHEEL:-} ]]; then
     cp "$WHEEL"/*.whl "$out"
-    python3 python/backend/with_command.py "$out"/*.whl "$package/usr/bin/outlive" "$root/$docs"/NOTICES-{crates,rust.html}
+    python3 python/backend/with_command.py "$out"/*.whl "$root/usr/bin/outlive" "$root/$docs"/NOTICES-* \
+        --dynamic "$root/usr/bin/outlive-rdma"
 fi
 
 (cd "$out" && sha256sum -- * > SHA256SUMS && cat SHA256SUMS)

@@ -58,7 +58,7 @@ add_old_glibc() { # ROOT
 with_adapter() { # ROOT COMMAND...
     mkdir -p "$1/sys/class/infiniband/pretended"
     # shellcheck disable=SC2016
-    unshare --mount sh -c 'mount --rbind /proc "$1/proc" && mount --rbind /dev "$1/dev" && exec "$0" "$@"' "$chroot" "$@"
+    timeout 60 unshare --mount sh -c 'mount --rbind /proc "$1/proc" && mount --rbind /dev "$1/dev" && exec "$0" "$@"' "$chroot" "$@"
 }
 
 # Prints which build of the command has run, and how far it came with RDMA.
@@ -76,25 +76,43 @@ expect() { # WHAT EXPECTED FOUND
     echo "$1: $2"
 }
 
-mkdir "$work/archive" "$work/prefix"
-tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/prefix" --strip-components=2
-try_library archive "$work/prefix"
+try_install() { # NAME ROOT PROGRAM
+    with_adapter "$2" "$3" install /installed
+    "$chroot" "$2/installed" /outlive --version
+    echo "$1: installs a copy that needs no library, also on a host with an adapter"
+}
+
+# The static binary goes on by itself, and says why.
+expect_refusal() { # NAME ROOT REASON
+    expect "$1, its build" static "$(rdma_in "$2" /outlive)"
+    expect "$1, the reason" "$3" "$(with_adapter "$2" /outlive doctor | grep --only-matching --fixed-strings "$3")"
+}
+
+try_both_builds() { # NAME ROOT
+    try "$@" /outlive
+    expect_refusal "$@" "glibc is missing"
+    add_old_glibc "$2"
+    expect "$1 with glibc 2.28" dynamic "$(rdma_in "$2" /outlive)"
+    try_install "$@" /outlive
+}
+
+mkdir "$work/archive"
 tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/archive" --strip-components=2
-try archive "$work/archive" /outlive
-expect "archive without glibc" static "$(rdma_in "$work/archive" /outlive)"
-add_old_glibc "$work/archive"
-expect "archive with glibc 2.28" dynamic "$(rdma_in "$work/archive" /outlive)"
+try_library archive "$work/archive"
+try_both_builds archive "$work/archive"
 "$compiler" -x c - -o "$work/archive/outlive-rdma" <<< 'int puts(const char *); int main(void) { return puts("outlive 0.0.0") < 0; }'
-expect "archive with another version beside it" static "$(rdma_in "$work/archive" /outlive)"
+expect_refusal archive "$work/archive" 'it is "outlive 0.0.0"'
+cp "$work/archive/outlive" "$work/archive/outlive-rdma"
+expect_refusal archive "$work/archive" "it is a static binary too"
+rm "$work/archive/outlive-rdma"
+expect_refusal archive "$work/archive" "the file is missing"
 
 # `cargo xtask dist` has checked the version of glibc that the Python module needs.
 for wheel in "$dist"/*.whl; do
     [[ -e $wheel ]] || { echo "SKIPPED: there is no wheel"; break; }
     python3 -m zipfile --extract "$wheel" "$work/unzipped"
-    install -D -t "$work/wheel" "$work"/unzipped/*.data/scripts/outlive
-    add_old_glibc "$work/wheel"
-    try wheel "$work/wheel" /outlive
-    expect "wheel with glibc 2.28" dynamic "$(rdma_in "$work/wheel" /outlive)"
+    install -D -t "$work/wheel" "$work"/unzipped/*.data/scripts/*
+    try_both_builds wheel "$work/wheel"
 done
 
 dpkg-deb --extract "$dist"/outlive_*.deb "$work/package"
@@ -122,9 +140,7 @@ try image "$work/container" "$entry"
 grep --quiet 'BEGIN CERTIFICATE' "$work/container/etc/ssl/certs/ca-certificates.crt"
 echo "image: has the public authorities"
 expect "image, its RDMA libraries" loaded "$(rdma_in "$work/container" "$entry")"
-with_adapter "$work/container" "$entry" install /installed
-cmp "$work/container/installed/outlive" "$work/container/usr/bin/outlive"
-echo "image: installs the static binary, also on a host with an adapter"
+try_install image "$work/container" "$entry"
 
 # Both ways in which engines read the archive.
 if command -v skopeo > /dev/null; then

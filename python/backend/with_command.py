@@ -4,11 +4,13 @@ Maturin puts either a module or a program into a wheel. The command is built fro
 unless one is given: `pip install ./python --config-settings command=PATH`.
 
 `python with_command.py WHEEL COMMAND [NOTICE...]` adds a command, and its licence notices, to a
-wheel that maturin has built.
+wheel that maturin has built. For a static command, `--dynamic PATH` adds the build that it starts
+for RDMA.
 """
 
 from __future__ import annotations
 
+import argparse
 import base64
 import hashlib
 import json
@@ -63,9 +65,11 @@ def _build_command() -> str:
     return next(filter(None, built))
 
 
-def add_command(wheel: Path, command: Path, *notices: Path) -> None:
+def add_command(wheel: Path, command: Path, *notices: Path, dynamic: Path | None = None) -> None:
     """Rewrite `wheel` so that pip installs `command` beside the interpreter, as `outlive`."""
     added = [(".data/scripts/outlive", command, 0o755)]
+    if dynamic:
+        added += [(".data/scripts/outlive-rdma", dynamic, 0o755)]
     added += [(f".dist-info/licenses/{notice.name}", notice, 0o644) for notice in notices]
     rewritten = wheel.with_suffix(".part")
     with zipfile.ZipFile(wheel) as old, zipfile.ZipFile(rewritten, "w") as new:
@@ -85,4 +89,8 @@ def add_command(wheel: Path, command: Path, *notices: Path) -> None:
 
 
 if __name__ == "__main__":
-    add_command(*map(Path, sys.argv[1:]))
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("files", nargs="+", type=Path)
+    parser.add_argument("--dynamic", type=Path)
+    given = parser.parse_args()
+    add_command(*given.files, dynamic=given.dynamic)

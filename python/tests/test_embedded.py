@@ -163,6 +163,19 @@ def test_the_build_adds_the_command_to_a_wheel(tmp_path):
         assert b"licenses/NOTICES,sha256=" in archive.read("outlive-1.dist-info/RECORD")
 
 
+def test_a_static_command_gets_its_dynamic_build_beside_it(tmp_path):
+    with zipfile.ZipFile(tmp_path / "wheel", "w") as archive:
+        archive.writestr("outlive-1.dist-info/RECORD", "")
+    for build in ("static", "dynamic"):
+        (tmp_path / build).write_text(build)
+    add = [sys.executable, BACKEND, "wheel", "static", "--dynamic", "dynamic"]
+    subprocess.run(add, cwd=tmp_path, check=True)
+    with zipfile.ZipFile(tmp_path / "wheel") as archive:
+        assert archive.read("outlive-1.data/scripts/outlive") == b"static"
+        assert archive.read("outlive-1.data/scripts/outlive-rdma") == b"dynamic"
+        assert archive.getinfo("outlive-1.data/scripts/outlive-rdma").external_attr >> 16 & 0o111
+
+
 def test_a_program_that_hangs_while_it_starts_the_server_blocks_nobody(file):
     folder = file.with_name(f"{file.name}.trust")
     folder.mkdir(mode=0o700)
