@@ -12,8 +12,9 @@ pub(crate) fn await_gone(processes: &BTreeSet<u32>) {
     }
 }
 
+/// The first thread of a process can be a zombie while the others still hold its files and ports.
 fn is_alive(process: u32) -> bool {
-    stat(process).is_some_and(|(state, _)| state != 'Z' && state != 'X')
+    stat(process).is_some_and(|stat| stat.threads > 1 || !matches!(stat.state, 'Z' | 'X'))
 }
 
 /// The running child processes of a process.
@@ -22,7 +23,7 @@ pub(crate) fn children(parent: u32) -> BTreeSet<u32> {
         .unwrap()
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     processes
-        .filter(|process| stat(*process).is_some_and(|(_, of)| of == parent))
+        .filter(|process| stat(*process).is_some_and(|stat| stat.parent == parent))
         .collect()
 }
 
@@ -38,10 +39,19 @@ pub(crate) fn below(ancestor: u32) -> BTreeSet<u32> {
     below
 }
 
-/// State and parent of a process.
-fn stat(process: u32) -> Option<(char, u32)> {
+struct Stat {
+    state: char,
+    parent: u32,
+    threads: u32,
+}
+
+fn stat(process: u32) -> Option<Stat> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     // The name, in parentheses, may contain spaces.
     let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace();
-    Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
+    Some(Stat {
+        state: fields.next()?.chars().next()?,
+        parent: fields.next()?.parse().ok()?,
+        threads: fields.nth(15)?.parse().ok()?,
+    })
 }
