@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::support::site::{Site, eventually};
 use crate::support::{Process, World, noise, serving};
 
 /// Starts a server on the world's medium with this size.
@@ -64,6 +65,29 @@ fn a_unit_grows_by_itself_while_its_disk_has_room() {
     let _server = serve(&world, "16MiB", &["--grow"]);
     assert_eq!(unit(&world)["media_bytes"], grown);
     assert_eq!(world.ok(&["load", "large"]), state);
+}
+
+#[test]
+fn a_region_is_created_while_a_unit_is_down_that_must_grow_for_it() {
+    let mut site = Site::new(3);
+    (site.size, site.unit_arguments) = ("16MiB", vec!["--grow"]);
+    let (world, (mut units, _manager)) = (&site.world, site.start());
+    if unit(world)["growable_bytes"].as_u64().unwrap() < 1 << 30 {
+        return println!("SKIPPED: the temporary folder's disk is nearly full");
+    }
+    // A unit grows only by what is missing, so this leaves two of them without free space.
+    world.ok(&CREATE);
+    let lost = site.host_of("large", false);
+    units.remove(lost).kill();
+    eventually(|| site.members("large").iter().any(|it| it["reachable"] == false));
+
+    world.ok(&["region", "create", "orders", "--size", "8MiB"]);
+    world.ok_with_input(&["save", "orders"], b"state");
+    assert_eq!(site.host_of("orders", true), lost);
+    let _returned = site.unit(lost);
+    world.ok(&["status", "--check", "--wait", "50s"]);
+    units.remove(0).kill();
+    assert_eq!(world.ok(&["load", "orders"]), b"state");
 }
 
 #[test]

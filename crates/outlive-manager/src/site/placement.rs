@@ -135,7 +135,7 @@ impl Placement {
             distance: constraints.distance_to(unit.id()),
             is_owners_host: constraints.is_for_caller && constraints.round_trip_us(unit.id()) == Some(0),
             all_bytes: unit.catalog.allocatable_bytes().saturating_add(growable(unit)),
-            grows: unit.growable_bytes().is_some(),
+            grows: unit.grows(),
             free_bytes: match unit.has_been_read() {
                 true => unit.free_bytes().saturating_add(growable(unit)),
                 false => u64::MAX,

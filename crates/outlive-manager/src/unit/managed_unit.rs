@@ -1,6 +1,6 @@
 //! One of the manager's units: the connection to it, its catalog, and what is live there.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub(crate) struct ManagedUnit {
     found: RwLock<UnitId>,
     /// The format level of that unit. During an attach, the catalog can be another unit's already.
     format_level: AtomicU32,
+    /// Whether that unit grows by itself.
+    grows: AtomicBool,
     /// The task that keeps the manager attached.
     task: Mutex<Option<AbortHandle>>,
 }
@@ -153,6 +155,7 @@ impl ManagedUnit {
             entry: RwLock::new(entry),
             found: RwLock::default(),
             format_level: AtomicU32::new(formats::FIRST),
+            grows: AtomicBool::new(false),
             task: Mutex::default(),
             catalog: Arc::new(catalog),
             live: Live::default(),
@@ -326,6 +329,11 @@ impl ManagedUnit {
         }
     }
 
+    /// Whether the unit grows by itself, or did so before it became unreachable.
+    pub(crate) fn grows(&self) -> bool {
+        self.grows.load(Ordering::SeqCst)
+    }
+
     /// The unit's incarnation; 0 while it is unreachable.
     pub(crate) fn incarnation(&self) -> u64 {
         self.attached().map_or(0, |attachment| attachment.incarnation)
@@ -358,6 +366,7 @@ impl ManagedUnit {
         *known = found;
         self.format_level
             .store(self.catalog.format_level(), Ordering::SeqCst);
+        self.grows.store(attachment.growth.is_some(), Ordering::SeqCst);
         drop(known);
         self.set_link(Link::Up(attachment));
     }
