@@ -14,7 +14,7 @@ use crate::text::age_text;
 pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
     let failing = status.archives.iter().filter(|it| is_problem(it));
     let mut problems: Vec<_> = failing
-        .map(|it| old(&it.region, Some(&it.target), text(it)))
+        .map(|it| old(&it.region, target_to_forget(status, it), text(it)))
         .collect();
     problems.extend(overdue(status, WHOLE_SITE, &status.site_purpose));
     // A problem of the site's backup stands for all regions.
@@ -46,16 +46,22 @@ fn overdue(status: &StatusView, name: &str, purpose: &PurposeView) -> Option<Pro
     ))
 }
 
+/// Without a target, `backup forget` would retire the other backups too. For the site it would also
+/// end the warning of an unfinished restore.
+fn target_to_forget<'a>(status: &StatusView, archive: &'a ArchiveView) -> Option<&'a str> {
+    let is_other = |it: &ArchiveView| it.region == archive.region && it.target != archive.target;
+    (archive.region == WHOLE_SITE || status.archives.iter().any(is_other)).then_some(&archive.target)
+}
+
 fn old(name: &str, target: Option<&str>, text: String) -> Problem {
     let kind = Kind::BackupOld;
-    match name {
-        WHOLE_SITE => {
-            let to = target.map(|it| format!(" --to '{}'", it.replace('\'', r"'\''")));
-            let command = format!("outlive backup forget --all{}", to.unwrap_or_default());
-            Problem::new(kind, &[], text).with_remedy(kind.advice(), Some(&command))
-        }
-        _ => Problem::new(kind, &[name], text),
-    }
+    let (problem, subject) = match name {
+        WHOLE_SITE => (Problem::new(kind, &[], text), "--all"),
+        _ => (Problem::new(kind, &[name], text), "NAME"),
+    };
+    let to = target.map(|it| format!(" --to '{}'", it.replace('\'', r"'\''")));
+    let command = format!("outlive backup forget {subject}{}", to.unwrap_or_default());
+    problem.with_remedy(kind.advice(), Some(&command))
 }
 
 fn called(name: &str) -> &str {

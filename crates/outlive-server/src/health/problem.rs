@@ -52,7 +52,8 @@ impl Problem {
             Some(command) if command.contains("NAME") => {
                 let names = self.subjects.iter().filter(|name| valid_name(name));
                 let names = names.take(NAMED);
-                names.map(|name| command.replace("NAME", name)).collect()
+                // A later `NAME` is part of a path.
+                names.map(|name| command.replacen("NAME", name, 1)).collect()
             }
             command => command.map(str::to_owned).into_iter().collect(),
         };

@@ -4,9 +4,11 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
+use outlive_server::health::Kind;
 use rustix::process::Signal;
 
 use super::{await_log, following, shop, status};
+use crate::health::paste_remedy;
 use crate::support::site::eventually;
 use crate::support::{Process, World};
 
@@ -58,6 +60,25 @@ fn a_follower_without_a_grant_on_the_restored_region_is_missed_by_every_manager(
     assert!(has_alarm(&world, "no region has that name"));
     world.ok(&["backup", "forget", "shop"]);
     assert!(!has_alarm(&world, ""));
+}
+
+#[test]
+fn the_remedy_for_a_dead_follower_leaves_the_regions_other_backup_alone() {
+    let world = World::new();
+    let server = world.serve();
+    let healthy = &shop(&world);
+    let retired = &world.path("NAME's folder").display().to_string();
+    let follower = following(&world, world.command(["--json"]), retired, "backup.log");
+    eventually(|| status(&world)["backups"][0]["follows"] == true);
+    // The catalog's changes are durable in order.
+    world.create_small("later");
+    follower.kill();
+    let _server = world.serve_again(&server.kill());
+    world.ok(&["backup", "shop", "--to", healthy]);
+
+    paste_remedy(&world, Kind::BackupOld);
+    assert!(!has_alarm(&world, ""));
+    assert_eq!(status(&world)["backups"][0]["target"], **healthy);
 }
 
 #[test]
