@@ -63,23 +63,25 @@ pub(crate) fn refuse_directory(backup: &mut Backup) -> Result<(), Failure> {
     )))
 }
 
-/// A region, with the largest snapshot that it takes now. The manager knows only the first one.
-pub(crate) fn described(session: &Session, name: &str) -> Result<RegionView, Failure> {
-    let mut region = session.describe(name)?;
-    let may_have_grown = region.kind == RegionKind::Checkpoint && region.generation > 0;
-    let is_in_reach = region.members.iter().all(|member| member.reachable);
-    if may_have_grown && is_in_reach {
-        let options = BackupOptions {
-            retry_for: Some(Duration::ZERO),
-            ..BackupOptions::default()
-        };
-        let read = session
-            .backup_with(name, &options)
-            .and_then(|mut backup| backup.max_snapshot());
-        // Not every identity that sees a region may read it.
-        region.max_snapshot = read.unwrap_or(region.max_snapshot);
+/// The largest snapshot that a region takes now, if that can be found out. The manager knows only
+/// the first limit.
+pub(crate) fn max_snapshot(session: &Session, region: &RegionView) -> Option<u64> {
+    if region.kind != RegionKind::Checkpoint || region.generation == 0 {
+        return Some(region.max_snapshot);
     }
-    Ok(region)
+    if region.members.iter().any(|member| !member.reachable) {
+        return None;
+    }
+    let options = BackupOptions {
+        retry_for: Some(Duration::ZERO),
+        ..BackupOptions::default()
+    };
+    // Not every identity that sees a region may read it.
+    session
+        .backup_with(&region.name, &options)
+        .ok()?
+        .max_snapshot()
+        .ok()
 }
 
 /// Whether living members of a pair with this name report to the manager.

@@ -371,9 +371,11 @@ impl Show {
         if self.address_context {
             return self.show_address_context(invocation, &session);
         }
-        let region = crate::contents::described(&session, &self.name)?;
+        let region = session.describe(&self.name)?;
+        let max_snapshot = crate::contents::max_snapshot(&session, &region);
         let mut value = views::region(&region);
-        let mut text = describe(&region);
+        value["max_snapshot"] = max_snapshot.unwrap_or(region.max_snapshot).into();
+        let mut text = describe(&region, max_snapshot);
         if let Some(keep_for) = keep_for(&session, &region) {
             value["keep_for_s"] = keep_for.as_secs().into();
             text.push_str(&format!("\nspread over {}", whole_units(keep_for)));
@@ -529,7 +531,8 @@ fn access(region: &RegionView) -> String {
 }
 
 /// Describes one region in full, for people.
-pub(super) fn describe(region: &RegionView) -> String {
+/// `max_snapshot` is the present limit for snapshots, if it is known.
+pub(super) fn describe(region: &RegionView, max_snapshot: Option<u64>) -> String {
     let mut lines = vec![
         format!("name        {}", region.name),
         format!("id          {}", region.id),
@@ -543,9 +546,10 @@ pub(super) fn describe(region: &RegionView) -> String {
     ];
     if region.kind == outlive::RegionKind::Checkpoint {
         lines.push(format!(
-            "snapshots   {} kept, {} at most each",
+            "snapshots   {} kept, {} at most each{}",
             region.slots,
-            size(region.max_snapshot)
+            size(max_snapshot.unwrap_or(region.max_snapshot)),
+            max_snapshot.map_or(", unless the region has grown", |_| "")
         ));
     }
     if region.copies > 1 || region.single_copy.is_some() {

@@ -51,7 +51,7 @@ impl Resize {
             kept.warn_if_bare(invocation.output);
         }
         let session = invocation.session()?.declaring(Declaration::maintenance());
-        let region = contents::described(&session, &self.name)?;
+        let region = self.region(&session)?;
         let smaller = self.wanted.size.filter(|size| *size < region.size);
         // Before the open, which would fence the primary if --take-over is given.
         if smaller.is_some() {
@@ -81,7 +81,7 @@ impl Resize {
             primary.close()?;
             changed?;
         }
-        let region = contents::described(&session, &self.name)?;
+        let region = self.region(&session)?;
         invocation.output.result(&views::region(&region), || {
             format!(
                 "region {} now has {}, and keeps {} snapshots of at most {}",
@@ -91,6 +91,13 @@ impl Resize {
                 size(region.max_snapshot)
             )
         })
+    }
+
+    /// The region, if possible with its present limit for snapshots.
+    fn region(&self, session: &Session) -> Result<RegionView, Failure> {
+        let mut region = session.describe(&self.name)?;
+        region.max_snapshot = contents::max_snapshot(session, &region).unwrap_or(region.max_snapshot);
+        Ok(region)
     }
 
     /// Changes the region in place.

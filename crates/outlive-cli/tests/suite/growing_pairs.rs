@@ -50,6 +50,22 @@ fn a_mirrored_pair_takes_ten_times_its_first_limit_and_its_backup_and_a_copy_hav
 }
 
 #[test]
+fn the_first_limit_for_snapshots_is_not_shown_as_the_present_one() {
+    let world = World::new();
+    let _serve = world.serve();
+    let (_member, mut client) = member(&world, &[], "primary");
+    (0..50).for_each(|key| set(&mut client, key).unwrap());
+    // Only `region show` reads the region itself.
+    let read = world.run(&["region", "show", "cache"]).text();
+    assert!(read.contains(" MiB at most each\n"), "{read}");
+    let told = world.run(&["status", "cache"]).text();
+    assert!(
+        told.contains("512 KiB at most each, unless the region has grown"),
+        "{told}"
+    );
+}
+
+#[test]
 fn a_pair_grows_without_a_host_whose_mirror_later_has_every_key() {
     let mut hosts = [1, 2, 3].map(Host::new);
     // The smallest unit gets the witness.

@@ -11,7 +11,7 @@ use crate::views;
 
 /// The region and the pair of a status that was narrowed to one name.
 pub(super) fn of_one(status: &StatusView) -> String {
-    let regions = status.regions.iter().map(describe);
+    let regions = status.regions.iter().map(|region| describe(region, None));
     let parts: Vec<_> = regions
         .chain(status.pairs.iter().map(|it| pair(it, status)))
         .collect();
