@@ -156,7 +156,9 @@ impl KvOptions {
 #[non_exhaustive]
 pub enum ServeError {
     /// The address is reachable from other hosts, and clients are not authenticated.
-    #[error("{0} is not a loopback address and clients are not authenticated; allow it with --insecure")]
+    #[error(
+        "{0} is not a loopback address and clients are not authenticated; use --password-file and TLS, or allow it with --insecure"
+    )]
     NotLoopback(SocketAddr),
     /// The address is reachable from other hosts, and the password would cross the network in
     /// clear.
