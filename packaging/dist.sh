@@ -10,6 +10,8 @@ out=${1:-target/dist}
 # To try the scripts themselves: PROFILE=dev is built sooner, and STATIC and DYNAMIC name binaries
 # that are built already. The C libraries lie beside the latter.
 profile=${PROFILE:-release}
+# `cargo xtask dist` makes a copy of the README and the manual without links to the sources.
+manual=${MANUAL:-.}
 maintainer=${MAINTAINER:-The Outlive project <outlive@outlive.invalid>}
 umask 022
 
@@ -56,8 +58,8 @@ fi
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || echo 0)}
 export SOURCE_DATE_EPOCH
 version=$("$binary" --version | cut -d ' ' -f 2)
-pack() { # FOLDER: as a tar archive on standard output, the same each time
-    tar --create --directory "$1" --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner .
+pack() { # FOLDER [ENTRY]: as a tar archive on standard output, the same each time
+    tar --create --directory "$1" --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "${2:-.}"
 }
 
 rm -rf "$out"
@@ -77,12 +79,13 @@ add_library() { # PREFIX
     strip --strip-unneeded "$1/lib/liboutlive.so.0"
     strip --strip-debug --enable-deterministic-archives --remove-section=.llvmbc "$1/lib/liboutlive.a"
 }
-install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
-cp -r --no-preserve=mode "${MANUAL:-docs}" "$root/$docs/docs"
+install -Dm 644 -t "$root/$docs" "$manual/README.md" CHANGELOG.md
+cp -r --no-preserve=mode "$manual/docs" "$root/$docs"
 python3 packaging/notices.py "$machine"-unknown-linux-{gnu,musl} > "$root/$docs/NOTICES-crates"
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
 install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/backup/*.env packaging/kv/*.env packaging/proxy/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
+install -Dm 644 -t "$root/$docs/examples/python" python/examples/*.py
 install -Dm 644 -t "$root/usr/lib/systemd/system" packaging/systemd/*.service
 completions() { # SHELL FILE
     mkdir -p "$(dirname "$root/$2")"
@@ -108,7 +111,8 @@ name=outlive-$version-$machine-linux
 mkdir -p "$work/archive/$name"
 cp -r "$root"/usr/bin/* "$root/usr/lib" "$root/usr/share" "$work/archive/$name"
 add_library "$work/archive/$name"
-pack "$work/archive" | gzip --no-name > "$out/$name.tar.gz"
+ln -s share/doc/outlive/docs "$work/archive/$name/manual"
+pack "$work/archive" "./$name" | gzip --no-name > "$out/$name.tar.gz"
 
 # 2. A Debian package.
 cat - LICENSE-MIT > "$package/$docs/copyright" << END

@@ -96,6 +96,11 @@ try_both_builds() { # NAME ROOT
     try_install "$@" /outlive
 }
 
+# An entry for `.` would give its owner and mode to the folder in which the archive is unpacked.
+mkdir --mode=700 "$work/home"
+tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/home"
+expect "the mode of a folder in which the archive is unpacked" 700 "$(stat --format=%a "$work/home")"
+
 mkdir "$work/archive"
 tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/archive" --strip-components=2
 try_library archive "$work/archive"

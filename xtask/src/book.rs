@@ -29,9 +29,14 @@ pub(crate) fn build() -> Result<Verdict, Failure> {
     Ok(Verdict::Holds)
 }
 
-/// Returns a folder with the manual for readers who have no sources.
+/// Returns a folder with `README.md` and `docs` for readers who have no sources.
 pub(crate) fn for_packages() -> Result<PathBuf, Failure> {
-    copy("target/manual", without_sources)
+    let mut folder = copy("target/manual/docs", without_sources)?;
+    folder.pop();
+    fs::read_to_string(root().join("README.md"))
+        .and_then(|page| fs::write(folder.join("README.md"), readme_without_sources(&page)))
+        .map_err(|error| Failure::check("cannot copy README.md", error))?;
+    Ok(folder)
 }
 
 fn copy(folder: &str, adapt: Adapt) -> Result<PathBuf, Failure> {
@@ -61,14 +66,25 @@ fn copy_pages(from: &Path, to: &Path, depth: usize, adapt: Adapt) -> io::Result<
     Ok(())
 }
 
-/// Replaces each link that leaves the manual by its text and the file's path in the repository.
 fn without_sources(page: &str, depth: usize) -> String {
     let to_root = "../".repeat(depth + 1);
+    unlink(page, |target| target.strip_prefix(&to_root))
+}
+
+fn readme_without_sources(page: &str) -> String {
+    let stays =
+        |target: &str| target.starts_with("docs/") || target.starts_with('#') || target.contains("://");
+    unlink(page, |target| (!stays(target)).then_some(target))
+}
+
+/// Replaces each link that leaves the manual by its text and the file's path in the repository.
+/// `source` gives that path for the target of such a link.
+fn unlink(page: &str, source: impl Fn(&str) -> Option<&str>) -> String {
     let mut parts = page.split("](");
     let mut adapted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (target, rest) = part.split_at(part.find(')').unwrap_or(0));
-        if let (Some(path), Some(opening)) = (target.strip_prefix(&to_root), adapted.rfind('[')) {
+        if let (Some(path), Some(opening)) = (source(target), adapted.rfind('[')) {
             adapted.remove(opening);
             adapted += &format!(" (`{path}`{rest}");
         } else {
@@ -110,6 +126,10 @@ mod tests {
         assert_eq!(
             without_sources("[a](README.md) and [b](../crates/README.md)", 0),
             "[a](README.md) and b (`crates/README.md`)"
+        );
+        assert_eq!(
+            readme_without_sources("[a](docs/a.md) [b](#b) [c](testing/c.md)"),
+            "[a](docs/a.md) [b](#b) c (`testing/c.md`)"
         );
     }
 
