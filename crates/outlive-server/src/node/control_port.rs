@@ -21,6 +21,10 @@ pub(crate) struct ControlPort {
     address: SocketAddr,
 }
 
+#[cfg_attr(
+    not(any(test, feature = "daemon")),
+    expect(dead_code, reason = "only a daemon changes its role")
+)]
 impl ControlPort {
     pub(crate) fn bind(address: SocketAddr) -> Result<Self, ServerError> {
         let socket = socket_at(address).map_err(ServerError::listen(Listener::Control, address))?;
