@@ -1,5 +1,6 @@
-//! A static binary cannot load the RDMA libraries. So each package that has one also holds a dynamic
-//! build of the command, which the static one starts in its place on a host with an adapter.
+//! A static binary cannot load the RDMA libraries. So each package that has one also holds a
+//! dynamic build of the command, which the static one starts in its place on a host with an
+//! adapter.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
