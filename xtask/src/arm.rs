@@ -30,12 +30,13 @@ const NOT_EMULATED: [&str; 5] = [
     "dax::guarded::tests::damage_that_nobody_was_about_to_read",
 ];
 /// The command's tests that run. Sites of several hosts would miss their timeouts under emulation.
-const OF_THE_COMMAND: [&str; 6] = [
+const OF_THE_COMMAND: [&str; 7] = [
     "released::a_medium_of_the_first_release_holds_all_that_was_put_there",
     "upgrade::released_media::released_layers_are_recognised_until_they_declare_themselves",
     "upgrade::released_media::a_pair_a_directory_and_their_backups_open_whole",
     "upgrade::released_level_2::queues_open_whole_from_their_medium_and_from_an_encrypted_backup",
     "upgrade::released_level_2::typed_roots_and_a_group_of_heaps_resume",
+    "upgrade::released_level_2::a_recovered_site_serves_and_remembers_its_recovery",
     "pair::a_killed_primary_is_followed_and_status_tells_of_the_takeover",
 ];
 
