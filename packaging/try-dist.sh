@@ -78,6 +78,7 @@ expect() { # WHAT EXPECTED FOUND
 
 try_install() { # NAME ROOT PROGRAM
     with_adapter "$2" "$3" install /installed
+    cmp "$2/installed/outlive" "$2$3"
     "$chroot" "$2/installed" /outlive --version
     echo "$1: installs a copy that needs no library, also on a host with an adapter"
 }
