@@ -1,16 +1,31 @@
-//! Tokio runtimes that return an error, instead of a panic, if the system has no threads or
-//! descriptors left.
+//! Threads for users' code, and Tokio runtimes that return an error, instead of a panic, if the
+//! system has no threads or descriptors left.
 
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
-use std::thread;
+use std::{env, io, thread};
 
+use rustix::process::{Resource, getrlimit};
 use tokio::runtime::{Builder, Runtime};
 
 /// Most pairs of descriptors that a runtime needs when it is built.
 const DESCRIPTOR_PAIRS: usize = 4;
+/// The smallest and the largest stack for users' code. The first is Linux's default limit. The
+/// second stands for `ulimit -s unlimited`, because a thread's stack is mapped at its start.
+const STACK_BYTES: (usize, usize) = (8 << 20, 256 << 20);
+
+/// A thread that calls users' code. Its stack is as large as the main thread's may become, so code
+/// that works there works here too. A larger `RUST_MIN_STACK` still applies.
+pub fn for_callbacks(name: &str) -> thread::Builder {
+    let limit = getrlimit(Resource::Stack).current;
+    let limit = limit
+        .and_then(|it| usize::try_from(it).ok())
+        .unwrap_or(usize::MAX);
+    let asked = env::var("RUST_MIN_STACK").ok().and_then(|it| it.parse().ok());
+    let bytes = limit.clamp(STACK_BYTES.0, STACK_BYTES.1).max(asked.unwrap_or(0));
+    thread::Builder::new().name(name.to_owned()).stack_size(bytes)
+}
 
 /// A runtime with this many threads of this name.
 ///

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::pause::Phase;
 use super::reconnect;
+use crate::layers::threads;
 use crate::mirror::{self, MirrorStatus};
 use crate::primary::bounds::{BLOCK, DROP_TIMEOUT, IDLE_TICK, WATCH};
 use crate::primary::engine::Engine;
@@ -17,8 +18,7 @@ use crate::{Error, Result};
 /// Starts the thread. It ends when the primary is closed or has failed.
 pub(in crate::primary) fn start(shared: &Arc<PrimaryShared>) -> Result<JoinHandle<()>> {
     let driven = Arc::clone(shared);
-    thread::Builder::new()
-        .name("outlive-primary".to_owned())
+    threads::for_callbacks("outlive-primary")
         .spawn(move || drive(&driven))
         .map_err(|error| Error::Limit {
             reason: format!("cannot start the primary's thread: {error}"),
