@@ -18,6 +18,8 @@ const VERSION_OF_LEVEL_2: u8 = 3;
 /// The same again, with requests that release 0.2.0 does not know. A set of version 4 is no record,
 /// but a [check](crate::deploy::check).
 const VERSION_OF_LEVEL_3: u8 = 5;
+/// A check that release 0.3.0 does not know.
+pub(crate) const VERSION_OF_LEVEL_4: u8 = 6;
 
 /// Upper bound on the bytes of an entry beside its body: tag, session, number, length.
 const ENTRY_OVERHEAD_BYTES: usize = 48;
@@ -218,7 +220,8 @@ pub(crate) fn format_level(set: &[u8]) -> u32 {
     match set.first().copied() {
         None | Some(..VERSION_OF_LEVEL_2) => 1,
         Some(VERSION_OF_LEVEL_2) => 2,
-        _ => 3,
+        Some(version) if version < VERSION_OF_LEVEL_4 => 3,
+        _ => 4,
     }
 }
 

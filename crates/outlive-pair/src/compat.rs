@@ -15,7 +15,7 @@ use crate::Service;
 use crate::batch::{self, Record};
 use crate::deploy::check::{Check, Fingerprint};
 use crate::deploy::edition::Edition;
-use crate::deploy::state_hash::{self, Likeness, StateHash};
+use crate::deploy::state_hash::{self, Keys, Likeness, StateHash};
 
 const REPLY_BITS: u32 = 24;
 const STATE_BITS: u32 = 22;
@@ -88,7 +88,7 @@ pub(crate) fn compare_counts(service: &dyn Service, journalled: u64) -> Likeness
     if count_bytes(service, usize::MAX).is_ok_and(|(own, _)| own == journalled) {
         return Likeness::SameByteCounts;
     }
-    match StateHash::of(service, usize::MAX) {
+    match StateHash::of(service, usize::MAX, Keys::Unordered) {
         Ok((StateHash::Structure { .. }, _)) => Likeness::Different,
         _ => Likeness::Unknown,
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::Moment;
 
 /// The highest format level on which a set of the journal can depend.
-pub(crate) const NEWEST_LEVEL: u32 = crate::deploy::check::LEVEL;
+pub(crate) const NEWEST_LEVEL: u32 = crate::deploy::check::UNORDERED_KEYS_LEVEL;
 
 /// Work that waits for a commit.
 pub(crate) type Action = Box<dyn FnOnce() + Send>;

@@ -15,7 +15,7 @@ use crate::batch::{self, BatchError, Entry, Record};
 use crate::deploy::basis::{Basis, Declared};
 use crate::deploy::check::Check;
 use crate::deploy::replay::{Divergence, Replay};
-use crate::deploy::state_hash::StateHash;
+use crate::deploy::state_hash::{Keys, StateHash};
 use crate::deploy::trial::{self, Spare, Urgency};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
@@ -86,7 +86,7 @@ impl<S: Service> Replica<S> {
             replay: Replay::new(&service),
             basis: Basis::default(),
             declared: Declared::by(service.payload(&initial)),
-            initial: StateHash::of_payload(service.payload(&initial)),
+            initial: StateHash::of_payload(service.payload(&initial), Keys::Exact),
             has_trials: service.trials().is_some() || Spare::of(&service).is_some(),
             parting: Vec::new(),
             service,
@@ -308,11 +308,13 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn apply_set(&mut self, set: &[u8]) -> Result<(), ReplicaError> {
+        let level = self.proven_level.max(batch::format_level(set));
         if let Some(check) = Check::decode(set)? {
+            self.proven_level = level;
             return self.apply_check(check);
         }
         let record = batch::decode(set)?;
-        self.proven_level = self.proven_level.max(batch::format_level(set));
+        self.proven_level = level;
         match &record {
             Record::Requests { at_ms, entries } if entries.is_empty() && *at_ms < self.at_ms => {
                 self.apply_check_in_time(set, *at_ms);

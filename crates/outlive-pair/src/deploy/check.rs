@@ -1,7 +1,7 @@
 //! What a primary journals so that other members can [verify](super::replay) their replay.
 //!
-//! Each check is a set of its own: the version byte 4 and a [`Check`] in postcard. Below format
-//! level 3, it has [another form](crate::compat).
+//! Each check is a set of its own: a version byte and a [`Check`] in postcard. Below format level
+//! 3, it has [another form](crate::compat).
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,9 @@ use crate::compat;
 const VERSION: u8 = 4;
 /// The format level from which that version is written.
 pub(crate) const LEVEL: u32 = 3;
+/// The same encoding, with a [`StateHash::Structure`], which release 0.3.0 does not know.
+const VERSION_WITH_UNORDERED_KEYS: u8 = batch::VERSION_OF_LEVEL_4;
+pub(crate) const UNORDERED_KEYS_LEVEL: u32 = 4;
 
 /// A set of the journal that changes no state which is right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,16 +53,22 @@ impl<'a> Check<'a> {
     /// The set for a site at `level`, in a journal whose time is `at_ms`. There is none before the
     /// first primary has begun, because a journal is recognised by that beginning.
     pub(crate) fn encode(self, level: u32, at_ms: u64) -> Option<Vec<u8>> {
-        match level {
-            _ if at_ms == 0 => None,
-            LEVEL.. => postcard::to_extend(&self, vec![VERSION]).ok(),
-            _ => compat::as_time(self, at_ms),
-        }
+        let version = match (self, level) {
+            _ if at_ms == 0 => return None,
+            _ if level < LEVEL => return compat::as_time(self, at_ms),
+            (Self::State(_, Fingerprint::Hash(StateHash::Structure { .. })), _)
+            | (Self::Parting { .. }, UNORDERED_KEYS_LEVEL..) => VERSION_WITH_UNORDERED_KEYS,
+            _ => VERSION,
+        };
+        postcard::to_extend(&self, vec![version]).ok()
     }
 
     /// `None` for a set of another version.
     pub(crate) fn decode(set: &'a [u8]) -> Result<Option<Self>, BatchError> {
-        set.strip_prefix(&[VERSION]).map(batch::decode_whole).transpose()
+        match set {
+            [VERSION | VERSION_WITH_UNORDERED_KEYS, check @ ..] => batch::decode_whole(check).map(Some),
+            _ => Ok(None),
+        }
     }
 }
 
@@ -115,10 +124,7 @@ mod tests {
     #[test]
     fn the_stored_form_stays() {
         let state = |hash| Check::State(7, Fingerprint::Hash(hash));
-        let structure = StateHash::Structure {
-            ordered: 8,
-            unordered: 9,
-        };
+        let (ordered, unordered) = (8, 9);
         let parting = Check::Parting {
             is_first: true,
             is_last: false,
@@ -128,7 +134,14 @@ mod tests {
             (Check::Replies(7, 300), &[4, 0, 7, 0xac, 2][..]),
             (Check::State(7, Fingerprint::Blank), &[4, 1, 7, 0]),
             (state(StateHash::Bytes(8)), &[4, 1, 7, 1, 0, 8]),
-            (state(structure), &[4, 1, 7, 1, 1, 8, 9]),
+            (
+                state(StateHash::ExactKeys { ordered, unordered }),
+                &[4, 1, 7, 1, 1, 8, 9],
+            ),
+            (
+                state(StateHash::Structure { ordered, unordered }),
+                &[6, 1, 7, 1, 3, 8, 9],
+            ),
             (state(StateHash::Supplied(8)), &[4, 1, 7, 1, 2, 8]),
             (parting, &[4, 2, 1, 0, 1, b'a']),
             (Check::Initial(StateHash::Bytes(8)), &[4, 3, 0, 8]),

@@ -4,17 +4,17 @@
 //! processes. So the structure of JSON and MessagePack is hashed, with each key bound to its value.
 //! In any other format, equal bytes show equal states, and other bytes show nothing.
 //!
-//! The hashes are journalled, so their calculation must not change. They detect accidents, not
-//! forgery.
+//! The hashes are journalled, so their calculation must not change. Another calculation is another
+//! kind of hash. They detect accidents, not forgery.
 
 use std::fmt;
 use std::io::{self, Write};
 
-use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
-use super::COPIED_BYTES;
 use super::structure::Format;
+use super::{COPIED_BYTES, check};
 use crate::Service;
 use crate::guard::guard;
 
@@ -23,10 +23,31 @@ use crate::guard::guard;
 pub(crate) enum StateHash {
     /// Of a snapshot in an unknown format, or of one that is too large for a copy.
     Bytes(u32),
-    /// See [`Value`].
-    Structure { ordered: u64, unordered: u64 },
+    /// A [`Structure`](Self::Structure) with [`Keys::Exact`].
+    ExactKeys { ordered: u64, unordered: u64 },
     /// Of a [`Service::comparable_state`].
     Supplied(u32),
+    /// See [`Value`].
+    Structure { ordered: u64, unordered: u64 },
+}
+
+/// Whether the order within the key of a map counts in an unordered hash.
+#[derive(Clone, Copy)]
+pub(crate) enum Keys {
+    /// It does, as release 0.3.0 expects.
+    Exact,
+    /// It does not, because a key may be made from a set.
+    Unordered,
+}
+
+impl Keys {
+    /// What a primary journals in a site at this format level.
+    pub(crate) fn at(level: u32) -> Self {
+        match level {
+            check::UNORDERED_KEYS_LEVEL.. => Self::Unordered,
+            _ => Self::Exact,
+        }
+    }
 }
 
 /// What a comparison shows about two states.
@@ -50,7 +71,7 @@ impl Likeness {
 impl StateHash {
     /// The hash of the present state, and the number of bytes that were written for it. If these
     /// exceed `limit_bytes`, the hash may cover only a part.
-    pub(crate) fn of(service: &dyn Service, limit_bytes: usize) -> io::Result<(Self, usize)> {
+    pub(crate) fn of(service: &dyn Service, limit_bytes: usize, keys: Keys) -> io::Result<(Self, usize)> {
         if let Some(state) = guard(|| service.comparable_state()).map_err(io::Error::other)? {
             return Ok((Self::Supplied(crc32c::crc32c(&state)), state.len()));
         }
@@ -63,31 +84,41 @@ impl StateHash {
             }
         })?;
         let hash = copy.map_or(Self::Bytes(checksum), |copy| {
-            Self::of_payload(service.payload(&copy))
+            Self::of_payload(service.payload(&copy), keys)
         });
         Ok((hash, length))
     }
 
-    pub(crate) fn of_payload(payload: &[u8]) -> Self {
-        match Format::ALL.iter().find_map(|format| format.walk(payload, Hasher)) {
-            Some(Value { ordered, unordered }) => Self::Structure { ordered, unordered },
-            None => Self::Bytes(crc32c::crc32c(payload)),
+    pub(crate) fn of_payload(payload: &[u8], keys: Keys) -> Self {
+        let value = Format::ALL
+            .iter()
+            .find_map(|format| format.walk(payload, Hasher(keys)));
+        match (value, keys) {
+            (Some(Value { ordered, unordered }), Keys::Exact) => Self::ExactKeys { ordered, unordered },
+            (Some(Value { ordered, unordered }), Keys::Unordered) => Self::Structure { ordered, unordered },
+            (None, _) => Self::Bytes(crc32c::crc32c(payload)),
         }
     }
 
     /// Compares the state of this hash with the present one.
     pub(crate) fn compare_with(self, service: &dyn Service) -> Likeness {
-        Self::of(service, usize::MAX).map_or(Likeness::Unknown, |(own, _)| self.compare(own))
+        let keys = match self {
+            Self::ExactKeys { .. } => Keys::Exact,
+            _ => Keys::Unordered,
+        };
+        Self::of(service, usize::MAX, keys).map_or(Likeness::Unknown, |(own, _)| self.compare(own))
     }
 
     pub(crate) fn compare(self, other: Self) -> Likeness {
-        use StateHash::{Structure, Supplied};
+        use StateHash::{ExactKeys, Structure, Supplied};
         match (self, other) {
             _ if self == other => Likeness::Equal,
-            (Structure { unordered: a, .. }, Structure { unordered: b, .. }) if a == b => {
-                Likeness::ButForOrder
-            }
-            (Structure { .. }, Structure { .. }) | (Supplied(_), Supplied(_)) => Likeness::Different,
+            (Structure { unordered: a, .. }, Structure { unordered: b, .. })
+            | (ExactKeys { unordered: a, .. }, ExactKeys { unordered: b, .. }) => match a == b {
+                true => Likeness::ButForOrder,
+                false => Likeness::Different,
+            },
+            (Supplied(_), Supplied(_)) => Likeness::Different,
             _ => Likeness::Unknown,
         }
     }
@@ -95,7 +126,7 @@ impl StateHash {
 
 /// Whether two snapshots of this service [match](Likeness::is_match).
 pub(super) fn snapshots_match(service: &dyn Service, one: &[u8], other: &[u8]) -> bool {
-    let hash = |snapshot| StateHash::of_payload(service.payload(snapshot));
+    let hash = |snapshot| StateHash::of_payload(service.payload(snapshot), Keys::Unordered);
     let header = |snapshot: &[u8]| snapshot.len() - service.payload(snapshot).len();
     one == other || one[..header(one)] == other[..header(other)] && hash(one).compare(hash(other)).is_match()
 }
@@ -190,13 +221,16 @@ fn mix(number: u64) -> u64 {
     number ^ number >> 31
 }
 
-impl<'de> Deserialize<'de> for Value {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Hasher)
+#[derive(Clone, Copy)]
+struct Hasher(Keys);
+
+impl<'de> DeserializeSeed<'de> for Hasher {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
+        from.deserialize_any(self)
     }
 }
-
-struct Hasher;
 
 impl<'de> Visitor<'de> for Hasher {
     type Value = Value;
@@ -207,16 +241,20 @@ impl<'de> Visitor<'de> for Hasher {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let (mut ordered, mut unordered) = (0_u64, 0_u64);
-        while let Some((key, value)) = map.next_entry::<Value, Value>()? {
+        while let Some((key, value)) = map.next_entry_seed(self, self)? {
+            let unordered_key = match self.0 {
+                Keys::Exact => key.ordered,
+                Keys::Unordered => key.unordered,
+            };
             ordered = ordered.wrapping_add(bind(key.ordered, value.ordered));
-            unordered = unordered.wrapping_add(bind(key.ordered, value.unordered));
+            unordered = unordered.wrapping_add(bind(unordered_key, value.unordered));
         }
         Ok(Value::new(Kind::Map, ordered, unordered))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Value, A::Error> {
         let (mut ordered, mut unordered) = (0_u64, 0_u64);
-        while let Some(element) = elements.next_element::<Value>()? {
+        while let Some(element) = elements.next_element_seed(self)? {
             ordered = bind(ordered, element.ordered);
             unordered = unordered.wrapping_add(element.unordered);
         }
@@ -240,7 +278,7 @@ impl<'de> Visitor<'de> for Hasher {
 
     /// An extension type of MessagePack.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
-        Value::deserialize(from)
+        self.deserialize(from)
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
@@ -280,7 +318,8 @@ mod tests {
     use super::*;
 
     fn compare(one: &[u8], other: &[u8]) -> Likeness {
-        StateHash::of_payload(one).compare(StateHash::of_payload(other))
+        let hash = |payload| StateHash::of_payload(payload, Keys::Unordered);
+        hash(one).compare(hash(other))
     }
 
     #[test]
@@ -292,7 +331,9 @@ mod tests {
         for (one, other, expected) in [
             (r#"{"a":1,"b":2}"#, r#" {"b": 2.0, "\u0061": 1}"#, Equal),
             (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, Different),
-            (r#"{"ab":1,"ba":2}"#, r#"{"ab":2,"ba":1}"#, Different),
+            (r#"{"a b":1,"b c":2}"#, r#"{"b a":1,"c b":2}"#, ButForOrder),
+            (r#"{"a b":1,"b c":2}"#, r#"{"b a":2,"c b":1}"#, Different),
+            (r#"{"ab":1,"ba":2}"#, r#"{"ab":2,"ba":1}"#, ButForOrder),
             (
                 r#"{"free":[1,2],"taken":[3]}"#,
                 r#"{"free":[1,3],"taken":[2]}"#,
@@ -329,13 +370,11 @@ mod tests {
 
     #[test]
     fn the_calculation_stays() {
-        let hash = StateHash::of_payload(br#"{"a":[null,true,1,-2,0.5,"text"]}"#);
-        assert_eq!(
-            hash,
-            StateHash::Structure {
-                ordered: 11_892_641_969_114_008_165,
-                unordered: 890_242_218_802_595_843
-            }
-        );
+        let hash = |keys| StateHash::of_payload(br#"{"a":[null,true,1,-2,0.5,"text"]}"#, keys);
+        let ordered = 11_892_641_969_114_008_165;
+        let unordered = 890_242_218_802_595_843;
+        assert_eq!(hash(Keys::Exact), StateHash::ExactKeys { ordered, unordered });
+        let unordered = 11_970_468_678_120_326_312;
+        assert_eq!(hash(Keys::Unordered), StateHash::Structure { ordered, unordered });
     }
 }

@@ -10,7 +10,7 @@ use crate::deploy::check::{self, Check, Fingerprint};
 use crate::deploy::edition::Edition;
 use crate::deploy::parting::Parting;
 use crate::deploy::replay::{Divergence, Mismatch};
-use crate::deploy::state_hash::StateHash;
+use crate::deploy::state_hash::{Keys, StateHash};
 use crate::guard::guard;
 use crate::{Service, Trials, compat};
 
@@ -60,7 +60,8 @@ impl<S: Service> Replica<S> {
         self.lacks_fingerprint = false;
         let (service, limit) = (&self.service, self.fingerprinted_bytes());
         let (fingerprint, bytes) = match level {
-            check::LEVEL.. => StateHash::of(service, limit).map(|(it, bytes)| (Fingerprint::Hash(it), bytes)),
+            check::LEVEL.. => StateHash::of(service, limit, Keys::at(level))
+                .map(|(it, bytes)| (Fingerprint::Hash(it), bytes)),
             _ => compat::count_bytes(service, limit).map(|(it, bytes)| (Fingerprint::ByteCounts(it), bytes)),
         }?;
         self.service_bytes = bytes;
@@ -80,7 +81,7 @@ impl<S: Service> Replica<S> {
     pub(crate) fn parting(&self, piece_bytes: usize, level: u32) -> Option<Vec<Vec<u8>>> {
         let snapshot = guard(|| self.snapshot()).ok()?;
         let parting = Parting {
-            hash: StateHash::of(&self.service, usize::MAX).ok()?.0,
+            hash: StateHash::of(&self.service, usize::MAX, Keys::at(level)).ok()?.0,
             omitted: self.service.trials().map(Trials::omitted).unwrap_or_default(),
             snapshot: Body(&snapshot),
         };
@@ -112,7 +113,6 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn apply_check(&mut self, check: Check<'_>) -> Result<(), ReplicaError> {
-        self.proven_level = self.proven_level.max(check::LEVEL);
         match check {
             Check::Replies(writer, checksum) => self.replay.compare_replies(writer, checksum),
             // A comparison costs a snapshot, so the caller picks those that are worth one.

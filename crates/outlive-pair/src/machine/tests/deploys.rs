@@ -279,3 +279,21 @@ fn a_diverged_state_is_set_aside_and_not_written_to_a_region_that_holds_less() {
         }
     }
 }
+
+#[test]
+fn states_are_compared_in_the_form_that_the_site_allows() {
+    for (level, version) in [(3, 4), (NEWEST_LEVEL, 6)] {
+        let (_, journal) = served_at(level, edition(1));
+        assert!(matches!(journal.last(), Some(Fed::Update(set)) if set[0] == version));
+        for (hidden_skew, likeness) in [(0, Likeness::Equal), (1, Likeness::Different)] {
+            let counter = Counter {
+                hidden_skew,
+                ..edition(2)
+            };
+            assert_eq!(
+                following(counter, &journal).replica().replay().likeness(),
+                likeness
+            );
+        }
+    }
+}

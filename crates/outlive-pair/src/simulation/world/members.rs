@@ -23,8 +23,8 @@ impl World {
             window_ms: 1_000_000,
         };
         let mut node = Node::new(service, limits);
-        // Only a member that was restarted has heard that the site's upgrade is finished.
-        node.format_level -= u32::from(member.life <= 1);
+        // With each of its first restarts, a member hears that one more upgrade is finished.
+        node.format_level -= u32::from(member.life <= 1) + u32::from(member.life <= 2);
         member.node = Some(node);
         let life = (index, member.life);
         member.events.push_back(Event::Start);
