@@ -1,12 +1,13 @@
 //! Finds what a snapshot has lost when other code has loaded it and written it again.
 //!
 //! In JSON and MessagePack, it counts how often each name of a field occurs. So fields may be
-//! added, reordered or moved. A renamed field cannot be told from a lost one.
+//! added, reordered or moved. A renamed field cannot be told from a lost one. A name that has
+//! become rarer is reported for those places in which it has.
 //!
 //! Both formats write a record like a map, whose keys may be users' data that no warning must
 //! show. So a lost key is named only among keys that the service's initial state has too.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -23,67 +24,103 @@ pub(crate) struct Opaque;
 
 /// The keys in the snapshot of the initial state. They come from the code, and not from requests.
 #[derive(Debug, Default)]
-pub(crate) struct Declared(Counts);
+pub(crate) struct Declared(HashSet<Key>);
 
-/// The occurrences of each key, by its checksum.
-type Counts = HashMap<u32, u32>;
+/// The checksum of a key.
+type Key = u32;
+/// The nearest declared field around a key, if there is one.
+type Place = Option<Key>;
 
 impl Declared {
     pub(crate) fn by(initial: &[u8]) -> Self {
-        Self(Census::default().walk(initial).unwrap_or_default().0.keys)
+        let none = Self::default();
+        let mut census = Census::new(&none);
+        match census.walk(initial) {
+            Ok(_) => Self(census.keys.into_keys().map(|(_, key)| key).collect()),
+            Err(Opaque) => Self::default(),
+        }
     }
 }
 
 /// Describes what `loaded` has and `rewritten` lacks.
 pub(crate) fn lost(loaded: &[u8], rewritten: &[u8], declared: &Declared) -> Result<Option<String>, Opaque> {
-    let (mut census, _) = Census::default().walk(rewritten)?;
-    let kept_values = std::mem::take(&mut census.values);
-    census.declared = Some(declared);
-    let (mut census, has_unnamed_loss) = census.walk(loaded)?;
-    if has_unnamed_loss {
-        census.report("entries".to_owned());
+    let (mut before, mut after) = (Census::new(declared), Census::new(declared));
+    after.walk(rewritten)?;
+    before.walk(loaded)?;
+    let mut changes = HashMap::<Key, i64>::new();
+    for (census, sign) in [(&before, -1), (&after, 1)] {
+        for ((_, key), count) in &census.keys {
+            *changes.entry(*key).or_default() += sign * i64::from(*count);
+        }
     }
-    let mut parts = Vec::from_iter(census.lost);
+    changes.retain(|_, change| *change < 0);
+    if changes.is_empty() {
+        return Ok((before.values > after.values).then(|| "values without names".to_owned()));
+    }
+    after.rarer = Some(changes.into_keys().collect());
+    if after.walk(loaded)? {
+        after.report("entries".to_owned());
+    }
+    let mut parts = Vec::from_iter(after.lost);
     if parts.len() > NAMES {
         parts[NAMES] = "more".to_owned();
     }
     Ok(match &parts[..] {
-        [] => (census.values > kept_values).then(|| "values without names".to_owned()),
+        [] => None,
         [only] => Some(only.clone()),
         [first @ .., last] => Some(format!("{} and {last}", first.join(", "))),
     })
 }
 
-#[derive(Default)]
 struct Census<'a> {
-    keys: Counts,
+    declared: &'a Declared,
+    /// The occurrences of each key in each place.
+    keys: HashMap<(Place, Key), u32>,
     /// Numbers, strings and the like, without the keys of maps.
     values: u64,
-    /// Set for the second snapshot, in which each key uses up an occurrence.
-    declared: Option<&'a Declared>,
+    /// Set for the walk that names the losses, in which each of these keys uses up an occurrence.
+    rarer: Option<HashSet<Key>>,
     lost: BTreeSet<String>,
     /// The last key that was a text, cut to [`NAME_BYTES`].
     key: String,
-    is_key_declared: bool,
+    /// That key, if it is declared.
+    field: Place,
 }
 
-impl Census<'_> {
-    fn walk(mut self, bytes: &[u8]) -> Result<(Self, bool), Opaque> {
+impl<'a> Census<'a> {
+    fn new(declared: &'a Declared) -> Self {
+        Self {
+            declared,
+            keys: HashMap::new(),
+            values: 0,
+            rarer: None,
+            lost: BTreeSet::new(),
+            key: String::new(),
+            field: None,
+        }
+    }
+
+    /// Returns whether something is lost that has no name.
+    fn walk(&mut self, bytes: &[u8]) -> Result<bool, Opaque> {
         let format = match serde_json::from_slice(bytes) {
             Ok(IgnoredAny) => Format::Json,
             Err(_) => Format::MessagePack,
         };
-        let has_unnamed_loss = format.walk(bytes, Walk::value(&mut self)).ok_or(Opaque)?;
-        Ok((self, has_unnamed_loss))
+        format.walk(bytes, Walk::value(self, None)).ok_or(Opaque)
     }
 
     /// Returns whether the key is lost.
-    fn count(&mut self, key: &str) -> bool {
-        let checksum = crc32c::crc32c(key.as_bytes());
-        key[..key.floor_char_boundary(NAME_BYTES)].clone_into(&mut self.key);
-        self.is_key_declared = self.declared.is_some_and(|it| it.0.contains_key(&checksum));
-        let count = self.keys.entry(checksum).or_default();
-        let left = count.checked_add_signed(if self.declared.is_some() { -1 } else { 1 });
+    fn count(&mut self, place: Place, text: &str) -> bool {
+        let key = crc32c::crc32c(text.as_bytes());
+        text[..text.floor_char_boundary(NAME_BYTES)].clone_into(&mut self.key);
+        self.field = self.declared.0.get(&key).copied();
+        let change = match &self.rarer {
+            None => 1,
+            Some(rarer) if rarer.contains(&key) => -1,
+            Some(_) => return false,
+        };
+        let count = self.keys.entry((place, key)).or_default();
+        let left = count.checked_add_signed(change);
         *count = left.unwrap_or(0);
         left.is_none()
     }
@@ -99,18 +136,24 @@ impl Census<'_> {
 /// something that is not reported yet.
 struct Walk<'a, 'b> {
     census: &'a mut Census<'b>,
+    place: Place,
     is_key: bool,
 }
 
 impl<'a, 'b> Walk<'a, 'b> {
-    fn key(census: &'a mut Census<'b>) -> Self {
-        census.is_key_declared = false;
-        Self { census, is_key: true }
-    }
-
-    fn value(census: &'a mut Census<'b>) -> Self {
+    fn key(census: &'a mut Census<'b>, place: Place) -> Self {
+        census.field = None;
         Self {
             census,
+            place,
+            is_key: true,
+        }
+    }
+
+    fn value(census: &'a mut Census<'b>, place: Place) -> Self {
+        Self {
+            census,
+            place,
             is_key: false,
         }
     }
@@ -137,17 +180,17 @@ impl<'de> Visitor<'de> for Walk<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
-        let census = self.census;
+        let Self { census, place, .. } = self;
         let (mut lost_keys, mut is_record, mut has_unnamed_loss) = (Vec::new(), None, false);
-        while let Some(is_lost) = map.next_key_seed(Walk::key(census))? {
+        while let Some(is_lost) = map.next_key_seed(Walk::key(census, place))? {
             if is_lost {
                 lost_keys.extend((lost_keys.len() <= NAMES).then(|| census.key.clone()));
                 map.next_value::<IgnoredAny>()?;
                 continue;
             }
-            *is_record.get_or_insert(true) &= census.is_key_declared;
-            let field = census.is_key_declared.then(|| census.key.clone());
-            match (map.next_value_seed(Walk::value(census))?, field) {
+            *is_record.get_or_insert(true) &= census.field.is_some();
+            let (field, inner) = (census.field.map(|_| census.key.clone()), census.field.or(place));
+            match (map.next_value_seed(Walk::value(census, inner))?, field) {
                 (true, Some(field)) => census.report(format!("a part of the field {field:?}")),
                 (has_loss, _) => has_unnamed_loss |= has_loss,
             }
@@ -162,7 +205,7 @@ impl<'de> Visitor<'de> for Walk<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<bool, A::Error> {
         let mut has_unnamed_loss = false;
-        while let Some(has_loss) = elements.next_element_seed(Walk::value(self.census))? {
+        while let Some(has_loss) = elements.next_element_seed(Walk::value(self.census, self.place))? {
             has_unnamed_loss |= has_loss;
         }
         Ok(has_unnamed_loss)
@@ -170,7 +213,7 @@ impl<'de> Visitor<'de> for Walk<'_, '_> {
 
     fn visit_str<E>(self, text: &str) -> Result<bool, E> {
         if self.is_key {
-            Ok(self.census.count(text))
+            Ok(self.census.count(self.place, text))
         } else {
             self.leaf()
         }
@@ -245,6 +288,21 @@ mod tests {
                     Ok(expected.map(str::to_owned))
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_loss_is_named_in_the_field_that_has_it() {
+        let declared = Declared::by(br#"{"orders":[],"refunds":[]}"#);
+        let state = |orders: &str, refunds: &str| format!(r#"{{"orders":[{orders}],"refunds":[{refunds}]}}"#);
+        let (whole, short) = (r#"{"n":1,"note":""}"#, r#"{"n":1}"#);
+        for (rewritten, expected) in [
+            (state(short, whole), Some(r#"a part of the field "orders""#)),
+            (state(whole, short), Some(r#"a part of the field "refunds""#)),
+            (state("", &format!("{whole},{whole}")), None),
+        ] {
+            let found = lost(state(whole, whole).as_bytes(), rewritten.as_bytes(), &declared);
+            assert_eq!(found, Ok(expected.map(str::to_owned)));
         }
     }
 
