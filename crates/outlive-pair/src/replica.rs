@@ -286,6 +286,11 @@ impl<S: Service> Replica<S> {
         self.is_spoilt
     }
 
+    /// The generation of the last primary, or 0 before the first.
+    pub(crate) fn generation(&self) -> u64 {
+        self.tenure.generation()
+    }
+
     /// Whether a primary of a later generation has begun to serve, as far as the state shows that.
     pub(crate) fn has_successor_of(&self, generation: u64) -> bool {
         self.tenure.is_after(generation)

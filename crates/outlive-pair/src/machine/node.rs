@@ -303,7 +303,7 @@ impl<S: Service> Node<S> {
             Event::Owned => self.follow(),
             Event::OpenFailed { why, fatal } => self.open_failed(now, why, fatal),
             Event::Following => self.following(),
-            Event::Fresh(sets) => self.fresh(&sets),
+            Event::Fresh(sets) => self.fresh(now, &sets),
             Event::Suspected(cause) => self.suspected(now, cause),
             Event::Reassured => self.reassured(),
             Event::TookOver {

@@ -5,6 +5,9 @@
 //! Therefore a backup tracks the offset between the pair's time and its own clock. When it takes
 //! over, it continues with this offset and reduces it slowly ([`SLEW`]).
 //!
+//! A set shows the pair's time only as far as its age is known. So the offset changes only when a
+//! set contradicts it, and a stall of either member does not pass for a difference of clocks.
+//!
 //! An idle pair journals nothing. Its backup goes by the earlier of its own clock and the one in
 //! the primary's heartbeats, also across jumps, so that nothing expires early.
 //!
@@ -35,6 +38,14 @@ enum Heartbeat {
     Compared,
 }
 
+/// The time that a primary had at least reached when a backup read one of its sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Reached {
+    generation: u64,
+    at_ms: u64,
+    mono_ms: u64,
+}
+
 /// The offset between the pair's time and the host's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PairClock {
@@ -43,6 +54,7 @@ pub(super) struct PairClock {
     /// Whether the member has seen the pair's time, or has set it.
     is_known: bool,
     heartbeat: Heartbeat,
+    reached: Option<Reached>,
     /// The host's clocks at the last call.
     last: Option<Clock>,
     /// Monotonic time up to which `ahead_ms` has been reduced.
@@ -75,11 +87,27 @@ impl PairClock {
         self.read(host)
     }
 
-    /// The member has read a set that its primary journalled just now, at `at_ms`.
-    pub(super) fn observe(&mut self, at_ms: u64) {
-        if let Some(host) = self.last {
+    /// The member has read a set that the primary of `generation` journalled at `at_ms`. The set
+    /// was not yet there at the monotonic time `absent_ms`.
+    pub(super) fn observe(&mut self, generation: u64, at_ms: u64, absent_ms: u64) {
+        let Some(host) = self.last else { return };
+        // A slow primary journals a time that is long past, but its clock has run on meanwhile.
+        let earlier = self
+            .reached
+            .filter(|it| it.generation == generation)
+            .map_or(0, |it| {
+                let passed_ms = host.mono_ms.saturating_sub(it.mono_ms);
+                it.at_ms.saturating_add(passed_ms - passed_ms.div_ceil(SLEW))
+            });
+        let (at_ms, mono_ms) = (at_ms.max(earlier), host.mono_ms);
+        self.reached = Some(Reached {
+            generation,
+            at_ms,
+            mono_ms,
+        });
+        self.is_known = true;
+        if !(at_ms..=at_ms.saturating_add(mono_ms.saturating_sub(absent_ms))).contains(&self.read(host)) {
             self.ahead_ms = difference(at_ms, host.unix_ms);
-            self.is_known = true;
         }
     }
 
@@ -114,8 +142,8 @@ impl PairClock {
     /// The member begins to serve. The pair's time continues from `at_ms` and cannot go back before
     /// it.
     pub(super) fn go_on_from(&mut self, at_ms: u64) {
-        if self.last.is_some_and(|host| self.read(host) < at_ms) {
-            self.observe(at_ms);
+        if let Some(host) = self.last.filter(|host| self.read(*host) < at_ms) {
+            (self.ahead_ms, self.is_known) = (difference(at_ms, host.unix_ms), true);
         }
     }
 
@@ -151,7 +179,7 @@ mod tests {
     fn successor(at: &impl Fn(u64) -> Clock) -> PairClock {
         let mut clock = PairClock::default();
         clock.now(at(0), false);
-        clock.observe(10_000_000);
+        clock.observe(1, 10_000_000, 0);
         clock.now(at(200), false);
         clock.go_on_from(10_000_000);
         clock
@@ -169,6 +197,21 @@ mod tests {
                 let passed_ms = now_ms - before_ms;
                 assert!((99..=101).contains(&passed_ms), "{ahead_ms}: {passed_ms}");
                 before_ms = now_ms;
+            }
+        }
+    }
+
+    #[test]
+    fn a_set_of_a_slow_primary_holds_the_time_back_by_one_percent_at_most() {
+        for ahead_ms in [-60_000, 0, 60_000] {
+            // Another primary may really have another time.
+            for (generation, expected_ms) in [(1, 10_009_900), (2, 10_000_100)] {
+                let (at, mut clock) = (host(ahead_ms), PairClock::default());
+                clock.now(at(0), false);
+                clock.observe(1, 10_000_000, 0);
+                clock.now(at(10_000), false);
+                clock.observe(generation, 10_000_100, 9990);
+                assert_eq!(clock.now(at(10_000), false), expected_ms);
             }
         }
     }

@@ -526,6 +526,28 @@ fn a_successor_goes_on_with_the_pairs_time_whatever_its_own_clock_says() {
 }
 
 #[test]
+fn a_stall_of_the_backup_is_no_difference_of_clocks() {
+    // It stalls after it has reported its empty read, or before.
+    for reported_ms in [100, 10_100] {
+        let mut node = backup();
+        node.handle(at(0), Event::Fresh(vec![began(1, 0)]));
+        node.begin_read(at(100));
+        node.handle(at(reported_ms), Event::Fresh(vec![]));
+        node.begin_read(at(10_100));
+        node.handle(at(10_100), Event::Fresh(vec![began(1, 400)]));
+        node.handle(at(11_000), Event::Suspected(Cause::OwnerLost));
+        let took_over = Event::TookOver {
+            generation: 2,
+            unread: vec![],
+            ahead: false,
+            journal: EMPTY,
+        };
+        node.handle(at(11_000), took_over);
+        assert_eq!(node.replica().at_ms(), 11_000);
+    }
+}
+
+#[test]
 fn a_backup_that_cannot_open_its_region_again_drops_its_old_connection() {
     let (why, fatal) = ("no manager".into(), false);
     let effects = backup().handle(at(1), Event::OpenFailed { why, fatal });

@@ -264,6 +264,7 @@ impl<S: Service> Core<S> {
     /// Checks cheaply for new sets, and reads only if there are any. Now and then it reads in any
     /// case.
     fn look(&mut self) {
+        self.node.begin_read(self.clock());
         let Link::Backup(backup) = &mut self.link else {
             return;
         };
@@ -283,6 +284,7 @@ impl<S: Service> Core<S> {
 
     fn read_new(&mut self) {
         while matches!(self.link, Link::Backup(_)) && self.shared.keeps_loading() {
+            self.node.begin_read(self.clock());
             let (sets, more) = match self.read_batch() {
                 Ok(batch) => batch,
                 Err(LoadError::Region(error)) => return self.follow_failed(&error),

@@ -6,7 +6,7 @@ use crate::deploy::check::Fingerprint;
 use crate::replica::ReplicaError;
 use crate::{Role, Service, batch};
 
-use super::{Effect, Fed, Holds, Node, Transfer};
+use super::{Clock, Effect, Fed, Holds, Node, Transfer};
 
 /// Result of reading sets into the state.
 pub(crate) enum Reading {
@@ -18,15 +18,25 @@ pub(crate) enum Reading {
 }
 
 impl<S: Service> Node<S> {
-    pub(super) fn fresh(&mut self, sets: &[Fed]) -> Vec<Effect> {
+    /// A backup begins to read. Any time may pass until the result arrives as an event.
+    pub(crate) fn begin_read(&mut self, host: Clock) {
+        self.following.read_began_ms = Some(host.mono_ms);
+    }
+
+    pub(super) fn fresh(&mut self, now: Clock, sets: &[Fed]) -> Vec<Effect> {
         let was_up_to_date = std::mem::replace(&mut self.following.is_up_to_date, sets.is_empty());
+        if sets.is_empty() {
+            self.following.found_end_ms = self.following.read_began_ms.unwrap_or(now.mono_ms);
+        }
         if was_up_to_date {
             self.following.reread_for.clear();
         }
         match self.feed(sets) {
             Ok(Reading::Whole) => {
                 if was_up_to_date && !sets.is_empty() {
-                    self.pair_clock.observe(self.replica.at_ms());
+                    let (generation, at_ms) = (self.replica.generation(), self.replica.at_ms());
+                    self.pair_clock
+                        .observe(generation, at_ms, self.following.found_end_ms);
                     self.following.rereads_diverged = false;
                 }
                 vec![]

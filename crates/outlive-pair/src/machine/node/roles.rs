@@ -37,8 +37,12 @@ pub(super) struct Leading {
 /// The state of a member that reads the region, until it serves what it has read.
 #[derive(Default)]
 pub(super) struct Following {
-    /// The last read found nothing new. So the next set that it reads was journalled just now.
+    /// The last read found nothing new.
     pub(super) is_up_to_date: bool,
+    /// Monotonic time at which the last read began, if the driver has said so.
+    pub(super) read_began_ms: Option<u64>,
+    /// The same for the last read that found nothing new. Later sets were not there before it.
+    pub(super) found_end_ms: u64,
     /// Whether the last set that it read is a snapshot.
     pub(super) is_behind_snapshot: bool,
     /// The generations for whose first snapshot it has read the region again, since it was last up
