@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
-use std::thread;
 
+use outlive::layers::threads;
 use outlive::{Approval, LoadOptions, Primary, Reshape, SaveOptions};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -382,7 +382,7 @@ fn begin(
     let callbacks = region.callbacks;
     let commit = region.after_save(py, |primary| {
         let (commit, approval) = primary.save_lent(bytes, options)?;
-        let thread = thread::Builder::new().name("outlive-lent".to_owned());
+        let thread = threads::for_callbacks("outlive-lent");
         let started = thread.spawn(move || decide(approval, samples, unchanged, callbacks));
         started.map(|_| commit).map_err(|error| outlive::Error::Limit {
             reason: format!("cannot start a thread for the save: {error}"),

@@ -15,10 +15,13 @@ use crate::{Journalled, Led, Trials, Turn};
 /// *deterministic*: it may depend on the state, the request and `at`, and on nothing else (no
 /// clock, no random number, no iteration over a hash map whose order differs between processes).
 ///
-/// Only one method runs at a time, but not always on the same thread. A panic in the primary fails
-/// that request with [`CallError::Failed`](crate::CallError::Failed). After a panic in `apply`, the
-/// primary loads its state from the region again, which undoes a half-made change. All clients wait
-/// meanwhile, so refuse bad input with a reply instead. A backup that panics has diverged.
+/// Only one method runs at a time, but not always on the same thread. Those threads have the stack
+/// of a main thread, which `ulimit -s` sets.
+///
+/// A panic in the primary fails that request with [`CallError::Failed`](crate::CallError::Failed).
+/// After a panic in `apply`, the primary loads its state from the region again, which undoes a
+/// half-made change. All clients wait meanwhile, so refuse bad input with a reply instead. A backup
+/// that panics has diverged.
 pub trait Service: Send + 'static {
     /// Whether `request` leaves the state unchanged. Read-only requests are not journalled, and are
     /// answered by [`query`](Self::query). The result must depend on the request's bytes alone.

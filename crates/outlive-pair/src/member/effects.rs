@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outlive::layers::threads;
 use outlive::{Commit, Primary, bugs};
 use outlive_layout::set::SET_HEADER_BYTES;
 use tracing::{info, warn};
@@ -221,7 +222,7 @@ impl<S: Service> Core<S> {
                     drop(shared.inputs.send(Input::Outgrown { epoch, bytes }));
                 }
             };
-            let thread = thread::Builder::new().name("pair-snapshot".into()).spawn(write);
+            let thread = threads::for_callbacks("pair-snapshot").spawn(write);
             thread.map_err(|error| format!("cannot start a thread: {error}"))
         });
         begun.err().map(|why| Event::SaveFailed { why })

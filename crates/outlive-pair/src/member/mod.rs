@@ -28,8 +28,8 @@ mod turns;
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};
-use std::thread;
 
+use outlive::layers::threads;
 use outlive::membership::Membership;
 use outlive::{Content, Declaration, RegionId, Session};
 use thiserror::Error;
@@ -81,7 +81,7 @@ impl Member {
     /// As [`start`](Self::start), but while the member is primary it serves on `clients`, the
     /// runtime that handles its clients' connections. Requests then need not cross threads, which
     /// is the largest cost of a small request. In return, the service blocks the other tasks of its
-    /// thread while it works.
+    /// thread while it works, and has the stack of that runtime's threads.
     ///
     /// The runtime needs timers (`enable_time`) and must be running: while it is not, no request is
     /// served. When the runtime ends, the member continues on its own thread.
@@ -150,8 +150,7 @@ impl Member {
         .map_err(StartError::Thread)?;
         let mut core = Box::new(core);
         (core.clients, core.belonging) = (clients, belonging);
-        thread::Builder::new()
-            .name("pair-core".into())
+        threads::for_callbacks("pair-core")
             .spawn(move || core.run())
             .map_err(StartError::Thread)?;
         Ok(Self {

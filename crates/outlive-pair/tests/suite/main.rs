@@ -4,6 +4,7 @@ mod a_slow_disk;
 mod among_clients;
 mod answered_while_saving;
 mod crash_loop;
+mod deep_stacks;
 mod fenced;
 mod large_handovers;
 mod loading;
