@@ -31,14 +31,16 @@ impl<S: Service> Node<S> {
         if was_up_to_date {
             self.following.reread_for.clear();
         }
+        let before_ms = self.replica.at_ms();
         match self.feed(sets) {
             Ok(Reading::Whole) => {
-                if was_up_to_date && !sets.is_empty() {
-                    let (generation, at_ms) = (self.replica.generation(), self.replica.at_ms());
+                let (generation, at_ms) = (self.replica.generation(), self.replica.at_ms());
+                // A check has no time, and may follow its requests by minutes.
+                if was_up_to_date && at_ms > before_ms {
                     self.pair_clock
                         .observe(generation, at_ms, self.following.found_end_ms);
-                    self.following.rereads_diverged = false;
                 }
+                self.following.rereads_diverged &= !was_up_to_date || sets.is_empty();
                 vec![]
             }
             Ok(Reading::LacksSnapshot) => vec![Effect::OpenBackup],

@@ -297,3 +297,26 @@ fn states_are_compared_in_the_form_that_the_site_allows() {
         }
     }
 }
+
+#[test]
+fn a_late_fingerprint_does_not_set_a_backups_clock_back() {
+    let (_, mut journal) = served(edition(1));
+    let fingerprint = journal.split_off(journal.len() - 1);
+    let mut backup = following(edition(1), &journal);
+    let later = at(NOW + 60_000);
+    for event in [
+        Event::Fresh(vec![]),
+        Event::Fresh(fingerprint),
+        Event::Suspected(Cause::OwnerLost),
+    ] {
+        backup.handle(later, event);
+    }
+    let took_over = Event::TookOver {
+        generation: 2,
+        unread: vec![],
+        ahead: false,
+        journal: EMPTY,
+    };
+    backup.handle(later, took_over);
+    assert_eq!(backup.replica().at_ms(), later.unix_ms);
+}
