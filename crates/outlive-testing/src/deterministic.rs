@@ -1,15 +1,26 @@
 //! Checks that a service reaches the same state in every member that carries out its commands.
 
+mod order;
+
 use std::fmt::{self, Display, Formatter};
+use std::hash::{BuildHasher, RandomState};
+use std::thread;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_pair::{Moment, State};
 use rmpv::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::order::{Order, sorted};
+
 /// Time of the first command, in milliseconds since 1970. The others follow at intervals of one
 /// second.
 const BEGIN_UNIX_MS: u64 = 1_800_000_000_000;
+/// A small `HashSet` often has the same order twice. So each command runs on this many restored
+/// states, as long as a snapshot has at most [`SMALL_BYTES`].
+const RESTORED: usize = 16;
+const SMALL_BYTES: usize = 1024;
 
 /// The first command after which two members of a pair would differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,8 +51,12 @@ impl std::error::Error for Difference {}
 /// memory, the other restores a snapshot before every command. Both must give the same replies and
 /// reach the same state.
 ///
-/// The iteration order of a `HashMap` or a `HashSet` does not count. So two states are also equal
-/// if a list has the same items in another order. Replies must be exactly equal.
+/// The order within a map or a set does not count, but that of a list does. Replies must be exactly
+/// equal.
+///
+/// It then waits until the clock shows the next second, and carries the commands out once more. So
+/// a call takes up to a second, and does not notice an `apply` that reads only the minute or the
+/// date.
 ///
 /// # Errors
 /// The first [`Difference`].
@@ -51,38 +66,70 @@ impl std::error::Error for Difference {}
 pub fn check_deterministic<S: State>(
     commands: impl IntoIterator<Item = S::Command>,
 ) -> Result<(), Box<Difference>> {
-    let mut one = S::default();
-    let mut other = S::default();
+    let (mut one, mut other) = (S::default(), S::default());
+    let (mut order, hasher, mut history) = (Order::default(), RandomState::new(), Vec::new());
+    let hash = |value: &Value| hasher.hash_one(written(value));
     for (number, command) in commands.into_iter().enumerate() {
-        let at = Moment {
-            unix_ms: BEGIN_UNIX_MS + 1000 * number as u64,
-        };
-        let same = again(&command);
-        other = again(&other);
-        let replies = (one.apply(command, at), other.apply(same, at));
-        let differs = |what, one: &Value, other: &Value| {
-            Box::new(Difference {
-                command: number,
-                what,
-                one: one.to_string(),
-                other: other.to_string(),
-            })
-        };
-        let (reply, other_reply) = (value(&replies.0), value(&replies.1));
-        if reply != other_reply {
-            return Err(differs("reply", &reply, &other_reply));
+        let (journalled, snapshot) = (written(&command), written(&other));
+        let reply = value(&one.apply(command, moment(number)));
+        let state = value(&one);
+        for _ in 0..if snapshot.len() <= SMALL_BYTES {
+            RESTORED
+        } else {
+            1
+        } {
+            other = read(&snapshot);
+            let other_reply = value(&other.apply(read(&journalled), moment(number)));
+            if reply != other_reply {
+                return Err(differs(number, "reply", &reply, &other_reply));
+            }
+            let other_state = value(&other);
+            if !order.are_equal::<S>(&state, &other_state) {
+                return Err(differs(number, "state", &state, &other_state));
+            }
         }
-        let (state, other_state) = (sorted(value(&one)), sorted(value(&other)));
-        if state != other_state {
-            return Err(differs("state", &state, &other_state));
+        history.push((journalled, hash(&reply), hash(&sorted(&state))));
+    }
+
+    await_next_second();
+    let mut late = S::default();
+    for (number, (journalled, reply_hash, state_hash)) in history.into_iter().enumerate() {
+        let reply = value(&late.apply(read(&journalled), moment(number)));
+        for (what, now, earlier) in [
+            ("reply", reply, reply_hash),
+            ("state", sorted(&value(&late)), state_hash),
+        ] {
+            if hash(&now) != earlier {
+                return Err(differs(number, what, &"another one in an earlier second", &now));
+            }
         }
     }
     Ok(())
 }
 
+fn moment(command: usize) -> Moment {
+    Moment {
+        unix_ms: BEGIN_UNIX_MS + 1000 * command as u64,
+    }
+}
+
+fn differs(command: usize, what: &'static str, one: &dyn Display, other: &Value) -> Box<Difference> {
+    Box::new(Difference {
+        command,
+        what,
+        one: one.to_string(),
+        other: other.to_string(),
+    })
+}
+
+fn await_next_second() {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    thread::sleep(Duration::from_millis(1001 - u64::from(now.subsec_millis())));
+}
+
 /// The value as the other member decodes it.
-fn again<T: Serialize + DeserializeOwned>(it: &T) -> T {
-    rmp_serde::from_slice(&written(it)).expect("serde can read what it wrote")
+fn read<T: DeserializeOwned>(written: &[u8]) -> T {
+    rmp_serde::from_slice(written).expect("serde can read what it wrote")
 }
 
 fn value(it: &impl Serialize) -> Value {
@@ -94,27 +141,10 @@ fn written(it: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(it).expect("serde can write it")
 }
 
-/// The value with all maps and lists sorted, so that their order does not count.
-fn sorted(value: Value) -> Value {
-    match value {
-        Value::Array(items) => {
-            let mut items: Vec<Value> = items.into_iter().map(sorted).collect();
-            items.sort_by_cached_key(written);
-            Value::Array(items)
-        }
-        Value::Map(entries) => {
-            let sorted = |(key, value)| (sorted(key), sorted(value));
-            let mut entries: Vec<(Value, Value)> = entries.into_iter().map(sorted).collect();
-            entries.sort_by_cached_key(written);
-            Value::Map(entries)
-        }
-        other => other,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
+    use std::collections::{BinaryHeap, HashMap, HashSet, VecDeque};
+    use std::hash::{BuildHasherDefault, DefaultHasher};
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use serde::Deserialize;
@@ -177,5 +207,75 @@ mod tests {
         let difference = check_deterministic::<Seats>([Command::Count]).unwrap_err();
         assert_eq!((difference.command, difference.what), (0, "reply"));
         assert!(difference.to_string().contains("may depend on"), "{difference}");
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Desk {
+        waiting: HashSet<u32>,
+        /// The order of its second part counts, and that of the first does not.
+        rooms: HashMap<u32, (HashSet<Vec<u32>>, VecDeque<u32>)>,
+        fixed_order: HashSet<u32, BuildHasherDefault<DefaultHasher>>,
+        urgent: BinaryHeap<u32>,
+        opened: u64,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Visit {
+        Arrive(u32),
+        Triage,
+        Queue,
+        Stamp,
+        AskTime,
+    }
+
+    impl State for Desk {
+        type Command = Visit;
+        type Query = ();
+        type Reply = u64;
+
+        fn apply(&mut self, visit: Visit, _: Moment) -> u64 {
+            let seconds = UNIX_EPOCH.elapsed().unwrap().as_secs();
+            let (routes, queue) = self.rooms.entry(7).or_default();
+            match visit {
+                Visit::Arrive(guest) => {
+                    self.waiting.insert(guest);
+                    routes.extend([vec![guest, 99], vec![99, guest]]);
+                }
+                Visit::Triage => {
+                    self.urgent.extend(&self.waiting);
+                    self.fixed_order.extend(&self.waiting);
+                }
+                Visit::Queue => queue.extend(self.waiting.drain()),
+                Visit::Stamp => self.opened = seconds,
+                Visit::AskTime => return seconds,
+            }
+            0
+        }
+
+        fn query(&self, (): (), _: Moment) -> u64 {
+            0
+        }
+    }
+
+    fn after_arrivals(guests: u32, last: Visit) -> Option<(usize, &'static str)> {
+        let found = check_deterministic::<Desk>((0..guests).map(Visit::Arrive).chain([last]));
+        found.err().map(|it| (it.command, it.what))
+    }
+
+    #[test]
+    fn the_order_of_a_queue_counts_and_that_of_a_set_or_a_heap_does_not() {
+        for guests in [4, 50] {
+            assert_eq!(after_arrivals(guests, Visit::Triage), None);
+            assert_eq!(
+                after_arrivals(guests, Visit::Queue),
+                Some((guests as usize, "state"))
+            );
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_read_in_seconds_is_noticed() {
+        assert_eq!(after_arrivals(1, Visit::Stamp), Some((1, "state")));
+        assert_eq!(after_arrivals(1, Visit::AskTime), Some((1, "reply")));
     }
 }
