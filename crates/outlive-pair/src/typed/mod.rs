@@ -5,6 +5,9 @@
 //! commands are carried out, and refuses data of another state. The [crate's page](crate) has an
 //! example.
 //!
+//! MessagePack writes `Some(None)` and `Some(())` as it writes `None`, so they come back as `None`.
+//! Use an enum where that matters. The manual's page *Your own pair* lists the other such values.
+//!
 //! # Changing the types
 //!
 //! Data is stored as MessagePack with the names of fields and variants, so their order does not

@@ -281,6 +281,32 @@ mod tests {
         );
     }
 
+    /// The manual lists these.
+    #[test]
+    fn message_pack_changes_a_few_values() {
+        fn again<T: Serialize + serde::de::DeserializeOwned>(value: &T) -> Result<T, FormatError> {
+            format::read::<Book, T>(Part::Command, &encoded(Part::Command, value))
+        }
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        #[serde(tag = "kind")]
+        enum Tagged {
+            Pay { amount: u128 },
+        }
+        assert_eq!(again(&Some(None::<u8>)), Ok(None));
+        assert_eq!(again(&Some(())), Ok(None));
+        assert_eq!(again(&Some(serde_json::Value::Null)), Ok(None));
+        assert!(again(&Tagged::Pay { amount: 1 }).is_err());
+        let kept = (
+            u128::MAX,
+            i128::MIN,
+            f64::INFINITY,
+            Some(Some(0_u8)),
+            Some([0_u8; 0]),
+            'x',
+        );
+        assert_eq!(again(&kept), Ok(kept));
+    }
+
     #[test]
     fn only_what_frees_room_is_carried_out_in_a_full_pair() {
         let service = Typed::<Book>::default();
