@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from outlive._edition import INSTALLED
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Container, Iterable
 
     _Parts = Iterable[tuple[object, object]] | None
 
@@ -46,12 +46,13 @@ def is_constant(value: object) -> bool:
     return type(value).__hash__ not in (None, object.__hash__) and not isinstance(value, tuple)
 
 
-def differing(service: object, other: object) -> list[str]:
+def differing(service: object, other: object, ignored: Container[str] = ()) -> list[str]:
     """Name the attributes that `other` lacks or has changed, except for transient ones."""
     return [
         name
         for name, value in of(service).items()
-        if name not in getattr(service, "transient", ())
+        if name not in ignored
+        and name not in getattr(service, "transient", ())
         and _differs(value, getattr(other, name, _MISSING), service)
     ]
 

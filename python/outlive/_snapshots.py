@@ -1,7 +1,8 @@
 """Loads a service's snapshots, and tries them where `restore` cannot reach the serving state.
 
 No copy of an object is safe for that: it shares closures, global variables and files with the
-original. So each trial runs in a confined copy of the whole process.
+original. So a member's trial runs in a confined copy of the whole process. That is not safe for
+every library either, so a service has to ask for it.
 """
 
 from __future__ import annotations
@@ -36,8 +37,10 @@ class Snapshots:
 
     def __init__(self, make: Callable[[], Service], first: Service) -> None:
         self._make = make
+        asked = getattr(first, "try_snapshots", None)
+        self.has_trials = None if asked is None else bool(asked)
         # It never serves. Trials restore into it, because the factory may be slow.
-        self._blank = first if getattr(first, "try_snapshots", True) else None
+        self._blank = first if asked else None
         self._initial: bytes | None = None
         with suppress(Exception):
             self._initial = first.snapshot()
@@ -70,12 +73,8 @@ class Snapshots:
         """Return the warning about `omitted`."""
         if not self.omitted:
             return None
-        names = ", ".join(f"`{name}`" for name in self.omitted[:_MOST_NAMES])
-        return (
-            f"`snapshot` and `restore` lose or change the value of {names}. Correct them, minding "
-            "types and numeric keys, or list what need not survive in the service's `transient`. "
-            "It is lost with a deploy, or when three quarters of the journal are used"
-        )
+        until = "It is lost with a deploy, or when three quarters of the journal are used"
+        return f"{describe_omission(self.omitted)}. {until}"
 
     def rewrite(self, snapshot: bytes) -> bytes | None:
         """Return the snapshot of an instance that has loaded this one."""
@@ -100,11 +99,15 @@ class Snapshots:
         except Exception:  # noqa: BLE001
             return pickle.dumps({name: repr(value) for name, value in values.items()})
 
+    def untouched(self, service: Service) -> set[str]:
+        """Name the constants that the last instance to be loaded still has from its constructor."""
+        return {name for name, it in self._constants.items() if getattr(service, name, None) is it}
+
     def _changed(self, service: Service, names: list[str]) -> set[str]:
         return set(names).intersection(_attributes.differing(service, self._blank))
 
     def _trial(self, service: Service, snapshot: bytes) -> list[str] | str:
-        given = {name for name, it in self._constants.items() if getattr(service, name, None) is it}
+        given = self.untouched(service)
         try:
             restored = cast("Service", self._blank)
             restored.restore(snapshot)
@@ -116,12 +119,21 @@ class Snapshots:
                 raise
             except Exception as error:  # noqa: BLE001
                 return _located(error)
-        return [name for name in _attributes.differing(service, restored) if name not in given]
+        return _attributes.differing(service, restored, given)
 
     @staticmethod
     def describe(error: BaseException) -> str:
         """Say why `load` has failed. The text of a `KeyError` may be the key of a user's map."""
         return _located(error) + ("" if isinstance(error, KeyError) else f": {error}")
+
+
+def describe_omission(omitted: list[str]) -> str:
+    """Say that a snapshot does not bring these attributes back, and what to do."""
+    names = ", ".join(f"`{name}`" for name in omitted[:_MOST_NAMES])
+    return (
+        f"`snapshot` and `restore` lose or change the value of {names}. Correct them, minding "
+        "types and numeric keys, or list what need not survive in the service's `transient`"
+    )
 
 
 def _has_snapshot(service: Service, snapshot: bytes) -> bool:

@@ -25,8 +25,12 @@ class Service(ABC):
     queries_use_time: bool = True
     """Set it to False if `query` ignores `at`. Reads then write to no disk."""
 
-    try_snapshots: bool = True
-    """Set it to False if `restore` must not be tried in a forked copy of the process."""
+    try_snapshots: bool | None = None
+    """Set it to True to have a serving member try `restore` in a forked copy of its process.
+
+    Requests wait meanwhile, and many libraries do not work after a fork. Prefer
+    `outlive.testing.check_snapshots`, which makes the same check in your tests.
+    """
 
     transient: tuple[str, ...] = ()
     """The attributes that a snapshot need not bring back, such as a cache."""

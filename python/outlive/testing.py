@@ -1,4 +1,4 @@
-"""A server of your own for tests."""
+"""A server of your own for tests, and a check of a service's snapshots."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import outlive
-from outlive import _command
+from outlive import _attributes, _command
+from outlive._snapshots import Snapshots, describe_omission
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 _READY_WITHIN = 60
+# The time of the first request, in seconds since 1970. The others follow a second apart.
+_BEGIN = 1_800_000_000.0
 
 
 class Server:
@@ -58,3 +61,44 @@ def server(size: str = "256MiB", *, file: Path | None = None) -> Iterator[Server
         finally:
             process.terminate()
             process.wait(_READY_WITHIN)
+
+
+def check_snapshots(service: Callable[[], outlive.Service], requests: Iterable[bytes]) -> None:
+    """Check that `restore` brings back all that these requests have changed. It needs no server.
+
+    `service` is the class or the factory that you pass to `Session.join`. Before the first request
+    and after each one, a new instance restores a snapshot, and takes the next request. Its
+    attributes must equal those of the previous instance, except for the `transient` ones. Global
+    variables, those of the class, and the contents of a database are not compared.
+
+    Raises `AssertionError` with the attributes' names. An exception of the service is passed on.
+    """
+    snapshots = Snapshots(service, service())
+
+    def restored(serving: outlive.Service, when: str) -> outlive.Service:
+        untouched = snapshots.untouched(serving)
+        try:
+            successor = snapshots.load(_as_bytes(serving.snapshot()))
+        except Exception as error:
+            error.add_note(f"It concerns the snapshot {when}.")
+            raise
+        if omitted := _attributes.differing(serving, successor, untouched):
+            message = f"{when}, {describe_omission(omitted)}"
+            raise AssertionError(message)
+        return successor
+
+    serving = restored(snapshots.load(None), "before the first request")
+    for number, request in enumerate(requests):
+        if not isinstance(request, bytes):
+            message = f"request {number} must be bytes, not {type(request).__name__}"
+            raise TypeError(message)
+        carry_out = serving.query if serving.is_read_only(request) else serving.apply
+        carry_out(request, _BEGIN + number)
+        serving = restored(serving, f"after request {number}")
+
+
+def _as_bytes(snapshot: object) -> bytes:
+    if not isinstance(snapshot, bytes):
+        message = f"`snapshot` must return bytes, not {type(snapshot).__name__}"
+        raise TypeError(message)
+    return snapshot

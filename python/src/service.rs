@@ -24,7 +24,8 @@ pub(crate) struct Service {
     is_alike: bool,
     undoes: bool,
     is_stable: bool,
-    has_trials: bool,
+    /// The service's `try_snapshots`.
+    has_trials: Option<bool>,
     queries_use_time: bool,
     /// The warning of the last trial, which the pair can read without the interpreter.
     omission: RefCell<Option<String>>,
@@ -50,16 +51,16 @@ impl Service {
             .call_method1("Snapshots", (make, &state))?;
         Ok(Self {
             pair: pair.to_owned(),
-            snapshots: snapshots.unbind(),
             edition: edition.extract()?,
             compares: flag("compare_replies", true)?,
             is_alike: flag("replays_alike", false)?,
             is_stable: flag("stable_snapshots", true)?,
             undoes: flag("undo_exceptions", false)?,
-            has_trials: flag("try_snapshots", true)?,
+            has_trials: snapshots.getattr("has_trials")?.extract()?,
             queries_use_time: flag("queries_use_time", true)?,
             omission: RefCell::default(),
             refused: RefCell::default(),
+            snapshots: snapshots.unbind(),
             state: state.unbind(),
         })
     }
@@ -133,7 +134,11 @@ impl outlive_pair::Service for Service {
     }
 
     fn trials(&self) -> Option<&dyn Trials> {
-        self.has_trials.then_some(self)
+        (self.has_trials == Some(true)).then_some(self)
+    }
+
+    fn is_strict(&self) -> bool {
+        self.has_trials.is_none()
     }
 
     fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {

@@ -1,6 +1,7 @@
 """One correct service in many styles. A request names a customer, who pays 10.
 
 Run with the names of a style and a pair, it becomes a member that takes requests from its input.
+With TRIALS=1 in the environment, it asks for trials of its snapshots.
 """
 
 import dataclasses
@@ -25,11 +26,14 @@ import outlive
 
 
 class Plain(outlive.Service):
+    if os.environ.get("TRIALS"):
+        try_snapshots = True
+
     def __init__(self):
         self.paid = {}
 
     def apply(self, request, at):
-        return b"%d" % self.pay(request.decode())
+        return b"%d" % self.pay(request.decode().strip())
 
     def pay(self, who):
         self.paid[who] = self.paid.get(who, 0) + 10
@@ -272,6 +276,84 @@ class Threads(Handles):
         self.pool.submit(super().load, paid).result()
 
 
+class KeysFromSets(Plain):
+    def __init__(self):
+        self.paid = {}
+
+    def pay(self, who):
+        return super().pay(frozenset([who, *"123456"]))
+
+    def dump(self):
+        return {" ".join(key): paid for key, paid in self.paid.items()}
+
+    def load(self, paid):
+        self.paid = {frozenset(key.split()): it for key, it in paid.items()}
+
+
+class Recursive(Plain):
+    """Each level takes a frame of C, and all together take about 4 MiB of stack."""
+
+    def pay(self, who):
+        return self.deeply(lambda: Plain.pay(self, who))
+
+    def dump(self):
+        return self.deeply(super().dump)
+
+    def load(self, paid):
+        self.paid = self.deeply(lambda: paid)
+
+    def deeply(self, work, levels=10_000):
+        sys.setrecursionlimit(100_000)
+        return next(map(self.deeply, [work], [levels - 1])) if levels else work()
+
+
+class Inverse(Numpy):
+    def pay(self, who):
+        assert self.np.linalg.inv(self.np.eye(300) + 1)[0, 0] > 0
+        return super().pay(who)
+
+
+class Product(Numpy):
+    def restore(self, snapshot):
+        super().restore(snapshot)
+        square = self.np.ones((200, 200))
+        assert (square @ square.T.copy())[0, 0] == 200
+
+
+class LockedAtForks(Plain):
+    lock = threading.Lock()
+
+    def __init__(self):
+        super().__init__()
+        if not self.lock.locked():
+            self.lock.acquire()
+            os.register_at_fork(before=self.lock.acquire)
+
+
+class CheckedWorker(Plain):
+    worker = threading.Thread(target=threading.Event().wait, daemon=True)
+
+    def __init__(self):
+        super().__init__()
+        if not self.worker.ident:
+            self.worker.start()
+
+    def load(self, paid):
+        assert self.worker.is_alive()
+        self.paid = paid
+
+
+class CachedConnection(Cache):
+    def __init__(self):
+        super().__init__()
+        self.db = sqlite3.connect(":memory:", check_same_thread=False)
+
+    def pay(self, who):
+        return super().pay(self.db.execute("select ?", [who]).fetchone()[0])
+
+
+# A forked copy of the process harms these.
+NOT_FOR_TRIALS = ("Product", "LockedAtForks", "CheckedWorker")
 ADDRESS = str(os.getpid())
 STYLES = {
     name: it for name, it in dict(globals()).items() if isinstance(it, type) and Plain in it.__mro__
@@ -279,8 +361,8 @@ STYLES = {
 
 
 def main(style, pair):
-    tried = threading.Event()
-    os.register_at_fork(after_in_parent=tried.set)
+    tried, forks = threading.Event(), []
+    os.register_at_fork(before=lambda: forks.append(1), after_in_parent=tried.set)
     member = outlive.connect().join(
         pair, STYLES[style], address=ADDRESS, size="1MiB", suspect_after=30
     )
@@ -288,6 +370,10 @@ def main(style, pair):
     for line in sys.stdin:
         if line.strip() == "await a trial":
             print(tried.wait(20))
+        elif line.strip() == "count forks":
+            print(len(forks))
+        elif line.strip() == "fill the journal":
+            print({member.call(b"z".ljust(10_000)).wait().isdigit() for _ in range(200)})
         elif member.serving().wait() == "primary":
             tried.clear()
             print(*(member.call(who.encode()).wait().decode() for who in line.split()))

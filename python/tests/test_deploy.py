@@ -24,7 +24,7 @@ from rules import BALLAST, COMPARES, FEE, KINDS, TELLS
 
 class Account(outlive.Service):
     compare_replies = COMPARES
-    try_snapshots = False  # An early snapshot would leave nothing to replay after a crash.
+    stable_snapshots = not BALLAST  # Otherwise a large state is compared now and then.
     balance = 0
 
     def apply(self, request, at):
@@ -213,6 +213,7 @@ def test_no_callback_ends_the_pair(session, server, name):
 
 
 class Deposits(outlive.Service):
+    try_snapshots = True
     undo_exceptions = True
 
     def __init__(self):
@@ -249,6 +250,7 @@ def test_a_bad_snapshot_never_replaces_the_journal(session, server, name, servic
 
 
 class Shop(outlive.Service):
+    try_snapshots = True
     fields = ("total",)
 
     def __init__(self, fee=0):
@@ -302,6 +304,26 @@ def test_a_rollback_names_what_it_drops_and_sets_the_state_aside(join, session, 
     join(Shop, "backup")
     session.delete(aside)
     assert any(command(server, "status", "--check", name).returncode == 0 for _ in range(200))
+
+
+def test_without_trials_a_deploy_names_what_it_drops_and_survives_a_broken_restore(
+    join, session, server, name, monkeypatch
+):
+    class Broken(Shop):
+        def restore(self, snapshot):
+            raise KeyError
+
+    monkeypatch.setattr(Shop, "try_snapshots", None)
+    old, broken = join(WithNotes, "primary"), join(Broken, "backup")
+    old.call(b"5").wait()
+    assert command(server, "switchover", name).returncode != 0
+    assert broken.ended().wait() == "stopped"
+    assert old.serving().wait() == "primary"
+    join(Shop, "backup")
+    said = command(server, "switchover", name).stderr
+    aside = re.search(r'dropped the field "notes".*`outlive load (\S+)`', said)[1]
+    assert json.loads(command(server, "load", aside).stdout) == {"total": 5, "notes": "5"}
+    session.delete(aside)
 
 
 def test_a_broken_restore_shows_before_the_first_handover(join, server, name, caplog):
@@ -388,6 +410,12 @@ def test_a_loss_is_named_although_the_objects_are_equal(join, server, name):
     assert warns(server, name, "of `rows`. Correct")
 
 
+@pytest.fixture(params=[None, True], ids=["untried", "tried"])
+def with_and_without_trials(request, monkeypatch):
+    monkeypatch.setattr(Shop, "try_snapshots", request.param)
+
+
+@pytest.mark.usefixtures("with_and_without_trials")
 def test_a_backup_with_another_large_state_will_not_take_over(join, server, name):
     primary = join(Large, "primary", "8MiB")
     join(lambda: Large(fee=1), "backup", "8MiB")
@@ -395,6 +423,7 @@ def test_a_backup_with_another_large_state_will_not_take_over(join, server, name
     assert warns(server, name, "state differs from the primary's, so it will not take over")
 
 
+@pytest.mark.usefixtures("with_and_without_trials")
 def test_a_backup_with_another_setting_will_not_take_over(join, server, name, caplog):
     primary = join(Shop, "primary")
     join(lambda: Shop(fee=1), "backup")
@@ -403,6 +432,15 @@ def test_a_backup_with_another_setting_will_not_take_over(join, server, name, ca
     assert "diverged" in caplog.text
 
 
+def test_a_service_that_has_turned_trials_off_is_only_warned(join, server, name, monkeypatch):
+    monkeypatch.setattr(Shop, "try_snapshots", False)
+    primary = join(Shop, "primary")
+    join(lambda: Shop(fee=1), "backup")
+    primary.call(b"5").wait()
+    assert warns(server, name, "so a crash may change the state")
+
+
+@pytest.mark.usefixtures("with_and_without_trials")
 def test_a_timestamp_in_snapshots_is_no_difference(join, caplog):
     class Dated(Shop):
         def snapshot(self):
@@ -425,6 +463,7 @@ def test_a_timestamp_in_snapshots_is_no_difference(join, caplog):
     assert not caplog.text
 
 
+@pytest.mark.usefixtures("with_and_without_trials")
 def test_state_that_instances_share_is_not_changed_twice(join):
     class Shared(Shop):
         undo_exceptions = True
@@ -447,6 +486,8 @@ TOTAL = 0
 
 def test_a_trial_costs_a_global_state_no_request(join):
     class Global(outlive.Service):
+        try_snapshots = True
+
         def apply(self, request, at):
             globals()["TOTAL"] += 1
             return self.snapshot()
@@ -558,6 +599,7 @@ class ComparableHall(PickledHall):
     [(Hall, "not take over"), (PickledHall, "not compared"), (ComparableHall, "not take over")],
     ids=["json", "pickle", "supplied"],
 )
+@pytest.mark.usefixtures("with_and_without_trials")
 def test_other_seats_are_noticed_or_not_compared(join, server, name, hall, said):
     primary = join(hall, "primary")
     join(lambda: hall(first=-1), "backup")

@@ -20,8 +20,10 @@ import numpy as np
 import pydantic
 import pytest
 
+import outlive
 from outlive._outlive import _confined
 from outlive._snapshots import Snapshots
+from outlive.testing import check_snapshots
 
 
 def test_a_copy_computes_reads_and_logs_without_effect(tmp_path):
@@ -122,6 +124,7 @@ KINDS = {
 def test_an_attribute_is_named_exactly_if_it_does_not_come_back(kind):
     class Service:
         __slots__ = ("lost", "saved")
+        try_snapshots = True
 
         def __init__(self):
             self.lost, self.saved = make(1), make(1)
@@ -139,6 +142,8 @@ def test_an_attribute_is_named_exactly_if_it_does_not_come_back(kind):
 
 def test_a_failure_names_its_line_and_no_key():
     class Service:
+        try_snapshots = True
+
         def restore(self, snapshot):
             return {}[snapshot.decode()]
 
@@ -148,3 +153,55 @@ def test_a_failure_names_its_line_and_no_key():
     expected = f"KeyError in test_trials.py, line {raised.traceback[-1].lineno + 1}"
     assert snapshots.try_snapshot(Service(), b"secret") == expected
     assert "secret" not in snapshots.describe(raised.value)
+
+
+class Tally(outlive.Service):
+    def __init__(self):
+        self.total, self.fees, self.started = 0, 0, uuid.uuid4()
+
+    def is_read_only(self, request):
+        return request == b"?"
+
+    def query(self, request, at):
+        return self.snapshot()
+
+    def apply(self, request, at):
+        self.total += int(request)
+        self.fees += self.total > 10
+        return self.snapshot()
+
+    def snapshot(self):
+        return b"%d" % self.total
+
+    def restore(self, snapshot):
+        self.total = int(snapshot)
+
+
+def test_the_check_for_tests_names_the_request_and_the_attribute():
+    class Declared(Tally):
+        transient = ("fees",)
+
+    requests = [b"4", b"?", b"6", b"1"]
+    check_snapshots(Tally, requests[:3])
+    check_snapshots(Declared, requests)
+    with pytest.raises(AssertionError, match=r"after request 3, .* of `fees`\. Correct"):
+        check_snapshots(Tally, iter(requests))
+
+
+def test_the_check_for_tests_passes_failures_on():
+    class Unreadable(Tally):
+        def restore(self, snapshot):
+            self.total = {b"0": 0}[snapshot]
+
+    class Text(Tally):
+        def snapshot(self):
+            return str(self.total)
+
+    with pytest.raises(KeyError, match="snapshot after request 0"):
+        check_snapshots(Unreadable, [b"1"])
+    with pytest.raises(TypeError, match="must return bytes, not str"):
+        check_snapshots(Text, [])
+    with pytest.raises(TypeError, match="request 0 must be bytes"):
+        check_snapshots(Tally, ["1"])
+    with pytest.raises(ValueError, match="one"):
+        check_snapshots(Tally, [b"one"])

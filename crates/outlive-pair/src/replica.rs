@@ -12,10 +12,10 @@ use outlive::bugs;
 use thiserror::Error;
 
 use crate::batch::{self, BatchError, Entry, Record};
-use crate::deploy::basis::{Basis, Declared};
+use crate::deploy::basis::{Basis, Declared, Rewritten};
 use crate::deploy::check::Check;
 use crate::deploy::replay::{Divergence, Replay};
-use crate::deploy::state_hash::{Keys, StateHash};
+use crate::deploy::state_hash::{Keys, StateHash, snapshots_match};
 use crate::deploy::trial::{self, Spare, Urgency};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
@@ -40,6 +40,8 @@ pub struct Replica<S> {
     /// See [`Check::Initial`].
     initial: StateHash,
     has_trials: bool,
+    /// The last beginning was that of the pair's first primary.
+    is_first_tenure: bool,
     /// The pieces of a [parting snapshot](crate::deploy::parting) so far.
     parting: Vec<u8>,
     /// A change of the state has begun and not ended.
@@ -80,14 +82,14 @@ pub enum Admission {
 impl<S: Service> Replica<S> {
     /// The state before the first request. `service` is in its initial state.
     pub fn new(service: S, bounds: ReplyBounds) -> Self {
-        let initial = (!service.replays_alike()).then(|| guard(|| service.snapshot()).ok());
-        let initial = initial.flatten().unwrap_or_default();
+        let initial = initial_snapshot(&service);
         Self {
             replay: Replay::new(&service),
             basis: Basis::default(),
             declared: Declared::by(service.payload(&initial)),
             initial: StateHash::of_payload(service.payload(&initial), Keys::Exact),
             has_trials: service.trials().is_some() || Spare::of(&service).is_some(),
+            is_first_tenure: false,
             parting: Vec::new(),
             service,
             replies: Replies::new(bounds),
@@ -258,14 +260,24 @@ impl<S: Service> Replica<S> {
         self.has_trials && !self.replay.is_alike() && self.basis.wants_early_snapshot()
     }
 
-    /// Returns whether the pair has never had a primary, and so begins with a snapshot.
+    /// Whether a pair that this member creates is [strict](Stamp::is_strict).
+    fn is_strict(&self) -> bool {
+        (self.has_trials || self.service.is_strict()) && !self.replay.is_alike()
+    }
+
+    /// Whether it finds out at each load whether snapshots depend on the state alone.
+    fn rewrites_loads(&self) -> bool {
+        self.is_strict() && !self.has_trials && self.service.has_stable_snapshots()
+    }
+
+    /// Returns whether the pair has never had a primary, and begins with a snapshot.
     pub(crate) fn initialise(&mut self, now_ms: u64) -> bool {
-        let is_first = self.tenure.generation() == 0 && self.saves_early();
+        let is_first = self.tenure.generation() == 0 && self.is_strict();
         if is_first {
             self.advance(now_ms);
             self.basis.is_strict = true;
         }
-        is_first
+        is_first && self.saves_early()
     }
 
     /// Whether the last trial has shown that snapshots omit an attribute.
@@ -364,6 +376,7 @@ impl<S: Service> Replica<S> {
     /// A member begins to serve as primary.
     pub fn begin(&mut self, at_ms: u64, generation: u64, bounds: ReplyBounds) {
         let at_ms = self.advance(at_ms);
+        self.is_first_tenure = self.tenure.generation() == 0;
         self.tenure.begin(at_ms, generation);
         self.replies.rebound(bounds);
     }
@@ -487,6 +500,12 @@ impl<S: Service> Replica<S> {
             self.at_ms = 0;
             self.tenure = Tenure::default();
             self.basis = Basis::default();
+            if self.rewrites_loads() {
+                // `Check::Initial` stands for the snapshot that was loaded.
+                let initial = initial_snapshot(&self.service);
+                self.initial = StateHash::of_payload(self.service.payload(&initial), Keys::Exact);
+                self.basis.rewritten = Some(Rewritten::Alike);
+            }
             return Ok(());
         };
         let mut saved = Saved::decode(snapshot)?;
@@ -507,7 +526,7 @@ impl<S: Service> Replica<S> {
         let mut snapshot = snapshot.take(bytes);
         let mut saved = Saved::read(&mut snapshot)?;
         let (stamp, bytes) = (saved.tenure.take_stamp(), saved.service);
-        self.basis = Basis::streamed(bytes, stamp.is_some_and(|it| it.is_strict));
+        self.basis = Basis::loaded(bytes, stamp.is_some_and(|it| it.is_strict));
         if !may_stream || self.basis.wants_sample() || self.is_of_other_code(stamp) {
             self.restore_checked(&read_whole(&mut snapshot, bytes)?, stamp)?;
         } else {
@@ -521,9 +540,18 @@ impl<S: Service> Replica<S> {
     /// Restores the service, and learns from its snapshot what the checks of a deploy need.
     fn restore_checked(&mut self, snapshot: &[u8], stamp: Option<Stamp>) -> Result<(), RestoreError> {
         self.restore_service(snapshot)?;
-        self.basis = Basis::loaded(snapshot, stamp.is_some_and(|it| it.is_strict));
-        if self.is_of_other_code(stamp) {
-            self.basis.examine(&self.service, snapshot, &self.declared);
+        self.basis = Basis::loaded(snapshot.len() as u64, stamp.is_some_and(|it| it.is_strict));
+        let (service, is_of_other_code) = (&self.service, self.is_of_other_code(stamp));
+        if is_of_other_code {
+            self.basis.examine(service, snapshot, &self.declared);
+        }
+        let is_outdated = self.basis.is_outdated;
+        match self.rewrites_loads() {
+            false => self.basis.keep_sample(snapshot),
+            true if is_of_other_code => self.basis.note_rewritten(|| !is_outdated),
+            true => self.basis.note_rewritten(|| {
+                guard(|| snapshots_match(service, &service.snapshot(), snapshot)) == Ok(true)
+            }),
         }
         Ok(())
     }
@@ -541,6 +569,7 @@ impl<S: Service> Replica<S> {
         self.replies = Replies::restore(saved.bounds.into(), saved.sessions);
         self.at_ms = saved.at_ms;
         self.tenure = saved.tenure;
+        self.is_first_tenure = false;
         Ok(())
     }
 
@@ -621,6 +650,12 @@ impl<S: Service> Replica<S> {
             _ => Ok(()),
         }
     }
+}
+
+/// The snapshot of a service in its initial state. It is empty if no check needs it.
+fn initial_snapshot(service: &impl Service) -> Vec<u8> {
+    let snapshot = (!service.replays_alike()).then(|| guard(|| service.snapshot()).ok());
+    snapshot.flatten().unwrap_or_default()
 }
 
 fn failed(why: String) -> CallError {

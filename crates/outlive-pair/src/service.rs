@@ -138,6 +138,13 @@ pub trait Service: Send + 'static {
         None
     }
 
+    /// Whether a new pair is strict, so that a member with another state does not serve, although
+    /// the service has no trials.
+    #[doc(hidden)]
+    fn is_strict(&self) -> bool {
+        false
+    }
+
     /// A warning about what the last trial did not bring back, if a binding can see that. The pair
     /// then keeps its journal while that has room.
     #[doc(hidden)]

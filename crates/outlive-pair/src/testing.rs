@@ -1,5 +1,7 @@
 //! A small service for this crate's own tests.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use crate::{Frozen, Moment, RestoreError, Service, Weight};
 
 /// A counter: `add N` returns the new value, `get` the current one. `reset` sets it to 0, which
@@ -22,6 +24,9 @@ pub(crate) struct Counter {
     /// It panics in the middle of an `add` of this number.
     pub(crate) panics_at: Option<i64>,
     pub(crate) has_spare: bool,
+    pub(crate) is_strict: bool,
+    /// Its snapshots end with as many further spaces as this clock shows.
+    pub(crate) clock: Option<&'static AtomicUsize>,
     /// Its snapshots end with so many spaces, which are no part of the state.
     pub(crate) padding: usize,
     /// Its snapshots are JSON, in which the padding is a text.
@@ -72,6 +77,10 @@ impl Service for Counter {
         self.has_spare.then(|| Box::new(self.clone()) as Box<dyn Service>)
     }
 
+    fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
     fn omission(&self) -> Option<String> {
         (self.omits_at == Some(self.value)).then(|| "`notes` is lost".to_owned())
     }
@@ -93,7 +102,8 @@ impl Service for Counter {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        let (value, additions, padding) = (self.value, self.additions, " ".repeat(self.padding));
+        let time = self.clock.map_or(0, |it| it.load(Ordering::Relaxed));
+        let (value, additions, padding) = (self.value, self.additions, " ".repeat(self.padding + time));
         match self.is_json {
             true => format!(r#"["{value} {additions}{padding}"]"#).into_bytes(),
             false => format!("{value} {additions}{padding}").into_bytes(),

@@ -4,7 +4,9 @@
 //!   all, the member saves a snapshot before it serves. So a backup always loads the serving
 //!   code's format, and a faulty `restore` shows before a handover.
 //! - If the result is the same, snapshots depend on the state alone, and not on the time or the
-//!   host. Another structure than that of the primary's snapshot then shows another state.
+//!   host. Another structure than that of the primary's snapshot then shows another state. A member
+//!   with trials finds that out when it meets such a structure. One without them can only write the
+//!   state that it has just loaded.
 
 use super::fields::{self, Opaque};
 use super::replay::Mismatch;
@@ -28,6 +30,18 @@ pub(crate) struct Basis {
     sample: Option<Vec<u8>>,
     /// Whether the present primary writes snapshots as the sample's writer did, if that is known.
     pub(crate) is_sample_typical: Option<bool>,
+    /// What a member without trials has in place of the sample.
+    pub(crate) rewritten: Option<Rewritten>,
+}
+
+/// How a member has written the state that it had just loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rewritten {
+    Otherwise,
+    /// As it was, and the member has not reached the end of the journal since.
+    Alike,
+    /// As it was, but a timestamp in its snapshots may have changed since.
+    AlikeEarlier,
 }
 
 /// A part of another edition's snapshot that this code does not write back.
@@ -40,16 +54,7 @@ pub(crate) struct Dropped {
 }
 
 impl Basis {
-    pub(crate) fn loaded(snapshot: &[u8], is_strict: bool) -> Self {
-        let basis = Self::streamed(snapshot.len() as u64, is_strict);
-        Self {
-            sample: basis.wants_sample().then(|| snapshot.to_vec()),
-            ..basis
-        }
-    }
-
-    /// For a snapshot whose bytes are not kept.
-    pub(crate) fn streamed(bytes: u64, is_strict: bool) -> Self {
+    pub(crate) fn loaded(bytes: u64, is_strict: bool) -> Self {
         Self {
             is_strict,
             bytes,
@@ -60,6 +65,26 @@ impl Basis {
 
     pub(crate) fn wants_sample(&self) -> bool {
         self.is_strict && self.bytes <= COPIED_BYTES as u64
+    }
+
+    /// Keeps the snapshot that was just loaded, for a trial.
+    pub(crate) fn keep_sample(&mut self, snapshot: &[u8]) {
+        self.sample = self.wants_sample().then(|| snapshot.to_vec());
+    }
+
+    /// Notes how the snapshot that was just loaded is written again, if that is of any use.
+    pub(crate) fn note_rewritten(&mut self, is_alike: impl FnOnce() -> bool) {
+        self.rewritten = self.wants_sample().then(|| match is_alike() {
+            true => Rewritten::Alike,
+            false => Rewritten::Otherwise,
+        });
+    }
+
+    /// The member has reached the end of the journal.
+    pub(crate) fn age(&mut self) {
+        if self.rewritten == Some(Rewritten::Alike) {
+            self.rewritten = Some(Rewritten::AlikeEarlier);
+        }
     }
 
     pub(crate) fn saved(&mut self, bytes: u64) {
@@ -117,15 +142,20 @@ impl Basis {
         if self.is_sample_typical == Some(false) || !snapshots_match(service, &own, &again) {
             return Mismatch::Meaningless;
         }
-        let Some(sample) = &self.sample else {
-            return Mismatch::Suspected;
-        };
-        for snapshot in [sample, &own] {
-            match trial::rewrite(service, snapshot) {
-                Some(rewritten) if snapshots_match(service, snapshot, &rewritten) => {}
-                Some(_) => return Mismatch::Meaningless,
-                None => return Mismatch::Suspected,
+        match (&self.sample, self.rewritten) {
+            (Some(sample), _) => {
+                for snapshot in [sample, &own] {
+                    match trial::rewrite(service, snapshot) {
+                        Some(rewritten) if snapshots_match(service, snapshot, &rewritten) => {}
+                        Some(_) => return Mismatch::Meaningless,
+                        None => return Mismatch::Suspected,
+                    }
+                }
             }
+            (None, Some(Rewritten::Otherwise)) => return Mismatch::Meaningless,
+            (None, Some(Rewritten::Alike)) if self.is_strict => {}
+            (None, Some(Rewritten::AlikeEarlier)) if self.is_strict => return Mismatch::Unjudged,
+            (None, _) => return Mismatch::Suspected,
         }
         self.is_sample_typical
             .map_or(Mismatch::Suspected, |_| Mismatch::Confirmed)

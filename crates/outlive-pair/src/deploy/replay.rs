@@ -40,7 +40,9 @@ pub(crate) enum Divergence {
 pub(crate) enum Mismatch {
     /// Snapshots depend on more than the state, such as the time.
     Meaningless,
-    /// It cannot be tried whether they do.
+    /// Whether they do shows when the member loads the region again.
+    Unjudged,
+    /// It cannot be found out whether they do.
     Suspected,
     Confirmed,
 }
@@ -119,7 +121,12 @@ impl Replay {
     }
 
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.mismatch.is_some_and(|it| it != Mismatch::Meaningless)
+        matches!(self.mismatch, Some(Mismatch::Suspected | Mismatch::Confirmed))
+    }
+
+    /// Whether the member must load the region again before it relies on its state.
+    pub(crate) fn is_unjudged(&self) -> bool {
+        self.mismatch == Some(Mismatch::Unjudged)
     }
 
     /// What is known about this state and the primary's.

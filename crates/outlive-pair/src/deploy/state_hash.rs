@@ -125,7 +125,7 @@ impl StateHash {
 }
 
 /// Whether two snapshots of this service [match](Likeness::is_match).
-pub(super) fn snapshots_match(service: &dyn Service, one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn snapshots_match(service: &dyn Service, one: &[u8], other: &[u8]) -> bool {
     let hash = |snapshot| StateHash::of_payload(service.payload(snapshot), Keys::Unordered);
     let header = |snapshot: &[u8]| snapshot.len() - service.payload(snapshot).len();
     one == other || one[..header(one)] == other[..header(other)] && hash(one).compare(hash(other)).is_match()

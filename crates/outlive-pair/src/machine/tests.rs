@@ -6,6 +6,7 @@ mod effects;
 mod handovers;
 mod room;
 mod trials;
+mod without_trials;
 
 use crate::batch::{self, Body, Entry, Record};
 use crate::replica::Replica;

@@ -29,7 +29,7 @@ impl<S: Service> Replica<S> {
 
     /// The set with [`Check::Initial`], if other members can use it.
     pub(crate) fn introduce(&self, level: u32) -> Option<Vec<u8>> {
-        (self.has_trials && !self.replay.is_alike())
+        self.is_strict()
             .then_some(Check::Initial(self.initial))?
             .encode(level, self.at_ms)
     }
@@ -118,7 +118,9 @@ impl<S: Service> Replica<S> {
             // A comparison costs a snapshot, so the caller picks those that are worth one.
             Check::State(..) => {}
             Check::Initial(hash) => {
-                self.basis.is_sample_typical = Some(hash.compare(self.initial).is_match())
+                self.basis.is_sample_typical = Some(hash.compare(self.initial).is_match());
+                // Until the first snapshot, no stamp says so.
+                self.basis.is_strict |= self.is_first_tenure;
             }
             Check::Parting {
                 is_first,

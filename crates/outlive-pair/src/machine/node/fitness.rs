@@ -64,7 +64,11 @@ impl<S: Service> Node<S> {
     pub(super) fn refusal(&mut self, now: Clock, entrance: Entrance) -> Option<Vec<Effect>> {
         match entrance {
             // As owner, so that the previous primary does not take the region back meanwhile.
-            Entrance::TookOver if self.following.unread_final.is_some() => Some(vec![Effect::Reload]),
+            Entrance::TookOver
+                if self.following.unread_final.is_some() || self.replica.replay().is_unjudged() =>
+            {
+                Some(vec![Effect::Reload])
+            }
             Entrance::TookOver if self.is_wrong() => {
                 // The previous primary can take the region back, if it is alive.
                 self.following.rereads_diverged = true;

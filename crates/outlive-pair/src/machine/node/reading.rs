@@ -27,12 +27,16 @@ impl<S: Service> Node<S> {
         let was_up_to_date = std::mem::replace(&mut self.following.is_up_to_date, sets.is_empty());
         if sets.is_empty() {
             self.following.found_end_ms = self.following.read_began_ms.unwrap_or(now.mono_ms);
+            self.replica.basis.age();
         }
         if was_up_to_date {
             self.following.reread_for.clear();
         }
         let before_ms = self.replica.at_ms();
         match self.feed(sets) {
+            Ok(Reading::Whole) if !sets.is_empty() && self.replica.replay().is_unjudged() => {
+                vec![Effect::OpenBackup]
+            }
             Ok(Reading::Whole) => {
                 let (generation, at_ms) = (self.replica.generation(), self.replica.at_ms());
                 // A check has no time, and may follow its requests by minutes.
