@@ -1,4 +1,4 @@
-"""What the releases 0.1.0 (commit 0b392c33) and 0.2.0 (commit 131cdd08) stored opens whole."""
+"""What the releases 0.1.0 (0b392c33), 0.2.0 (131cdd08) and 0.3.0 (c3a05017) stored opens whole."""
 
 import contextlib
 import hashlib
@@ -16,8 +16,16 @@ import outlive.testing
 from outlive import _command
 
 ARCHIVES = Path(__file__).parents[2] / "crates/outlive-cli/tests/released"
-HEAPS = {"0b392c33": "a2431ca745c7f059", "131cdd08": "f9560285e7c99d80"}
-WEIGHTS = {"0b392c33": "dbaaa7809771db02", "131cdd08": "2f9871b0a0b63b2f"}
+HEAPS = {
+    "0b392c33": "a2431ca745c7f059",
+    "131cdd08": "f9560285e7c99d80",
+    "c3a05017": "aab3033ba02e96ad",
+}
+WEIGHTS = {
+    "0b392c33": "dbaaa7809771db02",
+    "131cdd08": "2f9871b0a0b63b2f",
+    "c3a05017": "52e22007c15d7d14",
+}
 
 
 @contextlib.contextmanager
@@ -38,6 +46,12 @@ def layers(release: str, tmp_path: Path) -> Iterator[outlive.testing.Server]:
 @pytest.fixture
 def programs(tmp_path: Path) -> Iterator[outlive.testing.Server]:
     with serving("131cdd08-programs", "64MiB", tmp_path) as server:
+        yield server
+
+
+@pytest.fixture(params=["131cdd08-programs", "c3a05017-moving"])
+def accounts(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[outlive.testing.Server]:
+    with serving(request.param, "64MiB", tmp_path) as server:
         yield server
 
 
@@ -84,20 +98,31 @@ def ask(
     )
 
 
-def test_a_killed_pair_serves_its_state(programs: outlive.testing.Server, tmp_path: Path) -> None:
+def test_a_heap_that_has_grown(tmp_path: Path) -> None:
+    with (
+        serving("c3a05017-moving", "64MiB", tmp_path) as server,
+        server.connect().heap("days") as heap,
+    ):
+        for day in range(6):
+            assert heap.array(f"day {day}", 1 << 19, "uint8").tobytes() == bytes([day + 1]) * (
+                1 << 19
+            )
+
+
+def test_a_killed_pair_serves_its_state(accounts: outlive.testing.Server, tmp_path: Path) -> None:
     for balance in 20, 30:
-        said = ask(programs, tmp_path / "account.py", "cy\n?\n")
+        said = ask(accounts, tmp_path / "account.py", "cy\n?\n")
         assert said.returncode == 0, said.stderr
         assert json.loads(said.stdout.splitlines()[-1]) == {"ann": 40, "bob": 20, "cy": balance}
-        command(programs, "--retry-for", "50s", "upgrade", "finish", "--yes")
+        command(accounts, "--retry-for", "50s", "upgrade", "finish", "--yes")
 
 
 def test_a_killed_pair_refuses_code_that_reaches_another_state(
-    programs: outlive.testing.Server, tmp_path: Path
+    accounts: outlive.testing.Server, tmp_path: Path
 ) -> None:
     program = tmp_path / "account.py"
     program.write_text(program.read_text().replace("FEE = 0", "FEE = 1"))
-    said = ask(programs, program, "?\n")
+    said = ask(accounts, program, "?\n")
     assert (said.returncode, said.stdout) == (1, "")
     assert "OUTLIVE_ACCEPT_REPLAY" in said.stderr
 

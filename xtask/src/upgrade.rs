@@ -17,12 +17,21 @@ struct Release {
     folder: &'static str,
     /// Its Python tests that expect a wrong result, each with what has corrected it.
     intended_differences: &'static [&'static str],
+    /// The files that begin its Python tests' processes, if these expect trials of snapshots.
+    asking_for_trials: &'static [&'static str],
 }
 
 /// The tests look in its folder for its guides, and for its command `outlive`.
 const PREVIOUS: Release = Release {
-    commit: "131cdd08",
+    commit: "c3a05017",
     folder: "target/previous-release",
+    asking_for_trials: &["conftest.py", "accounts.py"],
+    intended_differences: &[],
+};
+const EARLIER: Release = Release {
+    commit: "131cdd08",
+    folder: "target/earlier-release",
+    asking_for_trials: &["conftest.py"],
     intended_differences: &[
         // A plain open of a run is no longer refused, but only a write that would destroy the run.
         "tests/test_run_names.py::test_a_plain_save_leaves_a_run_alone",
@@ -30,9 +39,10 @@ const PREVIOUS: Release = Release {
         "tests/test_deploy.py::test_a_trial_costs_a_global_state_no_request",
     ],
 };
-const EARLIER: Release = Release {
+const EARLIEST: Release = Release {
     commit: "0b392c33",
-    folder: "target/earlier-release",
+    folder: "target/earliest-release",
+    asking_for_trials: &[],
     intended_differences: &[
         // Tied weights are exported under every name, so there is nothing to warn of.
         "tests/test_torch.py::test_weights_that_other_tools_would_miss_are_named",
@@ -43,7 +53,7 @@ const EARLIER: Release = Release {
         "tests/trainer/test_resume.py::test_a_replaced_job_leaves_its_successors_files_alone",
     ],
 };
-const RELEASES: [Release; 2] = [PREVIOUS, EARLIER];
+const RELEASES: [Release; 3] = [PREVIOUS, EARLIER, EARLIEST];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
     let heading = "the previous releases";
@@ -79,7 +89,17 @@ fn unpack(release: &Release) -> Result<(), Failure> {
     created.map_err(|error| Failure::check(format!("cannot create {}", release.folder), error))?;
     let archive = folder.join("sources.tar");
     shown(git(&["archive", release.commit, "--output"]).arg(&archive))?;
-    shown(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))
+    shown(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))?;
+    let mut files = release.asking_for_trials.iter();
+    files.try_for_each(|file| ask_for_trials(&folder.join("python/tests").join(file)))
+}
+
+fn ask_for_trials(file: &Path) -> Result<(), Failure> {
+    const IMPORT: &str = "\nimport outlive\n";
+    let asking = format!("{IMPORT}outlive.Service.try_snapshots = True\n");
+    let changed =
+        fs::read_to_string(file).and_then(|text| fs::write(file, text.replacen(IMPORT, &asking, 1)));
+    changed.map_err(|error| Failure::check(format!("cannot change {}", file.display()), error))
 }
 
 /// Builds the command, unless `OUTLIVE_PREVIOUS` names it.

@@ -11,37 +11,15 @@ headers=$(realpath "$1") library=$(realpath "$2") archive=$(realpath "$3")
 work=$(mktemp -d)
 cd "$work"
 export OUTLIVE_CONTEXT=$work/context.json
-
-kill_all() {
-    jobs -pr | xargs -r kill -KILL
-    wait
-}
-trap 'kill_all; rm -r "$work"' EXIT
-
-serve() {
-    : > "$1.out"
-    outlive --retry-for 60s serve --media "file:$1.media,size=64MiB" "${@:2}" > "$1.out" &
-    until grep -q '^ready: ' "$1.out"; do
-        kill -0 $!
-        sleep 0.2
-    done
-}
+# shellcheck source=/dev/null
+. "$here/servers.sh"
 
 serve unit --control 127.0.0.1:0 --data 127.0.0.1:0
 ln -s "$library" liboutlive.so.0
 c++ -std=c++20 "-I$headers" "$here/heaps.cpp" liboutlive.so.0
 LD_LIBRARY_PATH=. ./a.out
 python3 "$here/tune.py"
-cp "$here/account.py" .
-printf 'ann\nbob\n' | python3 account.py
-coproc { exec python3 account.py; }
-for name in ann cy ann bob ann; do
-    echo $name >&"${COPROC[1]}"
-    read -r _ <&"${COPROC[0]}"
-    # The primary journals a checksum of its state meanwhile.
-    sleep 0.5
-done
-kill_all
+pay_and_kill_all
 rm context.json
 
 serve first --site 127.255.68.1:9780

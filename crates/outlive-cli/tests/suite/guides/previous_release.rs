@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::page::{NOT_RUN, blocks};
+use super::page::blocks;
 use super::shell::Shell;
 use super::{shell_with_c_library, shell_with_mpi, shell_with_order_book};
 use crate::run::can_run_programs;
@@ -13,12 +13,6 @@ fn follow(guide: &str, shell: Option<Shell>) {
         return;
     };
     let text = fs::read_to_string(sources.join("docs/guides").join(guide)).unwrap();
-    // Release 0.2.0 has these marks as visible text.
-    let text = text.replace("*Not run by the tests:*", NOT_RUN);
-    // Its guide to programs asks Redis right after a kill, when the dying one may still answer.
-    let ask = "until redis-cli -p 6390 get order:17";
-    let wait = "until grep -q '^shop: runs' b.log; do sleep 0.1; done";
-    let text = text.replace(ask, &format!("{wait}\n{ask}"));
     if let Some(shell) = shell {
         shell.run(&blocks(&text));
     }

@@ -4,8 +4,11 @@ mod joining;
 mod kv;
 mod newer_formats;
 mod previous_release;
+mod reading;
 mod released_level_2;
+mod released_level_3;
 mod released_media;
+mod released_mirrors;
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +18,8 @@ use serde_json::{Value, json};
 use crate::support::site::eventually;
 use crate::support::{Process, World};
 
-/// The format level of release 0.2.0.
-const PREVIOUS_LEVEL: u32 = 2;
+/// The format level of release 0.3.0.
+const PREVIOUS_LEVEL: u32 = 3;
 const NO_ACCESS: i32 = 9;
 const MEDIA_FAILED: i32 = 12;
 const FOUND: i32 = 13;

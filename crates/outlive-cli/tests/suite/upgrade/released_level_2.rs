@@ -1,7 +1,6 @@
 //! What release 0.2.0 (commit 131cdd08) stored. Its servers were killed in use.
 //!
-//! - `131cdd08-mirrors.tar.xz` has three units with mirrored regions, a history, a `kv` pair and a
-//!   directory.
+//! - `131cdd08-mirrors.tar.xz` is read by [`super::released_mirrors`].
 //! - `131cdd08-queues.tar.xz` has streams and the effects of scripts, and an encrypted backup of
 //!   that whole site. The site was thrown away, so the backup's key is no secret.
 //! - `131cdd08-programs.tar.xz` was written by `tests/released/programs/make.sh`.
@@ -9,116 +8,15 @@
 //! - `131cdd08-layers.tar.xz` is read by [`super::released_media`].
 
 use std::fs::{self, Permissions};
-use std::net::SocketAddrV4;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use outlive_identity::Folder;
-use redis::{Client, cmd};
 
+use super::reading::{Kv, directory, shell};
 use super::released_media::{digest, unpacked};
 use super::*;
 use crate::support::ends_well;
-use crate::support::site::Site;
-
-/// A `kv` pair of one member.
-struct Kv {
-    _member: Process,
-    connection: redis::Connection,
-}
-
-impl Kv {
-    fn start(world: &World, pair: &str) -> Self {
-        let member =
-            Process::start(world.command(["kv", "--json", "--pair", pair, "--listen", "127.0.0.1:0"]));
-        let client = Client::open(format!("redis://{}", member.member_address())).unwrap();
-        member.await_role("primary");
-        Self {
-            _member: member,
-            connection: client.get_connection().unwrap(),
-        }
-    }
-
-    /// The words of the replies to requests that are separated by semicolons.
-    fn ask(&mut self, requests: &str) -> String {
-        let replies = requests.split("; ").flat_map(|request| {
-            let request = Vec::from_iter(request.split(' '));
-            words(
-                cmd(request[0])
-                    .arg(&request[1..])
-                    .query(&mut self.connection)
-                    .unwrap(),
-            )
-        });
-        replies.collect::<Vec<_>>().join(" ")
-    }
-}
-
-fn words(reply: redis::Value) -> Vec<String> {
-    match reply {
-        redis::Value::Nil | redis::Value::Okay => Vec::new(),
-        redis::Value::Array(items) => items.into_iter().flat_map(words).collect(),
-        redis::Value::Int(number) => vec![number.to_string()],
-        redis::Value::BulkString(bytes) => vec![String::from_utf8(bytes).unwrap()],
-        other => panic!("{other:?}"),
-    }
-}
-
-fn shell(folder: &Path, script: &str) -> Command {
-    let mut shell = Command::new("sh");
-    shell.args(["-ec", script]).current_dir(folder).env("LC_ALL", "C");
-    shell
-}
-
-/// Reads the directory `files` through a new backup, which needs no mount.
-fn directory(world: &World) -> PathBuf {
-    let [backup, folder] = ["today", "files"].map(|name| world.path(name).display().to_string());
-    world.ok(&["backup", "files", "--to", &backup]);
-    world.ok(&["restore", &backup, "--into", &folder]);
-    folder.into()
-}
-
-#[test]
-fn mirrors_open_whole_before_and_after_the_upgrade_is_finished() {
-    let site = Site {
-        world: unpacked("131cdd08-mirrors.tar.xz"),
-        size: "200MiB",
-        // The media name these addresses.
-        hosts: [11, 12, 13]
-            .map(|host| SocketAddrV4::new([127, 0, 0, host].into(), 17571))
-            .into(),
-        unit_arguments: Vec::new(),
-    };
-    let (world, _running) = (&site.world, site.start());
-    for level in [PREVIOUS_LEVEL, NEWEST] {
-        site.await_whole("books");
-        let mut kv = Kv::start(world, "shelf");
-        let found =
-            kv.ask("DBSIZE; GET k17; LRANGE list 0 -1; GET price; SELECT 3; DBSIZE; HGET h f; GET moved");
-        assert_eq!(found, "102 980613 a b c 1.5 2 1 10");
-        assert_eq!(world.json(&["status"])[0]["format_level"], level);
-        let loaded = |line: &[&str]| digest(&world.ok(&[&["load"], line].concat()))[..16].to_owned();
-        assert_eq!(loaded(&["books"]), "ae24aec34fcf9166");
-        assert_eq!(loaded(&["books", "--updates", "--lines"]), "b21bcb6bfd3e2069");
-        assert!(world.run(&["region", "show", "books"]).text().contains("alice"));
-        let sets = world.json(&["log", "nightly"]);
-        let snapshots = sets.iter().filter(|set| set["kind"] == "snapshot");
-        let history = snapshots.map(|set| loaded(&["nightly", "--sequence", &set["sequence"].to_string()]));
-        assert_eq!(
-            history.collect::<Vec<_>>().join(" "),
-            "a70290353bee281e ca8a16aad924401a 5e3ce0213ed932d0 fdb8cff2c79d07b5"
-        );
-        world.ok(&FINISH);
-    }
-    let list = r"find . -mindepth 1 -printf '%p %y %m %l\n' | sort; find . -type f | sort | xargs sha256sum";
-    let listed = ends_well(&mut world.on(shell(&directory(world), list), &[]), &[0]);
-    assert_eq!(
-        &digest(&listed.stdout)[..16],
-        "f35f30ff74de1727",
-        "{}",
-        listed.text()
-    );
-}
 
 #[test]
 fn queues_open_whole_from_their_medium_and_from_an_encrypted_backup() {
@@ -235,7 +133,7 @@ fn a_recovered_site_serves_and_remembers_its_recovery() {
     let media = format!("file:{}", world.path("recovered.media").display());
     let line = ["serve", "--json", "--media", &media, "--recover", "--yes"];
     let log = world.path("log");
-    for level in [PREVIOUS_LEVEL, NEWEST] {
+    for level in [2, NEWEST] {
         let server = Process::start_logging(world.command(line), &log);
         assert_eq!(server.json_line()["event"], "ready");
         eventually(|| fs::read_to_string(&log).unwrap().contains("--recover=1798896286"));

@@ -3,7 +3,7 @@
 //!
 //! - `0b392c33-layers.tar.xz` has one medium with a heap, a training run, a pair and a program's
 //!   directory, and three backups. `python/tests/test_released.py` reads the heap and the run.
-//!   `131cdd08-layers.tar.xz` has the same of release 0.2.0.
+//!   `131cdd08-layers.tar.xz` and `c3a05017-layers.tar.xz` have the same of 0.2.0 and 0.3.0.
 //! - `0b392c33-site.tar.xz` has the media and the `site.json` of three joined hosts.
 
 use std::fs;
@@ -40,6 +40,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 fn a_pair_a_directory_and_their_backups_open_whole() {
     assert_layers("0b392c33", "40f3afeb8fc85636", "0.44852520573686705\n");
     assert_layers("131cdd08", "c0884e036dfa6e99", "0.7598481418510179\n");
+    assert_layers("c3a05017", "ec5a7a821d90d676", "0.12820421863387943\n");
 }
 
 fn assert_layers(release: &str, digest_of_value: &str, ordered: &str) {
@@ -48,8 +49,10 @@ fn assert_layers(release: &str, digest_of_value: &str, ordered: &str) {
     let path = |name| world.path(name).display().to_string();
 
     let restored = world.run(&["restore", &path("backups/shelf"), "--as", "restored"]);
+    // Release 0.3.0 began to record that.
+    let lacks_copies = restored.stderr.contains("does not say how many copies");
     assert!(
-        restored.code == 0 && restored.stderr.contains("does not say how many copies"),
+        restored.code == 0 && lacks_copies == (release != "c3a05017"),
         "{}",
         restored.stderr
     );
@@ -72,18 +75,16 @@ fn assert_layers(release: &str, digest_of_value: &str, ordered: &str) {
     }
 }
 
-#[test]
-fn a_joined_site_keeps_its_formats_until_an_administrator_finishes_the_upgrade() {
-    let world = unpacked("0b392c33-site.tar.xz");
+/// Gives the hosts of an archive a new authority. The result starts one, with its context file.
+pub(super) fn joined_hosts(world: &World) -> impl Fn((u8, &str)) -> Process + Copy {
     let authority = Folder::prepare(&world.path("authority"), &[], &[]).unwrap();
-    let start = |(host, context): (u8, &str)| {
+    for host in 1..=3 {
         for file in ["authority.pem", "authority.key.pem"] {
-            fs::copy(
-                authority.path().join(file),
-                world.path(&format!("{host}.media.trust/{file}")),
-            )
-            .unwrap();
+            let trust = world.path(&format!("{host}.media.trust"));
+            fs::copy(authority.path().join(file), trust.join(file)).unwrap();
         }
+    }
+    move |(host, context)| {
         let mut command = world.command(["serve", "--json", "--context", context, "--media"]);
         command
             .arg(format!("file:{host}.media"))
@@ -91,7 +92,13 @@ fn a_joined_site_keeps_its_formats_until_an_administrator_finishes_the_upgrade()
         let process = Process::start(command);
         assert_eq!(process.json_line()["event"], "ready");
         process
-    };
+    }
+}
+
+#[test]
+fn a_joined_site_keeps_its_formats_until_an_administrator_finishes_the_upgrade() {
+    let world = unpacked("0b392c33-site.tar.xz");
+    let start = joined_hosts(&world);
     let _two = [(1, "context.json"), (2, "2.json")].map(start);
     world.fails(
         &FINISH,
