@@ -92,13 +92,22 @@ struct Counts {
     accepted: AtomicU64,
 }
 
-/// Which clients reach the target. The others wait.
+/// Which clients reach the target. The others wait until their patience ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admits {
     All,
     /// This process and its descendants, so that a check can use the relay before the program is
     /// ready.
     Family,
+}
+
+/// When a client may connect to the target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Entry {
+    /// Once the route [admits](Admits) it.
+    Admitted,
+    /// Now, since it has waited for all of its patience.
+    Overdue,
 }
 
 /// Where connections go. Each holds a copy for as long as it is open.
@@ -300,7 +309,13 @@ async fn accept(
 /// Forwards one client until both sides have ended, or the owner changes.
 async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patience: Duration) {
     prepare(&client);
-    let reached = tokio::time::timeout(patience, reach_owner(&client, &mut routes)).await;
+    let mut reached =
+        tokio::time::timeout(patience, reach_owner(&client, &mut routes, Entry::Admitted)).await;
+    // The program may need this very client to pass its check, as a sealed store does.
+    if reached.is_err() && *routes.borrow().admits.borrow() == Admits::Family {
+        reached =
+            tokio::time::timeout(CONNECT_TIMEOUT, reach_owner(&client, &mut routes, Entry::Overdue)).await;
+    }
     let Ok(Some((mut server, route))) = reached else {
         let failure = lock(&routes.borrow().failure).clone();
         if let Some(error) = failure {
@@ -325,26 +340,32 @@ async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patien
 
 /// Connects to the owner as soon as there is one that accepts. `None` if the client is gone or
 /// refused.
-async fn reach_owner(client: &TcpStream, routes: &mut watch::Receiver<Route>) -> Option<(TcpStream, Route)> {
+async fn reach_owner(
+    client: &TcpStream,
+    routes: &mut watch::Receiver<Route>,
+    entry: Entry,
+) -> Option<(TcpStream, Route)> {
     loop {
         let route = routes.borrow_and_update().clone();
         tokio::select! {
             biased;
             changed = routes.changed() => changed.ok()?,
             () = gone(client) => return None,
-            server = connect(&route, client) => return Some((server?, route)),
+            server = connect(&route, client, entry) => return Some((server?, route)),
         }
     }
 }
 
 /// Tries until the owner accepts.
-async fn connect(route: &Route, client: &TcpStream) -> Option<TcpStream> {
+async fn connect(route: &Route, client: &TcpStream, entry: Entry) -> Option<TcpStream> {
     let owner = match &route.target {
         Target::Nobody => return std::future::pending().await,
         Target::Refuse => return None,
         Target::At(owner) => owner,
     };
-    route.await_admission(client).await;
+    if entry == Entry::Admitted {
+        route.await_admission(client).await;
+    }
     let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
     loop {
         let failure = match tokio::time::timeout(CONNECT_TIMEOUT, target::connect(owner, client)).await {
@@ -390,6 +411,40 @@ fn reset(stream: &TcpStream) {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_client_is_let_in_when_it_has_waited_in_vain_for_the_check() {
+        let program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let options = RelayOptions {
+            patience: Duration::from_millis(200),
+            ..RelayOptions::default()
+        };
+        let relay = Relay::listen("127.0.0.1:0".parse().unwrap(), &options).unwrap();
+        relay.aim_at(
+            Target::At(program.local_addr().unwrap().to_string()),
+            Admits::Family,
+        );
+        std::thread::spawn(move || io::Write::write_all(&mut program.accept()?.0, b"unsealed\n"));
+        // The subshell loses its parent, and so is no descendant of this process when it connects.
+        let client = format!(
+            "(while kill -0 $$ 2> /dev/null; do sleep 0.01; done; cat < /dev/tcp/127.0.0.1/{}) &",
+            relay.address().port()
+        );
+        let (mut heard, said) = io::pipe().unwrap();
+        let began = Instant::now();
+        let mut shell = std::process::Command::new("bash");
+        assert!(
+            shell
+                .args(["-c", &client])
+                .stdout(said)
+                .status()
+                .unwrap()
+                .success()
+        );
+        drop(shell);
+        assert_eq!(io::read_to_string(&mut heard).unwrap(), "unsealed\n");
+        assert!(began.elapsed() >= options.patience);
+    }
+
     #[tokio::test]
     async fn a_client_that_has_reset_its_connection_is_no_failure_of_the_owner() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -400,7 +455,8 @@ mod tests {
         drop(far_end);
         client.readable().await.unwrap();
         let (route, _unused) = Route::new(Target::At(address.to_string()), Admits::All);
-        let ended = tokio::time::timeout(2 * CONNECT_TIMEOUT, connect(&route, &client)).await;
+        let ended =
+            tokio::time::timeout(2 * CONNECT_TIMEOUT, connect(&route, &client, Entry::Admitted)).await;
         assert!(ended.unwrap().is_none() && lock(&route.failure).is_none());
     }
 }

@@ -323,7 +323,7 @@ impl<'a> Watch<'a> {
         None
     }
 
-    /// Clients of the relay wait until the program has passed its check once.
+    /// Clients of the relay wait, for a limited time, until the program has passed its check once.
     fn admit_clients(&self) {
         let is_serving = !self.is_frozen && self.ending.is_none();
         let relay = self.host.relay.as_ref().filter(|_| is_serving);
@@ -355,7 +355,7 @@ impl<'a> Watch<'a> {
                 let how = health.failure().unwrap_or("it is being checked");
                 let mut why = format!("the program is not ready yet: {how}");
                 if relay.is_some_and(|relay| relay.clients() > 0) {
-                    why += "; until then --listen admits only the processes that `run` has started";
+                    why += "; until then --listen admits only the processes that `run` has started, and clients that have waited for 30 s";
                 }
                 if self.held.is_on_trial.get() {
                     let limit = self.host.supervision.ready_within;
