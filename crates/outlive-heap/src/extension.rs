@@ -1,4 +1,7 @@
 //! Extends the region of a filling heap in the background, so that its growth finds the space.
+//!
+//! A heap within the size that its program asked for may never grow, and the room may be planned
+//! for other regions. So it reserves nothing, and its first growth takes a short step instead.
 
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -10,6 +13,8 @@ use crate::recorder::Recorder;
 
 /// The units prepare the space for a smaller heap quickly enough when it is needed.
 const FROM_BYTES: usize = 4 << 20;
+/// The most that the first growth adds unasked. A disk zeroes its space in a fifth of a second.
+const FIRST_STEP_BYTES: u64 = 8 << 20;
 /// Pause after the start of an attempt that has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
@@ -19,6 +24,8 @@ pub(crate) struct Extension {
     /// The program has committed, or the heap has grown. Allocations before that are the program's
     /// start-up, and many programs fill a heap of the right size then.
     pub(crate) is_in_use: bool,
+    /// The heap is larger than its program asked for.
+    has_outgrown: bool,
     /// By how many bytes an allocation has last raised the top.
     last_rise: usize,
     /// Its result is the next value of `prepared`.
@@ -29,6 +36,26 @@ pub(crate) struct Extension {
 }
 
 impl Extension {
+    /// For a heap of `size` bytes whose program has `asked` for so many, or for no size with 0.
+    pub(crate) fn new(size: usize, asked: usize) -> Self {
+        Self {
+            has_outgrown: asked > 0 && size > asked.next_multiple_of(GRAIN_BYTES),
+            ..Self::default()
+        }
+    }
+
+    /// The most bytes that the next growth should add, unless its block needs more.
+    pub(crate) fn longest_step(&self) -> u64 {
+        match self.is_in_use && !self.has_outgrown {
+            true => FIRST_STEP_BYTES,
+            false => u64::MAX,
+        }
+    }
+
+    pub(crate) fn note_growth(&mut self) {
+        (self.is_in_use, self.has_outgrown) = (true, true);
+    }
+
     /// Notes that the top has risen. Returns the size to prepare for, if that is due.
     pub(crate) fn due(&mut self, view: &View, rise: usize, limit: usize) -> Option<usize> {
         // One large block does not predict another, but two do.
@@ -42,13 +69,13 @@ impl Extension {
             && self.prepared.is_none()
             && self.began.is_none_or(|at| at.elapsed() >= RETRY_AFTER);
         let is_filling = self.is_in_use && next_rise > 0 && (FROM_BYTES..size).contains(&view.shape.size);
-        (is_idle && is_filling).then_some(size)
+        (is_idle && is_filling && self.has_outgrown).then_some(size)
     }
 
     /// A failure is not reported here. The growth itself tries again, and names the obstacle.
     pub(crate) fn begin(&mut self, recorder: &Recorder, heap_bytes: usize) {
         self.began = Some(Instant::now());
-        let Some(plan) = Plan::new(recorder, heap_bytes) else {
+        let Some(plan) = Plan::new(recorder, heap_bytes, u64::MAX) else {
             return;
         };
         let extend = move || plan.prepare().ok()?.then_some(heap_bytes);
@@ -61,7 +88,7 @@ impl Extension {
     /// Waits for an attempt in progress, and returns the size for which there is space.
     pub(crate) fn finish(&mut self) -> Option<usize> {
         self.join();
-        (self.began, self.is_in_use) = (None, true);
+        self.began = None;
         self.prepared.take()
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct Grower {
 }
 
 impl Grower {
-    pub(crate) fn new(options: &Options, grows_by_default: bool) -> Self {
+    pub(crate) fn new(options: &Options, size: usize, grows_by_default: bool) -> Self {
         let limit = options.max_size.or(grows_by_default.then_some(MAX_HEAP_BYTES));
         Self {
             options: options.clone(),
@@ -52,7 +52,7 @@ impl Grower {
                 .min(MAX_HEAP_BYTES)
                 .next_multiple_of(GRAIN_BYTES),
             failure: None,
-            extension: Extension::default(),
+            extension: Extension::new(size, options.size),
         }
     }
 
@@ -73,7 +73,7 @@ impl Grower {
         }
         // A smaller plan would give the rest of the prepared space to the journal.
         let planned = least.max(self.extension.finish().unwrap_or(0));
-        while let Some(plan) = Plan::new(recorder, planned)
+        while let Some(plan) = Plan::new(recorder, planned, self.extension.longest_step())
             && let Err(obstacle) = plan.carry_out(recorder)
         {
             let is_outage = matches!(obstacle, Obstacle::Failed(outlive::Error::Unreachable { .. }));
@@ -87,6 +87,7 @@ impl Grower {
         let size = self.limit.min((room - HEADER_BYTES) / GRAIN_BYTES * GRAIN_BYTES);
         view.extend(&mut recorder.image(), size, &self.options)
             .map_err(|error| error.to_string())?;
+        self.extension.note_growth();
         tracing::info!(heap = recorder.rescue.name, size, "the heap has grown");
         Ok(())
     }
@@ -141,15 +142,21 @@ impl Grower {
 /// A growth of the region.
 pub(crate) struct Plan {
     heap_bytes: usize,
+    longest_step: u64,
     extender: Extender,
     rescue: Rescue,
 }
 
 impl Plan {
     /// `None` if the region has room for a heap of this size.
-    pub(crate) fn new(Recorder { primary, rescue, .. }: &Recorder, heap_bytes: usize) -> Option<Self> {
+    pub(crate) fn new(
+        Recorder { primary, rescue, .. }: &Recorder,
+        heap_bytes: usize,
+        longest_step: u64,
+    ) -> Option<Self> {
         (!region::has_room(primary, heap_bytes)).then(|| Self {
             heap_bytes,
+            longest_step,
             extender: primary.extender(),
             rescue: rescue.clone(),
         })
@@ -164,7 +171,12 @@ impl Plan {
             recorder.end_fold();
         }
         let found = self.rescue.session.describe(&self.rescue.name)?;
-        Ok(region::make_room(&recorder.primary, &found, self.heap_bytes)?)
+        Ok(region::make_room_by(
+            &recorder.primary,
+            &found,
+            self.heap_bytes,
+            self.longest_step,
+        )?)
     }
 
     /// Has the units prepare the space of an expansion. Returns false if the region allows none.
@@ -178,7 +190,8 @@ impl Plan {
 
     /// Returns the region's next size, if its units have room for that.
     pub(crate) fn check_room(&self) -> Result<u64, Obstacle> {
-        let size = region::room_for(&self.extender, self.heap_bytes, self.extender.can_expand()?).size;
+        let expands = self.extender.can_expand()?;
+        let size = region::room_for(&self.extender, self.heap_bytes, self.longest_step, expands).size;
         let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX)?;
         match size > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
             true => Err(ceiling.obstacle),

@@ -104,7 +104,7 @@ impl Heap {
         home: impl FnOnce(bool) -> Result<Home>,
     ) -> Result<Self> {
         let has_new_defaults = !options.has_first_defaults && Arena(&mut view).read(EDITION)? > 0;
-        let grower = Grower::new(options, has_new_defaults);
+        let grower = Grower::new(options, view.shape.size, has_new_defaults);
         grower.post(&seat.board, view.shape.size);
         seat.board.post_used(Arena(&mut view).used());
         let migration = Migration::between(view.shape.layout, options.layout);

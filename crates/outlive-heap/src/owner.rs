@@ -184,7 +184,10 @@ fn look_ahead(weak: &Weak<Mutex<Owner>>) -> Option<()> {
     let (plan, board) = {
         let owner = weak.upgrade()?;
         let Owner { recorder, board, .. } = &*lock(&owner);
-        (Plan::new(recorder, board.next_size()?)?, Arc::clone(board))
+        (
+            Plan::new(recorder, board.next_size()?, u64::MAX)?,
+            Arc::clone(board),
+        )
     };
     let has_room = plan.check_room().is_ok();
     board.notes().has_room = has_room;

@@ -444,7 +444,7 @@ mod tests {
             wanted: 1 << 20,
             least_size: 2 << 20,
         };
-        let mut grower = Grower::new(&Options::new(0), true);
+        let mut grower = Grower::new(&Options::new(0), view.shape.size, true);
         grower.grow(&mut view, &mut recorder, false, &shortage).unwrap();
         view.top = shortage.least_size;
         view.mapping.bytes_mut()[view.top - 1] = 1;

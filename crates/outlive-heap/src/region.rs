@@ -50,15 +50,17 @@ pub(crate) fn has_room(primary: &Primary, heap_bytes: usize) -> bool {
 }
 
 /// The next room with which such a snapshot fits, if the region `expands` or else moves its
-/// contents. The journal gets half as much as a snapshot.
-pub(crate) fn room_for(extender: &Extender, heap_bytes: usize, expands: bool) -> Growth {
+/// contents. The journal gets half as much as a snapshot. An expansion adds more than
+/// `longest_step` to a snapshot only if the heap needs that.
+pub(crate) fn room_for(extender: &Extender, heap_bytes: usize, longest_step: u64, expands: bool) -> Growth {
     let (now, snapshot) = (extender.room(), (HEADER_BYTES + heap_bytes) as u64);
     let mut growth = now.for_snapshot(snapshot, extender.slots());
     if expands {
-        let snapshot = match now.max_snapshot < SMALL_STEPS_FROM_BYTES {
+        let usual = match now.max_snapshot < SMALL_STEPS_FROM_BYTES {
             true => growth.max_snapshot,
-            false => snapshot.max(now.max_snapshot + now.max_snapshot / 4),
+            false => now.max_snapshot + now.max_snapshot / 4,
         };
+        let snapshot = snapshot.max(usual.min(now.max_snapshot.saturating_add(longest_step)));
         return now.expanded_to(snapshot, snapshot / 2, extender.slots());
     }
     if growth.size > now.size {
@@ -69,6 +71,16 @@ pub(crate) fn room_for(extender: &Extender, heap_bytes: usize, expands: bool) ->
 
 /// Grows the region until a snapshot of the full heap fits. It does not wait for an absent manager.
 pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usize) -> Result<()> {
+    make_room_by(primary, region, heap_bytes, u64::MAX)
+}
+
+/// The same, with the `longest_step` of [`room_for`].
+pub(crate) fn make_room_by(
+    primary: &Primary,
+    region: &RegionView,
+    heap_bytes: usize,
+    longest_step: u64,
+) -> Result<()> {
     if has_room(primary, heap_bytes) {
         return Ok(());
     }
@@ -76,7 +88,7 @@ pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usiz
     // This adds no space. It fails soon without a manager, for which the next call would wait.
     extender.try_extend(region.size.max(primary.room().size))?;
     let expands = extender.can_expand()?;
-    let mut growth = room_for(&extender, heap_bytes, expands);
+    let mut growth = room_for(&extender, heap_bytes, longest_step, expands);
     // An earlier attempt may have extended the region further.
     growth.size = growth.size.max(region.size);
     match expands {

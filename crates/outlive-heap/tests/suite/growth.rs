@@ -191,6 +191,9 @@ fn a_filling_heap_has_its_space_before_it_needs_it() {
     let session = server.session();
     let region_bytes = || session.describe("h").unwrap().size;
     options.size = 8 << 20;
+    own(&session, &options).close().unwrap();
+    // The heap has outgrown the size that this owner asks for.
+    options.size = 4 << 20;
     let mut heap = own(&session, &options);
     let first = region_bytes();
     for _ in 0..19 {
@@ -201,9 +204,31 @@ fn a_filling_heap_has_its_space_before_it_needs_it() {
     heap.allocate(DATA, 8).unwrap();
     eventually(|| region_bytes() > first);
     let extended = region_bytes();
-    assert_eq!(heap.status().unwrap().size, options.size);
+    assert_eq!(heap.status().unwrap().size, 8 << 20);
     outgrow(&mut heap, "more", DATA);
     assert_eq!(region_bytes(), extended);
+}
+
+#[test]
+fn a_heap_within_its_size_reserves_nothing_and_leaves_it_with_a_short_step() {
+    let (server, mut options) = (Server::in_memory("160MiB"), options("a"));
+    let session = server.session();
+    let region_mib = || session.describe("h").unwrap().size >> 20;
+    options.size = 16 << 20;
+    let mut heap = own(&session, &options);
+    let mut add_mib = |count| {
+        for _ in 0..count {
+            heap.allocate(1 << 20, 8).unwrap();
+            commit(&mut heap);
+        }
+        heap.status().unwrap().size >> 20
+    };
+    assert_eq!((add_mib(15), region_mib()), (16, 40));
+    // A growth waits for the space that is being prepared, so none was.
+    assert_eq!((add_mib(1), region_mib()), (24, 60));
+    assert_eq!(add_mib(6), 24);
+    eventually(|| region_mib() == 120);
+    assert_eq!((add_mib(2), region_mib()), (48, 120));
 }
 
 #[test]
