@@ -1,5 +1,5 @@
-//! Three units of a release with mirrored regions, a history, a `kv` pair and a directory. They were
-//! killed in use.
+//! Three units of a release with mirrored regions, a history, a `kv` pair and a directory. They
+//! were killed in use.
 
 use std::net::SocketAddrV4;
 
