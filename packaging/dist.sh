@@ -32,7 +32,10 @@ musl_notice=/usr/share/doc/musl/copyright
 authorities=/usr/share/ca-certificates/mozilla
 authorities_notice=/usr/share/doc/ca-certificates/copyright
 [[ -d $authorities && -f $authorities_notice ]] || missing ca-certificates "run \`apt-get install --reinstall ca-certificates\`"
-rdma_packages=(libibverbs1 librdmacm1 ibverbs-providers)
+# Since Debian 13 and Ubuntu 24.04, librdmacm1 is only a name that librdmacm1t64 provides.
+connections=librdmacm1t64
+dpkg-query --listfiles $connections &> /dev/null || connections=librdmacm1
+rdma_packages=(libibverbs1 "$connections" ibverbs-providers)
 dpkg-query --listfiles "${rdma_packages[@]}" &> /dev/null || missing rdma-core "run \`apt-get install ${rdma_packages[*]}\`"
 case $machine in
     x86_64) architecture=amd64 ;;
