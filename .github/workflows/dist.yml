@@ -1,4 +1,4 @@
-# Builds the packages of a tag for both processors, and keeps them with the run. It publishes nothing.
+# Builds the packages of a tag for both processors, and attaches them to the tag's release.
 name: dist
 
 on:
@@ -32,3 +32,24 @@ jobs:
           name: outlive-${{ matrix.processor }}
           path: target/dist
           if-no-files-found: error
+
+  release:
+    needs: packages
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+      TAG: ${{ github.ref_name }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          path: built
+      # Each processor's folder has checksums under the same name.
+      - run: |
+          mkdir packages
+          cat built/*/SHA256SUMS > packages/SHA256SUMS
+          find built -type f ! -name SHA256SUMS -exec cp {} packages \;
+      - run: gh release view "$TAG" || gh release create "$TAG" --draft --verify-tag --notes ''
+      - run: gh release upload "$TAG" packages/* --clobber
