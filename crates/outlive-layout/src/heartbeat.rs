@@ -18,6 +18,9 @@ use crate::view::MemberRole;
 pub const WORD_OFFSET: u64 = HEARTBEAT_OFFSET;
 /// Set in the heartbeat word while the owner's network is lossy. Standbys then wait longer.
 pub const LOSSY_BIT: u64 = 1 << 63;
+/// Set in the heartbeat word while the owner may replace its connection. No heartbeat can arrive
+/// between the two connections, so standbys then wait longer.
+pub const PAUSE_BIT: u64 = 1 << 62;
 /// Offset of the floor record, in a cache line of its own.
 pub const FLOOR_OFFSET: u64 = HEARTBEAT_OFFSET + 64;
 /// Length of the floor record.

@@ -171,6 +171,8 @@ pub const REST_OF_UNITS: Duration = Duration::from_millis(50);
 /// mirror, so a slow disk is worth waiting for. A host that has just died delays the grant this
 /// long.
 pub const REST_OF_MIRRORS: Duration = Duration::from_secs(1);
+// Standbys outwait a grant to an owner that replaces its connection.
+const _: () = assert!(2 * timing::ms(REST_OF_MIRRORS) < timing::ms(timing::PAUSE_ALLOWANCE));
 
 /// A unit whose disk takes this long for a write counts as unreachable, if the others can do
 /// without it. An owner waits as long for a slow mirror.

@@ -28,6 +28,9 @@ pub const SILENCE: Duration = RETRANSMISSION.saturating_add(LATE);
 pub const LONG_SILENCE: Duration = SILENCE.saturating_mul(4);
 /// What [`CUT_OFF`], [`SILENCE`] and [`SUSPECT_AFTER`] grow by while the owner's network is lossy.
 pub const LOSS_ALLOWANCE: Duration = RETRANSMISSION.saturating_mul(4);
+/// How much longer a standby waits for an owner that has announced a new connection. The manager's
+/// grant and the owner's dialling may each wait [`LONG_SILENCE`] for a slow mirror.
+pub const PAUSE_ALLOWANCE: Duration = LONG_SILENCE.saturating_mul(3);
 
 const _: () = {
     // A unit with a slow disk does not look silent.

@@ -10,7 +10,7 @@ use outlive_fabric::{
     AccessInfo, Completion, Endpoint, ExposedPart, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal,
     Unpersisted,
 };
-use outlive_layout::heartbeat::WORD_OFFSET;
+use outlive_layout::heartbeat::{PAUSE_BIT, WORD_OFFSET};
 use outlive_layout::survey::Patches;
 use outlive_layout::{MetadataPage, ReadError};
 
@@ -437,7 +437,7 @@ impl Link {
             if completions.is_empty() && beaten.elapsed() >= self.heartbeat {
                 beaten = Instant::now();
                 // Any word that changes is a heartbeat.
-                let word = u64::try_from(left.as_micros()).unwrap_or(u64::MAX).to_le_bytes();
+                let word = (u64::try_from(left.as_micros()).unwrap_or(0) | PAUSE_BIT).to_le_bytes();
                 self.endpoint
                     .post_write(self.data.key, WORD_OFFSET, &[IoSlice::new(&word)])?;
             }

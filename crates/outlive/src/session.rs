@@ -235,12 +235,16 @@ impl Session {
     }
 
     pub(crate) fn described(&self, name: &str, room: bool) -> Result<v1::Region> {
+        self.described_within(name, room, self.options.retry_for)
+    }
+
+    pub(crate) fn described_within(&self, name: &str, room: bool, retry_for: Duration) -> Result<v1::Region> {
         let name = name.to_owned();
         let request = v1::DescribeRegionRequest {
             name: name.clone(),
             room,
         };
-        let answer = self.call(&name, |mut client| async move {
+        let answer = self.control.call(&name, retry_for, |mut client| async move {
             client.describe_region(request).await
         });
         answer.result

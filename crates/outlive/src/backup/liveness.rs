@@ -7,7 +7,8 @@
 //!
 //! A lost packet also stops the word, until TCP repeats it. That stalls only one connection, so a
 //! later heartbeat on another member of a mirrored region is a sign of life too. An owner whose
-//! connections keep stalling says so in the word, and is then given more time.
+//! connections keep stalling says so in the word, and is then given more time. So is one that is
+//! about to replace its connection.
 //!
 //! An idle standby does not look at each heartbeat. The times in the heartbeats tell it for how
 //! much of its rest the primary was already silent, so it suspects no later for that.
@@ -16,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::Pulse;
 use outlive_layout::bugs::is_made;
-use outlive_layout::heartbeat::LOSSY_BIT;
-use outlive_proto::timing::{LOSS_ALLOWANCE, SUSPECT_AFTER};
+use outlive_layout::heartbeat::{LOSSY_BIT, PAUSE_BIT};
+use outlive_proto::timing::{LOSS_ALLOWANCE, PAUSE_ALLOWANCE, SUSPECT_AFTER};
 
 use super::{BackupOptions, Suspicion};
 use crate::control::Watched;
@@ -326,6 +327,9 @@ impl Liveness {
         let counts = !self.suspect_after.is_zero() && !in_grace;
         let (silent, bound) = match self.blind {
             Some(silent) => (silent, self.suspect_after.saturating_mul(BLIND_FACTOR)),
+            None if self.word.is_some_and(|word| word & PAUSE_BIT != 0) => {
+                (self.silent, self.suspect_after.saturating_add(PAUSE_ALLOWANCE))
+            }
             None if self.word.is_some_and(|word| word & LOSSY_BIT != 0) => (
                 self.silent,
                 self.suspect_after.max(SUSPECT_AFTER + LOSS_ALLOWANCE),
@@ -572,6 +576,11 @@ mod tests {
     fn what_the_backup_slept_through_is_not_the_primarys_silence() {
         assert!(!suspects_after([10_000]));
         assert!(!suspects_after([10_000, 20, 20]));
+    }
+
+    #[test]
+    fn a_primary_that_falls_silent_in_a_pause_is_suspected_later() {
+        assert_eq!(suspects_at_ms(PAUSE_BIT | 7, 200, |_| Vec::new()), Some(3200));
     }
 
     #[test]

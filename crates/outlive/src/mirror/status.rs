@@ -48,6 +48,7 @@ pub(crate) struct MirrorStatus {
     is_busy: AtomicBool,
     is_cut_off: AtomicBool,
     is_lossy: AtomicBool,
+    is_paused: AtomicBool,
     /// What the owner has found, until it begins to write.
     in_flight: Mutex<Option<InFlight>>,
     footprint: Mutex<Arc<Footprint>>,
@@ -109,6 +110,7 @@ impl MirrorStatus {
             is_busy: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             is_lossy: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
             in_flight: Mutex::default(),
             footprint: Mutex::default(),
             commits_persist: AtomicBool::new(true),
@@ -185,6 +187,15 @@ impl MirrorStatus {
 
     pub(super) fn set_lossy(&self, is_lossy: bool) {
         self.is_lossy.store(is_lossy, Ordering::Relaxed);
+    }
+
+    /// Whether the connection serves a pause, so that no thread sends the regular heartbeats.
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.is_paused.store(is_paused, Ordering::Relaxed);
     }
 
     pub(crate) fn set_in_flight(&self, in_flight: InFlight) {

@@ -27,7 +27,7 @@ use super::commit::incarnations::Incarnations;
 use super::commit::resend_buffer::SetWrite;
 use super::commit::window::Window;
 use super::connection::channel::{Channel, Op, SnapshotStep, broken};
-use super::connection::pause::Phase;
+use super::connection::pause::{PAUSE_BITS, Phase};
 use super::connection::reconnect::CheckedLink;
 use super::open::tenure::Tenure;
 use super::wait::target::{Reached, Target};
@@ -245,11 +245,23 @@ impl Engine {
         let record = self.writer.floor_record(now_ns()).encode(self.writer.region());
         let mirrors = self.channel.link.as_ref().and_then(|link| link.mirrors.as_ref());
         let is_lossy = mirrors.is_some_and(|mirrors| mirrors.is_lossy());
-        let word = self.heartbeat | if is_lossy { LOSSY_BIT } else { 0 };
+        let word = match self.phase {
+            Phase::Paused => self.heartbeat | PAUSE_BITS,
+            _ if is_lossy => self.heartbeat | LOSSY_BIT,
+            _ => self.heartbeat,
+        };
         let mut block = word.to_le_bytes().to_vec();
         block.resize(8 + pad, 0);
         block.extend_from_slice(&record);
         self.write_unflushed(&(WORD_OFFSET, block));
+    }
+
+    /// An owner that hears too few of its members sends no heartbeat, so that a standby takes over.
+    pub(super) fn beat_unless_cut_off(&mut self) {
+        let mirrors = self.channel.link.as_ref().and_then(|link| link.mirrors.as_ref());
+        if !mirrors.is_some_and(|mirrors| mirrors.is_cut_off()) {
+            self.beat();
+        }
     }
 
     /// Posts a write to the heartbeat block. No commit depends on that block, so none flushes it.

@@ -1,10 +1,14 @@
 //! A primary's heartbeat waits while the unit's disk is busy. A backup can tell that from a silent
 //! primary, and still notices a silent one.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use outlive::{BackupOptions, Level, OpenOptions, RegionSpec, Session, Suspicion, TakeoverOptions};
+use outlive::{Connecting, Transport};
+use outlive_fabric::tcp::ConnectOptions;
+use outlive_fabric::{Endpoint, FabricError, Ticket};
 use outlive_media::MediaSpec;
 use outlive_media::slowed::{DiskSpeed, SlowDisk};
 use outlive_unit::Unit;
@@ -107,7 +111,65 @@ fn nobody_suspects_a_primary_whose_region_grows_on_a_slow_disk() {
     });
 }
 
-/// Not a test by itself: the process that the test above stops.
+/// Connects to the unit late, as after a grant that has waited for another mirror's disk.
+struct LateDialler(Arc<dyn Transport>, Duration);
+
+impl Transport for LateDialler {
+    fn control(&self, timeout: Duration) -> Connecting {
+        self.0.control(timeout)
+    }
+
+    fn data(
+        &self,
+        address: &str,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<Box<dyn Endpoint>, FabricError> {
+        thread::sleep(self.1);
+        self.0.data(address, ticket, options)
+    }
+}
+
+#[test]
+fn nobody_suspects_a_primary_between_the_two_connections_of_a_pause() {
+    let server = Server::in_memory("32MiB");
+    let context = server.context();
+    let late = Arc::new(LateDialler(context.transport(), SUSPECT_AFTER / 2 * 3));
+    let session = Session::connect_over(late, context.control(), Default::default()).unwrap();
+    session.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
+    let primary = session.primary("r", &OpenOptions::default()).unwrap();
+    let mut backup = server.session().backup_with("r", &watching()).unwrap();
+    thread::scope(|scope| {
+        let growing = scope.spawn(|| primary.resize(2 << 20));
+        while !growing.is_finished() {
+            assert_eq!(backup.await_failure(SUSPECT_AFTER / 10).unwrap(), None);
+        }
+        growing.join().unwrap().unwrap();
+    });
+}
+
+#[test]
+fn nobody_suspects_a_primary_whose_pin_waits_for_a_manager() {
+    let mut server = Server::in_memory("32MiB");
+    let session = server.session_for(LONG);
+    session
+        .create("r", &RegionSpec::checkpoint(1 << 20).slots(3))
+        .unwrap();
+    let primary = session.primary("r", &OpenOptions::default()).unwrap();
+    let best = primary.save("best").unwrap().wait().unwrap().sequence;
+    let mut backup = session.backup_with("r", &watching()).unwrap();
+    assert_eq!(backup.await_failure(SUSPECT_AFTER / 4).unwrap(), None);
+    server.stop_manager();
+    thread::scope(|scope| {
+        let pinning = scope.spawn(|| primary.pin(&[best]));
+        let suspicion = backup.await_failure(3 * SUSPECT_AFTER);
+        server.resume_manager();
+        pinning.join().unwrap().unwrap();
+        assert_eq!(suspicion.unwrap(), None);
+    });
+}
+
+/// Not a test by itself: the process that the first test stops.
 #[test]
 fn writing_process() {
     child::run(|session: &Session, region| {

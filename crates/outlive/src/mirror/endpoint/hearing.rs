@@ -76,7 +76,10 @@ impl Mirrors {
             self.beat_at_witnesses();
         }
         let since = now - self.probes.probed;
-        if since >= PROBE_EVERY || since >= LATE && is_suspicious {
+        if since >= PROBE_EVERY && self.status.is_paused() {
+            // A standby may be watching the very mirror whose disk this owner waits for.
+            self.probe(self.connected(|connection| !connection.is_far_behind()));
+        } else if since >= PROBE_EVERY || since >= LATE && is_suspicious {
             self.probe(self.connected(Connection::is_idle));
         }
         if self.probes.views_read.elapsed() >= CHECK_VIEWS_EVERY {

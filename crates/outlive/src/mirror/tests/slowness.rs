@@ -2,8 +2,8 @@
 
 use outlive_fabric::Contact;
 
-use super::super::timeouts::SLOWEST;
-use super::deafness::{TRICKLE_EVERY, Trickling};
+use super::super::timeouts::{LATE, LONG_SILENCE, SLOWEST};
+use super::deafness::{TRICKLE_EVERY, Trickling, take_read_bytes};
 use super::*;
 
 /// Writes a few bytes, and waits a moment. Returns how many operations have completed.
@@ -47,4 +47,23 @@ fn the_second_copy_stays_however_far_behind_while_it_completes_operations() {
     }
     link.drain(None).expect("it goes on");
     assert_eq!(named_in_sync(&units[2]), [true, true, false]);
+}
+
+#[test]
+fn an_owner_in_a_pause_keeps_sending_to_the_mirror_whose_disk_it_waits_for() {
+    let units = units();
+    let mut link = owner(&units);
+    await_copies(&mut link, 2);
+    link.mirrors.as_ref().unwrap().set_paused(true);
+    units[1].target.memory().hold_flushes(true);
+    link.post_persist().unwrap();
+    take_read_bytes(&units[1]);
+    for _ in 0..3 {
+        let since = Instant::now();
+        while take_read_bytes(&units[1]) == 0 {
+            assert_eq!(link.endpoint.wait(&mut Vec::new(), LATE).unwrap(), 0);
+            assert!(since.elapsed() < 2 * LONG_SILENCE, "it sends nothing");
+        }
+    }
+    units[1].target.memory().hold_flushes(false);
 }

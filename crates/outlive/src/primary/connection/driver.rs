@@ -53,9 +53,8 @@ fn drive(shared: &Arc<PrimaryShared>) {
             continue;
         }
         if Instant::now() >= next_beat {
-            let is_cut_off = mirrors(&engine).is_some_and(|mirrors| mirrors.is_cut_off());
-            if !shared.heartbeat.is_zero() && !is_cut_off {
-                engine.beat();
+            if !shared.heartbeat.is_zero() {
+                engine.beat_unless_cut_off();
             }
             engine.verify_inherited(1);
             engine.turn();

@@ -1,13 +1,26 @@
 //! Holds appends and saves back while one thread changes the region's layout or its pins.
+//!
+//! That needs a new connection, and standbys must not take the change for the owner's death:
+//! - The owner keeps its old connection and its heartbeats until a manager answers.
+//! - The manager's grant ends the old connection. So the last heartbeats announce the gap, and
+//!   standbys [wait longer](outlive_proto::timing::PAUSE_ALLOWANCE).
+//! - The new connection may write nothing until the mirrors' disks have answered. Meanwhile it
+//!   probes every member, which standbys see in the owner's pulse.
 
 use std::time::Instant;
 
+use outlive_layout::heartbeat::{LOSSY_BIT, PAUSE_BIT};
+
 use super::reconnect;
 use crate::link::{Link, LinkError};
-use crate::primary::bounds::RECONNECT_PAUSE;
+use crate::primary::bounds::{RECONNECT_PAUSE, RECONNECT_SLICE};
 use crate::primary::engine::Engine;
 use crate::primary::shared::PrimaryShared;
+use crate::primary::wait::target::Target;
 use crate::{Error, Result};
+
+/// Marks the heartbeats of a pause. Standbys of release 0.3.0 know only the first bit.
+pub(in crate::primary) const PAUSE_BITS: u64 = LOSSY_BIT | PAUSE_BIT;
 
 /// Whether a primary takes new sets, and which thread replaces a lost connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +69,11 @@ impl<'a> Pause<'a> {
         &self,
         mut act: impl FnMut(&mut Link) -> std::result::Result<T, LinkError>,
     ) -> Result<T> {
-        let shared = self.shared;
+        let (shared, mut began) = (self.shared, Instant::now());
+        if !shared.heartbeat.is_zero() {
+            self.await_manager(&mut began)?;
+            self.announce_gap();
+        }
         // The old connection stays open until the new one replaces it. If it closed earlier, every
         // backup would conclude that this primary has died.
         let mut engine = shared.lock();
@@ -65,7 +82,6 @@ impl<'a> Pause<'a> {
             run.leave_link();
         }
         drop(engine);
-        let mut began = Instant::now();
         loop {
             let left = shared.retry_left(&mut began);
             let outcome = reconnect::attempt(shared, left, replaced.as_ref()).and_then(|mut checked| {
@@ -77,6 +93,7 @@ impl<'a> Pause<'a> {
                 shared.lock().pause_has_link = true;
                 let done = act(link).map_err(|error| link.error(error))?;
                 link.heartbeat = heartbeat;
+                link.mirrors.iter().for_each(|mirrors| mirrors.set_paused(false));
                 shared.lock().resume(checked);
                 Ok(done)
             });
@@ -88,6 +105,34 @@ impl<'a> Pause<'a> {
             PrimaryShared::check(&shared.lock())?;
             std::thread::sleep(RECONNECT_PAUSE);
         }
+    }
+
+    /// Returns when a manager has answered. The reconnect judges any refusal.
+    fn await_manager(&self, began: &mut Instant) -> Result<()> {
+        let shared = self.shared;
+        loop {
+            let slice = shared.retry_left(began).min(RECONNECT_SLICE);
+            match shared.session.described_within(&shared.name, false, slice) {
+                Err(error @ Error::Unreachable { .. }) if shared.retry_left(began).is_zero() => {
+                    return Err(error.tried_for(began.elapsed()));
+                }
+                Err(Error::Unreachable { .. }) => PrimaryShared::check(&shared.lock())?,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Returns when the mirrors have a heartbeat with the [`PAUSE_BITS`], or are lost.
+    fn announce_gap(&self) {
+        let mut engine = self.shared.lock();
+        engine.beat_unless_cut_off();
+        let Some(number) = engine.ask_confirm() else {
+            return;
+        };
+        drop(engine);
+        self.shared.wait_until(None, |engine| {
+            (!engine.is_connected() || engine.outcome(Target::Confirm(number)).is_some()).then_some(())
+        });
     }
 }
 

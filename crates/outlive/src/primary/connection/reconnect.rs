@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::pause::Phase;
 use crate::primary::bounds::{RECONNECT_PAUSE, RECONNECT_SLICE, WRITE_BYTES};
 use crate::primary::commit::resend_buffer::ResendBuffer;
 use crate::primary::open::inspect::{self, LastSet};
@@ -123,7 +124,9 @@ fn connect_and_check(
     }
     let first_missing = first_missing(&mut link, &expected.resend, shared)?;
     if let Some(mirrors) = &link.mirrors {
-        mirrors.inherit(Arc::clone(&shared.lock().footprint));
+        let engine = shared.lock();
+        mirrors.inherit(Arc::clone(&engine.footprint));
+        mirrors.set_paused(engine.phase == Phase::Paused);
     }
     link.keep_mirrors(|| in_flight(shared));
     link.own(expected.level, false)
