@@ -12,6 +12,7 @@
 
 mod access;
 mod allocator;
+mod deletions;
 mod encoding;
 mod error;
 mod followers;
@@ -24,6 +25,7 @@ mod state;
 
 pub use access::{AccessList, AccessRight};
 pub use allocator::{Allocator, NoSpace};
+pub use deletions::Deletions;
 pub use encoding::snapshot::CatalogDecodeError;
 pub use error::{CatalogError, Violation};
 pub use followers::{BackupPlace, Followers};

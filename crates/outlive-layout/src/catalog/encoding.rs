@@ -41,6 +41,9 @@ const LEVEL_VERSION: u16 = 12;
 const PURPOSE_VERSION: u16 = 13;
 /// Version of an update or snapshot with a zone or a move. It belongs to format level 3.
 const ZONES_VERSION: u16 = 14;
+/// Version of an update or snapshot with `Deletions`. It belongs to format level 4.
+const DELETIONS_VERSION: u16 = 15;
+const NEWEST_VERSION: u16 = DELETIONS_VERSION;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 5;
@@ -53,6 +56,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::DeletionListed { .. } => DELETIONS_VERSION,
             Self::DirectorySet { directory } if directory.has_zones() => ZONES_VERSION,
             Self::MembersSet { members, .. } if members.moving.is_some() => ZONES_VERSION,
             Self::PurposeSet { .. } => PURPOSE_VERSION,
@@ -184,6 +188,9 @@ impl Record {
                 to.u8(19).bytes(&region.0);
                 purpose.encode(to);
             }
+            Self::DeletionListed { region, deleted_ms } => {
+                to.u8(20).bytes(&region.0).u64(*deleted_ms);
+            }
             Self::CopiesSet { region, rule } => {
                 to.u8(12).bytes(&region.0);
                 rule.encode(to);
@@ -299,6 +306,7 @@ impl Record {
                 region: region(from)?,
                 purpose: Purpose::decode(from)?,
             },
+            20 => deletion(from)?,
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -308,7 +316,7 @@ impl Record {
 fn versioned(payload: &[u8]) -> Result<(u16, Decoder<'_>), DecodeError> {
     let mut decoder = Decoder::new(payload);
     let version = decoder.u16("version")?;
-    if !(VERSION..=ZONES_VERSION).contains(&version) {
+    if !(VERSION..=NEWEST_VERSION).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     Ok((version, decoder))
@@ -316,6 +324,13 @@ fn versioned(payload: &[u8]) -> Result<(u16, Decoder<'_>), DecodeError> {
 
 fn region(from: &mut Decoder<'_>) -> Result<RegionId, DecodeError> {
     from.array("region").map(RegionId)
+}
+
+fn deletion(from: &mut Decoder<'_>) -> Result<Record, DecodeError> {
+    Ok(Record::DeletionListed {
+        region: region(from)?,
+        deleted_ms: from.u64("time of deletion")?,
+    })
 }
 
 fn target(from: &mut Decoder<'_>) -> Result<String, DecodeError> {

@@ -172,6 +172,14 @@ pub enum Record {
         /// The complete new record.
         purpose: Purpose,
     },
+    /// Most members of a mirrored region have deleted it; see [`Deletions`](super::Deletions).
+    /// Idempotent. A part on this unit stays until it is [`Deleted`](Self::Deleted).
+    DeletionListed {
+        /// The region.
+        region: RegionId,
+        /// Time of the deletion: milliseconds since the Unix epoch.
+        deleted_ms: u64,
+    },
 }
 
 impl Extent {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    AccessList, BackupPlace, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, Followers,
+    AccessList, BackupPlace, CatalogError, CopyRule, Deletions, Directory, EXTENT_ALIGN, Extent, Followers,
     IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Purpose, Record,
     Violation, footprint, valid_identity, valid_name,
 };
@@ -30,6 +30,7 @@ pub struct Catalog {
     followers: Followers,
     directory: Option<Directory>,
     name_list: NameList,
+    deletions: Deletions,
     format_level: u32,
 }
 
@@ -86,6 +87,7 @@ impl Catalog {
             followers: Followers::default(),
             directory: None,
             name_list: NameList::default(),
+            deletions: Deletions::default(),
             format_level: FIRST_FORMAT_LEVEL,
         }
     }
@@ -174,6 +176,10 @@ impl Catalog {
             }
             Record::FormatRaised { level } => {
                 self.format_level = self.format_level.max(*level);
+                Ok(())
+            }
+            Record::DeletionListed { region, deleted_ms } => {
+                self.deletions.add(*region, *deleted_ms);
                 Ok(())
             }
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
@@ -320,6 +326,11 @@ impl Catalog {
     /// The names of regions that other units hold.
     pub fn name_list(&self) -> &NameList {
         &self.name_list
+    }
+
+    /// The mirrored regions that the site has deleted, as far as this unit knows.
+    pub fn deletions(&self) -> &Deletions {
+        &self.deletions
     }
 
     /// Bytes that no extent covers.

@@ -930,3 +930,32 @@ fn a_malformed_purpose_is_refused() {
         assert!(Record::decode_all(&purpose_update(fields)).is_err(), "{fields:?}");
     }
 }
+
+#[test]
+fn the_latest_deletions_are_kept_in_any_order_and_have_the_bytes_of_version_15() {
+    let listed = |number: u16| {
+        let mut region = id(0);
+        region.0[..2].copy_from_slice(&number.to_le_bytes());
+        let deleted_ms = u64::from(number / 3);
+        Record::DeletionListed { region, deleted_ms }
+    };
+    let bytes = [
+        &[15, 0, 1, 0, 0, 0, 20, 6, 0][..],
+        &id(0).0[2..],
+        &2u64.to_le_bytes(),
+    ]
+    .concat();
+    assert_eq!(Record::encode_all(&[listed(6)]), bytes);
+    assert_eq!(Record::decode_all(&bytes), Ok(vec![listed(6)]));
+    let (mut forwards, mut backwards) = (Catalog::new(MEDIUM), Catalog::new(MEDIUM));
+    for number in 0..1100 {
+        forwards.apply(&listed(number)).expect("valid");
+        backwards.apply(&listed(1099 - number)).expect("valid");
+    }
+    assert_eq!(forwards, backwards);
+    let times = forwards.deletions().all().map(|(_, deleted_ms)| deleted_ms);
+    assert_eq!((times.len(), times.min()), (1000, Some(33)));
+    let snapshot = forwards.encode();
+    assert_eq!(snapshot[0], 15);
+    assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(forwards));
+}

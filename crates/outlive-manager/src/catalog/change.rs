@@ -35,6 +35,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         | Record::DirectorySet { .. }
         | Record::FollowerListed { .. }
         | Record::FormatRaised { .. }
+        | Record::DeletionListed { .. }
         | Record::NameListed { .. }
         | Record::NamesComplete { .. } => None,
         Record::RegionCreated { region, .. }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use outlive_layout::catalog::{
-    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Extent, Followers,
+    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Deletions, Directory, Extent, Followers,
     IdentityEntry, Members, NameList, Purpose, Record, RegionEntry,
 };
 use outlive_proto::ControlError;
@@ -29,7 +29,7 @@ pub(super) struct Inner {
     pub(super) listed: Listed,
     /// Names of regions that are being created.
     pub(super) creating: HashSet<String>,
-    /// Approximate size of a snapshot of the state, without the list of other units' names.
+    /// Approximate size of a snapshot of the state, without its [lists](Self::list_bytes).
     snapshot_bytes: u64,
     /// Maximum size of a snapshot.
     max_snapshot: u64,
@@ -102,6 +102,7 @@ impl Inner {
             }
             Record::NamesComplete { revision } => self.state.name_list().complete_at() == *revision,
             Record::FormatRaised { level } => self.state.format_level() >= *level,
+            Record::DeletionListed { region: id, .. } => self.state.deletions().contains(*id),
             Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
             Record::PurposeSet { region: id, purpose } => self.state.purposes().get(id) >= Some(purpose),
             Record::DamageSet { region: id, damaged } => self.state.damaged().contains(id) == *damaged,
@@ -138,6 +139,7 @@ impl Inner {
             Record::PurposeSet { region, purpose } => {
                 (false, purpose.bytes().saturating_sub(self.purpose_bytes(*region)))
             }
+            Record::DeletionListed { .. } => (true, Deletions::ENTRY_BYTES as u64),
             Record::DamageSet { damaged: true, .. } => (false, DAMAGE_BYTES),
             Record::FollowerListed {
                 name,
@@ -183,8 +185,7 @@ impl Inner {
         } else {
             self.max_snapshot
         };
-        let lists = self.state.name_list().bytes() + self.state.followers().bytes();
-        if self.snapshot_bytes + lists + planned + more <= bound {
+        if self.snapshot_bytes + self.list_bytes() + planned + more <= bound {
             return Ok(more);
         }
         let message = format!(
@@ -242,6 +243,11 @@ impl Inner {
         self.untrimmed.add(extents);
     }
 
+    /// Bytes that other units' names, the followers and the deletions take in a snapshot.
+    fn list_bytes(&self) -> u64 {
+        self.state.name_list().bytes() + self.state.followers().bytes() + self.state.deletions().bytes()
+    }
+
     /// Bytes that a region takes in a snapshot.
     fn region_bytes(&self, region: outlive_layout::RegionId) -> u64 {
         let members = self.state.members(region).map_or(0, members_bytes);
@@ -259,8 +265,7 @@ impl Inner {
     pub(super) fn takes_new(&self, purpose: &Purpose) -> bool {
         purpose.revision > 0
             && self.state.format_level() >= outlive_proto::formats::PURPOSES
-            && self.snapshot_bytes + self.state.name_list().bytes() + self.state.followers().bytes()
-                < self.max_snapshot / 8 * 7
+            && self.snapshot_bytes + self.list_bytes() < self.max_snapshot / 8 * 7
     }
 
     /// The cheap part of the checks that `apply` makes. The other rules hold because of how changes
@@ -287,6 +292,7 @@ impl Inner {
             | Record::CopiesSet { .. }
             | Record::PurposeSet { .. }
             | Record::DamageSet { .. }
+            | Record::DeletionListed { .. }
             | Record::FollowerSet { .. }
             | Record::FollowerListed { .. }
             | Record::NameListed { .. }

@@ -15,8 +15,8 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{
-    Catalog as State, CopyRule, Directory, Extent, Followers, IdentityEntry, Members, NameList, Purpose,
-    Record,
+    Catalog as State, CopyRule, Deletions, Directory, Extent, Followers, IdentityEntry, Members, NameList,
+    Purpose, Record,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -200,7 +200,12 @@ impl Catalog {
         read(self.read().state.name_list())
     }
 
-    /// Bytes that this list may take in a snapshot.
+    /// Reads the list of the site's deletions.
+    pub(crate) fn deletions<T>(&self, read: impl FnOnce(&Deletions) -> T) -> T {
+        read(self.read().state.deletions())
+    }
+
+    /// Bytes that the list of names may take in a snapshot.
     pub(crate) fn room_for_names(&self) -> u64 {
         self.read().room_for_names()
     }

@@ -10,6 +10,7 @@ pub(crate) mod identities;
 pub(crate) mod identity_entry;
 pub(crate) mod invitations;
 pub(crate) mod leaving;
+mod namesakes;
 pub(crate) mod reconcile;
 pub(crate) mod renewal;
 pub(crate) mod site_backup;

@@ -14,6 +14,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
 
 use super::Membership;
+use super::namesakes::Namesakes;
 use crate::access::rights::Sight;
 use crate::limits;
 use crate::ownership::absent_pairs::record_absence;
@@ -26,6 +27,7 @@ use crate::unit::region_table::LockFor;
 
 /// Runs until the manager is stopped.
 pub(crate) async fn run(membership: Arc<Membership>) {
+    let mut namesakes = Namesakes::default();
     loop {
         // Without other units there is nothing to do, and nothing wakes this task up.
         if membership.units.is_one() || !membership.units.has_begun() {
@@ -35,6 +37,8 @@ pub(crate) async fn run(membership: Arc<Membership>) {
         }
         if !membership.units.is_one() && membership.units.has_begun() {
             membership.reconcile_units().await;
+            let separated = namesakes.separate(&membership.units).await;
+            log("two regions still have one name", separated);
         }
     }
 }
@@ -74,8 +78,10 @@ impl Membership {
             "the lists of names are not up to date yet",
             self.units.correct_name_lists().await,
         );
+        log("a unit lacks some deletions", self.units.spread_deletions().await);
         let all = self.units.all();
         let mut regions: Vec<_> = all.iter().flat_map(|unit| unit.catalog.mirrored()).collect();
+        regions.extend(self.units.returned());
         regions.sort_unstable();
         regions.dedup();
         for region in &regions {

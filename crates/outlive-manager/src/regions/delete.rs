@@ -39,6 +39,7 @@ impl Regions {
         region
             .on_majority(|part| async move { part.delete().await })
             .await?;
+        self.units.list_deletion(&region).await;
         self.units.regions.notify(region.id, Kind::Deleted);
         self.units.regions.forget(region.id);
         self.creations.forget(&region.name);
@@ -53,8 +54,8 @@ impl Regions {
         Ok(DeleteRegionResponse {})
     }
 
-    /// Locks a region of which the site has given most members up. It can never be opened again,
-    /// so the remaining members decide alone.
+    /// Locks a region of which most members were given up, or have no part. It can never be opened
+    /// again, so the remaining members decide alone.
     async fn lock_remains(
         &self,
         caller: &Caller,
@@ -62,8 +63,13 @@ impl Regions {
     ) -> Result<Option<(RegionLock, ReachedRegion)>, ControlError> {
         let remains = |mut region: KnownRegion| {
             let (needed, listed) = (region.majority(), self.units.directory()?.units);
+            let without_part = region
+                .units
+                .iter()
+                .filter(|unit| unit.in_reach().is_some() && unit.catalog.identified(region.id).is_none());
+            let without_part: Vec<_> = without_part.map(|unit| unit.id()).collect();
             let left = &mut region.members.as_mut()?.units;
-            left.retain(|(id, _)| listed.iter().any(|entry| entry.unit == *id));
+            left.retain(|(id, _)| listed.iter().any(|entry| entry.unit == *id) && !without_part.contains(id));
             (left.len() < needed).then_some(region)
         };
         let Some(seen) = remains(self.units.authorised(caller, &request.want())?) else {

@@ -76,6 +76,7 @@ impl Regions {
             replaced
                 .on_majority(|part| async move { part.delete_rest().await })
                 .await?;
+            self.units.list_deletion(&replaced).await;
             self.units.regions.notify(replaced.id, Kind::Deleted);
             self.units.regions.forget(replaced.id);
         }

@@ -8,6 +8,7 @@ use outlive_layout::MemberRole;
 use outlive_layout::catalog::{Members, Owner};
 
 use crate::catalog::RegionRecord;
+use crate::site::deletions::is_deleted;
 use crate::site::parts::KnownRegion;
 use crate::unit::managed_unit::ManagedUnit;
 
@@ -26,6 +27,9 @@ impl UnitRecord {
 
 /// A region; `None` if there is none with this id, or if most of its members have deleted it.
 pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<KnownRegion> {
+    if is_deleted(all, id) {
+        return None;
+    }
     let said = |unit: &Arc<ManagedUnit>| {
         if unit.foreign_unit().is_some() {
             return None;

@@ -3,6 +3,7 @@
 
 pub(crate) mod authorise;
 pub(crate) mod certificates;
+mod deletions;
 mod ending_access;
 pub(crate) mod handover;
 pub(crate) mod majority;

@@ -1,15 +1,15 @@
 //! Encoding of a whole catalog.
 
 use super::{
-    COPIES_VERSION, DAMAGE_VERSION, FOLLOWERS_VERSION, HOSTS_VERSION, LEVEL_VERSION, NAMES_VERSION,
-    PLACEMENT_VERSION, PLACES_VERSION, PURPOSE_VERSION, RENAMING_VERSION, SPANS_VERSION, VERSION,
-    ZONES_VERSION, access, encode_access, encode_extents, encode_identity, extents, identity, kind, place,
-    region, target, versioned,
+    COPIES_VERSION, DAMAGE_VERSION, DELETIONS_VERSION, FOLLOWERS_VERSION, HOSTS_VERSION, LEVEL_VERSION,
+    NAMES_VERSION, NEWEST_VERSION, PLACEMENT_VERSION, PLACES_VERSION, PURPOSE_VERSION, RENAMING_VERSION,
+    SPANS_VERSION, VERSION, ZONES_VERSION, access, deletion, encode_access, encode_extents, encode_identity,
+    extents, identity, kind, place, region, target, versioned,
 };
 use crate::catalog::state::FIRST_FORMAT_LEVEL;
 use crate::catalog::{
-    Catalog, CatalogError, CopyRule, Directory, Extent, Followers, MAX_NAME_BYTES, MAX_OWNER_BYTES, Members,
-    NameList, Owner, Purpose, Record, RegionEntry,
+    Catalog, CatalogError, CopyRule, Deletions, Directory, Extent, Followers, MAX_NAME_BYTES,
+    MAX_OWNER_BYTES, Members, NameList, Owner, Purpose, Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder, NewerRelease};
 use crate::metadata::MAX_IDENTITY_BYTES;
@@ -29,7 +29,9 @@ impl Catalog {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
         let has_move = self.mirrored().any(|(_, members)| members.moving.is_some());
-        let version = if has_move || self.directory().is_some_and(Directory::has_zones) {
+        let version = if self.deletions().all().len() > 0 {
+            DELETIONS_VERSION
+        } else if has_move || self.directory().is_some_and(Directory::has_zones) {
             ZONES_VERSION
         } else if !self.purposes().is_empty() {
             PURPOSE_VERSION
@@ -114,6 +116,12 @@ impl Catalog {
                 purpose.encode(&mut to);
             }
         }
+        if version >= DELETIONS_VERSION {
+            to.count(self.deletions().all().len());
+            for (region, deleted_ms) in self.deletions().all() {
+                to.bytes(&region.0).u64(deleted_ms);
+            }
+        }
         to.finish()
     }
 
@@ -121,7 +129,7 @@ impl Catalog {
     pub fn newer_version<'a>(sets: impl IntoIterator<Item = &'a Set>) -> Option<NewerRelease> {
         sets.into_iter()
             .filter_map(|set| Decoder::new(&set.payload).u16("version").ok())
-            .find(|version| *version > ZONES_VERSION)
+            .find(|version| *version > NEWEST_VERSION)
             .map(NewerRelease)
     }
 
@@ -187,6 +195,11 @@ impl Catalog {
                     region: region(&mut from)?,
                     purpose: Purpose::decode(&mut from)?,
                 })?;
+            }
+        }
+        if version >= DELETIONS_VERSION {
+            for _ in 0..from.count(Deletions::ENTRY_BYTES, "deletions")? {
+                catalog.apply(&deletion(&mut from)?)?;
             }
         }
         from.end()?;

@@ -1,6 +1,7 @@
 //! A unit that returns with an older copy of its medium, and so of its catalog.
 
 use super::*;
+use crate::support::delete_when_lost;
 
 async fn copy(site: &mut Site, place: usize) -> Vec<u8> {
     site.agreed().await;
@@ -76,6 +77,70 @@ async fn rights_revocations_and_deletions_do_not_go_back_with_it() {
     assert_eq!(site.client.show("again").await.unwrap().id, again.id);
     site.agreed().await;
     assert_eq!(site.client.list().await.len(), 2);
+}
+
+/// Gives a unit an empty medium, which is another unit to the regions that named it.
+async fn blank(site: &mut Site, place: usize) {
+    site.close(place).await;
+    site.replace(place).await;
+    site.until("the empty medium is adopted", async || {
+        site.status(place).await.member.unwrap().id == site.id(place)
+    })
+    .await;
+    site.agreed().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_outlasts_all_other_members_of_its_region() {
+    let mut site = Site::new().await;
+    site.unit_calls()
+        .finish_upgrade(FinishUpgradeRequest {})
+        .await
+        .unwrap();
+    for name in ["gone", "replaced", "new"] {
+        site.create(name).await.unwrap();
+    }
+    let copy = copy(&mut site, A).await;
+    site.client.delete("gone").await.unwrap();
+    site.open("replaced", "p").await.unwrap();
+    let new = site.client.rename("new", "replaced", 1).await.unwrap();
+    assert_eq!(site.client.list().await, [new]);
+    delete_when_lost(&site.client, "replaced").await;
+    for place in [B, C] {
+        blank(&mut site, place).await;
+    }
+    let again = site.create("gone").await.unwrap();
+    site.agreed().await;
+
+    revert(&mut site, A, &copy).await;
+    site.attached().await;
+    let listed = site.client.list().await;
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.id)), [&again.id]);
+    site.agreed().await;
+    assert_eq!(site.catalog(A).await.unwrap().regions().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_region_that_returns_before_the_upgrade_is_finished_gets_a_name_of_its_own() {
+    let mut site = Site::new().await;
+    site.create("r").await.unwrap();
+    let copy = copy(&mut site, A).await;
+    site.client.delete("r").await.unwrap();
+    blank(&mut site, B).await;
+    let again = site.create("r").await.unwrap();
+    site.agreed().await;
+
+    revert(&mut site, A, &copy).await;
+    let names = async || Vec::from_iter(site.client.list().await.into_iter().map(|it| it.name));
+    site.until(
+        "it is renamed",
+        async || matches!(&names().await[..], [new, old] if new == "r" && old.starts_with("r+old-")),
+    )
+    .await;
+    assert_eq!(site.client.show("r").await.unwrap().id, again.id);
+    site.client.delete(&names().await[1]).await.unwrap();
+    site.agreed().await;
+    assert_eq!(names().await, ["r"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
