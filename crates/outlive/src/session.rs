@@ -153,6 +153,7 @@ impl Session {
             copies: spec.copies,
             min_copies: spec.min_copies,
             distances: Vec::new(),
+            beside: spec.beside.map_or_else(Vec::new, |id| id.0.to_vec()),
         };
         let meter = self.distance_meter();
         let answer = self.call(name, |mut client| async move {

@@ -58,6 +58,8 @@ pub struct RegionSpec {
     /// The copies that must have a commit before it is acknowledged. 0: the default, which is 2 of
     /// three copies, else 1.
     pub min_copies: u32,
+    /// The region that this one is to replace, and whose units it should get.
+    pub(crate) beside: Option<crate::RegionId>,
 }
 
 impl RegionSpec {
@@ -74,6 +76,7 @@ impl RegionSpec {
             raw_part: 0,
             copies: 0,
             min_copies: 0,
+            beside: None,
         }
     }
 

@@ -55,7 +55,7 @@ impl Resize {
         let smaller = self.wanted.size.filter(|size| *size < region.size);
         // Before the open, which would fence the primary if --take-over is given.
         if smaller.is_some() {
-            self.refuse_members(&session)?;
+            self.refuse_if_busy(&session)?;
         }
         let options = OpenOptions {
             take_over: self.owned.take_over,
@@ -111,7 +111,7 @@ impl Resize {
     }
 
     fn lay_out_anew(&self, session: &Session, mut primary: Primary) -> Result<(), Failure> {
-        self.refuse_members(session)?;
+        self.refuse_if_busy(session)?;
         let (interrupt, wanted) = (Interrupt::catch()?, self.wanted.reshape());
         let spinner = progress::spinner("copying");
         let reshaped = primary.reshape_while(&wanted, || interrupt.check().map_err(Advised));
@@ -132,7 +132,7 @@ impl Resize {
         let go_on = || {
             interrupt
                 .check()
-                .and_then(|()| self.refuse_members(session))
+                .and_then(|()| self.refuse_if_busy(session))
                 .map_err(|failure| {
                     stopped.set(Some(failure.and("nothing was changed")));
                     outlive_backup::Error::Interrupted
@@ -151,7 +151,14 @@ impl Resize {
         Ok(primary.close()?)
     }
 
-    fn refuse_members(&self, session: &Session) -> Result<(), Failure> {
+    /// Refuses to replace a region that members use, or that is being moved.
+    fn refuse_if_busy(&self, session: &Session) -> Result<(), Failure> {
+        if session.describe(&self.name)?.moving.is_some() {
+            return Err(Failure::usage(format!(
+                "a member of region {name} is being moved: wait until `outlive region show {name}` shows no move, or end it with `outlive region move {name} --cancel`",
+                name = self.name
+            )));
+        }
         if !contents::has_members(session, &self.name)? {
             return Ok(());
         }

@@ -107,6 +107,34 @@ fn a_mirror_changes_places_with_the_witness_although_the_command_and_the_manager
     assert_eq!(world.ok(&["load", "orders", "--retry-for", "60s"]), b"kept");
 }
 
+#[test]
+fn a_shrink_waits_for_a_move_and_keeps_its_result() {
+    let site = Site::new(3);
+    let _running = site.start();
+    let world = &site.world;
+    world.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    let (mirrors, witness) = (site.hosts_of("orders", false), site.host_of("orders", true));
+    let (from, to) = (site.address(mirrors[0]), site.address(witness));
+    let (mut writer, mut lines) = site.writer();
+    writeln!(lines, "kept").unwrap();
+    writer.json_line();
+    // Only the owner can carry the move out.
+    writer.stop();
+    let command = [
+        "region", "move", "orders", "--from", &from, "--to", &to, "--wait", "0s",
+    ];
+    world.fails(&command, UNREACHABLE, "the move goes on");
+    let shrink = ["region", "resize", "orders", "--size", "2MiB", "--take-over"];
+    world.fails(&shrink, USAGE, "is being moved");
+    writer.signal(rustix::process::Signal::CONT);
+    drop(lines);
+    writer.wait();
+    eventually(|| world.json(&["region", "show", "orders"])[0]["moving"].is_null());
+    world.ok(&shrink);
+    assert_eq!(site.hosts_of("orders", true), [mirrors[0]]);
+    assert_eq!(world.ok(&["load", "orders", "--all"]), b"kept");
+}
+
 /// Starts a unit whose clients reach it through a slow relay.
 fn far_unit(site: &Site, host: usize) -> Process {
     let relay = TcpListener::bind(vacant(9)).unwrap();

@@ -7,7 +7,7 @@ use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_layout::catalog::{AccessList, CopyRule, Members, Record, RegionEntry};
 use outlive_layout::view::View;
-use outlive_layout::{Geometry, MemberRole};
+use outlive_layout::{Geometry, MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CreateRegionRequest, Distance, ErrorCode, Region, RegionKind, Write};
 
@@ -74,7 +74,8 @@ impl Regions {
         caller: &Caller,
         request: CreateRegionRequest,
     ) -> Result<RegionId, ControlError> {
-        let plan = Plan::of(&request, caller, &self.units.all())?;
+        let mut plan = Plan::of(&request, caller, &self.units.all())?;
+        plan.preferred = self.members_of(&request.beside).unwrap_or_default();
         self.refuse_restored(&request.name)?;
         let _name = self.units.claim(&request.name)?;
         let create = async || {
@@ -105,6 +106,12 @@ impl Regions {
         let entry = call_audit::done(Act::CreateRegion, caller).region(&record.name);
         self.units.audit.record(&entry.len(record.size));
         Ok(id)
+    }
+
+    /// The units of the region with this id, if there is one.
+    fn members_of(&self, id: &[u8]) -> Option<Vec<(UnitId, MemberRole)>> {
+        let region = self.units.identified(RegionId(id.try_into().ok()?))?;
+        Some(Listing::of(&region).units.into_iter().collect())
     }
 
     async fn create_on_one(
@@ -299,6 +306,8 @@ struct Plan {
     geometry: Option<Geometry>,
     access: AccessList,
     distances: Vec<Distance>,
+    /// See [`Constraints::preferred`].
+    preferred: Vec<(UnitId, MemberRole)>,
     /// The caller is one of the owners.
     is_for_caller: bool,
 }
@@ -347,6 +356,7 @@ impl Plan {
             declines_mirror: request.copies == 1 && geometry.is_some() && promises_mirrors(units),
             geometry,
             distances: request.distances.clone(),
+            preferred: Vec::new(),
             is_for_caller: owners.iter().any(|owner| owner == caller.name.as_str()),
             access: crate::regions::access_lists::of(owners, request.readers.clone())?,
         })
@@ -355,6 +365,7 @@ impl Plan {
     fn constraints(&self) -> Constraints<'_> {
         Constraints {
             distances: &self.distances,
+            preferred: &self.preferred,
             is_for_caller: self.is_for_caller,
             ..Constraints::default()
         }

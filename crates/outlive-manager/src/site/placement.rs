@@ -57,6 +57,8 @@ pub(crate) struct Constraints<'a> {
     pub(crate) is_for_caller: bool,
     /// The only unit that may be chosen.
     pub(crate) only: Option<UnitId>,
+    /// The members of a region that is to be replaced. Each keeps its role if it can.
+    pub(crate) preferred: &'a [(UnitId, MemberRole)],
 }
 
 impl Constraints<'_> {
@@ -156,7 +158,11 @@ impl Placement {
             // A witness, or a new region's third member, can wait for its zone. A mirror that the
             // region lacks cannot.
             let can_wait = role == MemberRole::Witness || may_be_unreachable && units.len() == 2;
-            let chosen = choose(&places, &taken, role, needed, has_zones && can_wait);
+            let is_preferred = |(unit, place): (&&Arc<ManagedUnit>, &Candidate)| {
+                constraints.preferred.contains(&(unit.id(), role)) && place.is_ready_for(&taken, role, needed)
+            };
+            let preferred = candidates.iter().zip(&places).position(is_preferred);
+            let chosen = preferred.or_else(|| choose(&places, &taken, role, needed, has_zones && can_wait));
             let chosen = chosen.ok_or_else(|| no_place(&all, &taken.hosts, role, size))?;
             if places[chosen].is_unreachable && !may_be_unreachable {
                 return Err(needs_absent(candidates[chosen], role, size));

@@ -930,6 +930,10 @@ pub struct CreateRegionRequest {
     /// The mirrors go to near units, and the witness to a far one. Empty: all are equally near.
     #[prost(message, repeated, tag = "13")]
     pub distances: ::prost::alloc::vec::Vec<Distance>,
+    /// Empty, or the id of a region that the new one is to replace. Each member goes to the same
+    /// unit as there, if that is in reach and has room.
+    #[prost(bytes = "vec", tag = "14")]
+    pub beside: ::prost::alloc::vec::Vec<u8>,
 }
 /// How far a unit is from the caller, which has measured that.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -30,6 +30,17 @@ pub(super) struct Candidate {
     pub(super) is_unreachable: bool,
 }
 
+impl Candidate {
+    /// Whether it can take such a part now.
+    pub(super) fn is_ready_for(&self, taken: &Taken, role: MemberRole, bytes: u64) -> bool {
+        self.may_take(taken, role) && !self.is_unreachable && self.free_bytes >= bytes
+    }
+
+    fn may_take(&self, taken: &Taken, role: MemberRole) -> bool {
+        (role != MemberRole::Mirror || !self.only_votes) && !taken.hosts.contains(&self.host)
+    }
+}
+
 /// Where the region's other members are.
 #[derive(Default)]
 pub(super) struct Taken {
@@ -62,8 +73,7 @@ pub(super) fn choose(
 ) -> Option<usize> {
     let is_mirror = role == MemberRole::Mirror;
     let fits = |(_, place): &(usize, &Candidate)| {
-        let is_meant = !is_mirror || !place.only_votes;
-        is_meant && (place.grows || place.free_bytes >= bytes) && !taken.hosts.contains(&place.host)
+        place.may_take(taken, role) && (place.grows || place.free_bytes >= bytes)
     };
     // A promise outlasts its part's creation for a moment, so it only ranks and never refuses.
     let left = |place: &Candidate| place.free_bytes.saturating_sub(place.promised_bytes);

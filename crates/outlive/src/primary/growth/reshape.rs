@@ -50,8 +50,9 @@ impl Primary {
     /// and copies, its snapshots with their labels, times and pins, and its updates. With fewer
     /// slots, the oldest snapshots that are neither held nor pinned go.
     ///
-    /// Everything is copied, so the unit needs room for both layouts meanwhile. Sets get new,
-    /// higher sequences, which [`held`](Self::held) follows. Backups must open the region again.
+    /// Everything is copied, so the unit needs room for both layouts meanwhile. A copy whose
+    /// unit lacks that room goes to another one. Sets get new, higher sequences, which
+    /// [`held`](Self::held) follows. Backups must open the region again.
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -237,6 +238,7 @@ impl Primary {
             min_copies: region.min_copies,
             owners: region.may_own.clone(),
             readers: region.may_read.clone(),
+            beside: Some(region.id),
             ..RegionSpec::checkpoint(size.unwrap_or(region.size))
         })
     }
