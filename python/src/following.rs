@@ -1,6 +1,6 @@
 //! Follows a name, whichever region has it and whatever its unit has lost.
 
-use outlive::{Backup, Error, Relation, Result, Session, SetKind};
+use outlive::{Backup, Error, Result, Session, SetKind};
 
 use crate::set::Set;
 
@@ -11,21 +11,17 @@ pub(crate) struct Following {
     size: u64,
     /// A standby stays with its region and its state, which a takeover compares.
     is_standby: bool,
-    /// The unit's incarnation that is known to hold what the caller has got.
-    incarnation: u64,
-    /// The backup's cursor says nothing about what the caller has.
-    is_astray: bool,
 }
 
 impl Following {
-    pub(crate) fn new(backup: Backup, name: &str, is_standby: bool) -> Self {
+    pub(crate) fn new(mut backup: Backup, name: &str, is_standby: bool) -> Self {
+        if !is_standby {
+            backup.follow_losses();
+        }
         Self {
             name: name.to_owned(),
             size: backup.region().size,
             is_standby,
-            incarnation: backup.incarnation(),
-
-            is_astray: false,
             backup,
         }
     }
@@ -49,23 +45,13 @@ impl Following {
 
     /// Some of the new sets, and whether more are ready.
     pub(crate) fn read_batch(&mut self, session: &Session) -> Result<(Vec<Set>, bool)> {
-        if self.is_astray || !self.is_standby && self.backup.has_lost_name() {
+        if !self.is_standby && self.backup.has_lost_name() {
             return self.begin_again(session);
         }
         let fresh = match self.backup.read_new() {
             Err(Error::NoSuchRegion { .. }) if !self.is_standby => return self.begin_again(session),
             fresh => fresh?,
         };
-        let incarnation = self.backup.incarnation();
-        if incarnation != self.incarnation && !self.is_standby && !begins_whole(&fresh.sets) {
-            // A unit that has lost sets, or serves an older medium, looks like an idle one.
-            self.is_astray = true;
-            if self.backup.relate_read()? != Relation::Contained {
-                return self.begin_again(session);
-            }
-            self.is_astray = false;
-        }
-        self.incarnation = incarnation;
         Ok((fresh.sets.into_iter().map(Set::from).collect(), fresh.more))
     }
 

@@ -75,9 +75,10 @@ impl From<CopyError> for Failure {
 impl Copier {
     /// Copies the region of `source` to an empty region.
     pub(crate) fn new(source: &mut Backup, primary: Primary, shards: Shards, output: Output) -> Self {
+        source.keep_state();
         Self {
             region: source.region().name,
-            follower: Follower::keeping_state(source),
+            follower: Follower::new(),
             output,
             primary,
             holds_other: false,

@@ -3,24 +3,22 @@
 //! A state is read to its end before any of it is used. So damage leaves no partial output, a read
 //! that a writer overtakes can begin again, and a slow consumer cannot make a read fail.
 
-mod direct;
 mod following;
+mod last;
 mod stash;
 
-use outlive::{Backup, BackupOptions, Error, Follow, Fresh, LoadOptions, Result, Session, SetKind};
-use outlive_layout::Position;
-use outlive_layout::reader::MAX_ATTEMPTS;
+use outlive::reading::Step;
+use outlive::{Backup, BackupOptions, LoadOptions, Result, Session, SetKind};
+use outlive_layout::set::SET_HEADER_BYTES;
 
-use self::direct::{BeyondEnd, Found, Last, Snapshot};
 pub(crate) use self::following::Follower;
+pub(crate) use self::last::last;
 pub(crate) use self::stash::{Item, Payload, Stash, failed};
 use crate::failure::Failure;
 use crate::open_args;
 
 /// Bytes of the journal in one read.
 const BATCH_BYTES: u64 = 8 << 20;
-/// Bytes of a snapshot in one read.
-pub(crate) const WINDOW_BYTES: u64 = 16 << 20;
 
 /// Which state to read, and what the caller has already.
 #[derive(Clone, Copy)]
@@ -43,14 +41,11 @@ pub(crate) struct State {
     pub(crate) updated_ms: Option<u64>,
     /// The sequence of its last snapshot or update, or 0.
     pub(crate) last_sequence: u64,
-    /// Generation and sequence of the newest snapshot, even if it was cleared.
-    newest: (u64, u64),
 }
 
 /// Opens a region for the reads of this module.
 pub(crate) fn open(session: &Session, name: &str) -> std::result::Result<Backup, Failure> {
     let options = BackupOptions {
-        follow: Follow::Updates,
         batch_bytes: BATCH_BYTES,
         ..BackupOptions::default()
     };
@@ -59,153 +54,119 @@ pub(crate) fn open(session: &Session, name: &str) -> std::result::Result<Backup,
 
 /// Adds a whole state to the stash, or nothing. Moves the cursor, also if it fails.
 pub(crate) fn state(backup: &mut Backup, wanted: Wanted, stash: &mut Stash<'_>) -> Result<State> {
-    let start = stash.end();
-    for _ in 0..MAX_ATTEMPTS {
-        let read = try_state(backup, wanted, stash);
-        if let Ok(Some(state)) = read {
-            return Ok(state);
-        }
-        stash.truncate(start)?;
-        read?;
+    backup.restart_steps();
+    let mut collector = Collector::new(wanted, stash);
+    match read_steps(backup, |step| collector.take(step, stash)) {
+        Ok(_) => Ok(collector.state),
+        Err(error) => stash.truncate(collector.start).and(Err(error)),
     }
-    let (region, tries) = (backup.region().name, MAX_ATTEMPTS);
-    Err(Error::Overwritten { region, tries })
 }
 
 /// Adds one set that the region keeps. After an error, the stash is of no use.
 pub(crate) fn set(backup: &mut Backup, sequence: u64, stash: &mut Stash<'_>) -> Result<()> {
-    match snapshot(backup, Some(sequence), stash)? {
-        Found::Whole(_) => Ok(()),
-        Found::Overwritten => {
-            let region = backup.region().name;
-            Err(Error::NoSuchSet { region, sequence })
-        }
-        Found::Nothing => {
-            let sets = backup.load(&LoadOptions {
-                sequence: Some(sequence),
-                ..LoadOptions::default()
-            })?;
-            sets.iter()
-                .try_for_each(|set| stash.push(&set.into(), &set.bytes))
-        }
+    if let Some(info) = backup.snapshots()?.iter().find(|it| it.sequence == sequence) {
+        return backup.stream_snapshot(info, |bytes| stash.push_from(&info.into(), bytes))?;
     }
+    let sets = backup.load(&LoadOptions {
+        sequence: Some(sequence),
+        ..LoadOptions::default()
+    })?;
+    sets.iter()
+        .try_for_each(|set| stash.push(&set.into(), &set.bytes))
 }
 
-/// The last of the sets and marks that verify and that `is_wanted` accepts.
-pub(crate) fn last(backup: &mut Backup, is_wanted: &dyn Fn(&Item) -> bool) -> Result<Option<Item>> {
-    backup.read_directly(Last(is_wanted))
-}
-
-fn snapshot(backup: &mut Backup, sequence: Option<u64>, stash: &mut Stash<'_>) -> Result<Found> {
-    let start = stash.end();
-    backup.read_directly(Snapshot {
-        sequence,
-        stash,
-        start,
-    })?
-}
-
-/// `None` if a writer has overtaken the read.
-fn try_state(backup: &mut Backup, wanted: Wanted, stash: &mut Stash<'_>) -> Result<Option<State>> {
-    let (start, mut state) = (stash.end(), State::default());
-    let rewound = backup.rewind()?.map_or((0, 0), |it| (it.generation, it.sequence));
-    // The snapshot may be newer than the cursor. The sets between the two are skipped.
-    match (snapshot(backup, None, stash)?, wanted) {
-        (Found::Whole(item), _) => {
-            (state.snapshot, state.last_sequence) = (Some(item), item.sequence);
-            state.newest = (item.generation, item.sequence);
+/// Passes the next steps to `take`, and returns whether more are ready. It stops after more updates
+/// than the region holds, since a writer may be as fast as this reader.
+fn read_steps(backup: &mut Backup, mut take: impl FnMut(Step<'_>) -> Result<()>) -> Result<bool> {
+    let (most_bytes, mut bytes) = (backup.region().size, 0);
+    while let Some(step) = backup.next_step()? {
+        if let Step::Updates(sets) = &step {
+            bytes += sets
+                .iter()
+                .map(|set| (SET_HEADER_BYTES + set.bytes.len()) as u64)
+                .sum::<u64>();
         }
-        (Found::Nothing, Wanted::Replacing(clear)) => stash.push(&clear, &[])?,
-        (Found::Nothing, _) => {}
-        (Found::Overwritten, _) => return Ok(None),
+        take(step)?;
+        if bytes > most_bytes {
+            return Ok(true);
+        }
     }
-    if state.newest < rewound {
-        // The unit has come back with an older medium.
-        return Ok(None);
+    Ok(false)
+}
+
+/// Puts the steps of one state at the end of a stash.
+struct Collector {
+    wanted: Wanted,
+    /// The stash's end before this state.
+    start: u64,
+    state: State,
+    /// The cleared state has met its clear.
+    is_complete: bool,
+}
+
+impl Collector {
+    fn new(wanted: Wanted, stash: &Stash<'_>) -> Self {
+        Self {
+            wanted,
+            start: stash.end(),
+            state: State::default(),
+            is_complete: false,
+        }
     }
-    let (newest, mut is_complete) = (state.newest, false);
-    let mut add = |item: Item, payload: &[u8]| {
-        if is_complete || (item.generation, item.sequence) <= newest {
+
+    fn take(&mut self, step: Step<'_>, stash: &mut Stash<'_>) -> Result<()> {
+        match step {
+            Step::Restart(_) => self.empty(stash),
+            Step::Snapshot(mut snapshot) => {
+                let item = Item::from(snapshot.info());
+                stash.truncate(self.start)?;
+                self.is_complete = false;
+                self.state = State {
+                    snapshot: Some(item),
+                    updated_ms: None,
+                    last_sequence: item.sequence,
+                };
+                // A restart follows if it was overwritten.
+                snapshot
+                    .read(|bytes| stash.push_from(&item, bytes))?
+                    .unwrap_or(Ok(()))
+            }
+            Step::Updates(sets) => sets
+                .iter()
+                .try_for_each(|set| self.add(set.into(), &set.bytes, stash)),
+        }
+    }
+
+    fn empty(&mut self, stash: &mut Stash<'_>) -> Result<()> {
+        (self.state, self.is_complete) = Default::default();
+        stash.truncate(self.start)?;
+        match self.wanted {
+            Wanted::Replacing(clear) => stash.push(&clear, &[]),
+            _ => Ok(()),
+        }
+    }
+
+    fn add(&mut self, item: Item, payload: &[u8], stash: &mut Stash<'_>) -> Result<()> {
+        let is_clear = item.kind == SetKind::Clear;
+        self.is_complete |= is_clear && matches!(self.wanted, Wanted::Cleared);
+        if self.is_complete {
             return Ok(());
         }
-        match (item.kind, wanted) {
-            (SetKind::Clear, Wanted::Cleared) => is_complete = true,
-            (SetKind::Clear, _) => {
-                state = State {
-                    newest,
-                    ..State::default()
-                };
-                stash.truncate(start)?;
-            }
-            _ => {
-                state.updated_ms = Some(item.unix_ms.min(state.updated_ms.unwrap_or(u64::MAX)));
-                state.last_sequence = item.sequence;
-            }
+        if is_clear {
+            self.empty(stash)?;
+        } else {
+            let earliest = self.state.updated_ms.get_or_insert(item.unix_ms);
+            *earliest = item.unix_ms.min(*earliest);
+            self.state.last_sequence = item.sequence;
         }
-        match (item.kind, wanted) {
-            (_, Wanted::After(known)) if state.snapshot.is_none() && item.sequence <= known => Ok(()),
-            (SetKind::Clear, Wanted::Replacing(clear)) => stash.push(&clear, &[]),
-            (SetKind::Clear, Wanted::Current | Wanted::Cleared) => Ok(()),
-            _ => stash.push(&item, payload),
-        }
-    };
-    let end = journal(backup, &mut add)?;
-    if end.overrun.or(end.diverged).is_some() {
-        return Ok(None);
-    }
-    if !end.more {
-        beyond_end(backup, &mut add)?;
-    }
-    Ok(Some(state))
-}
-
-/// Lends the sets after the cursor to `add`, and returns the last batch. It stops at a gap, and
-/// after more bytes than the region holds, since a writer may be as fast as this reader.
-fn journal(backup: &mut Backup, add: &mut dyn FnMut(Item, &[u8]) -> Result<()>) -> Result<Fresh> {
-    let (mut fresh, mut bytes) = (Fresh::default(), 0);
-    loop {
-        backup.read_updates_into(&mut fresh)?;
-        for set in &fresh.sets {
-            add(set.into(), &set.bytes)?;
-            bytes += (outlive_layout::set::SET_HEADER_BYTES + set.bytes.len()) as u64;
-        }
-        if !fresh.more || bytes > backup.region().size {
-            return Ok(fresh);
-        }
-    }
-}
-
-/// Adds the last sets of a dead owner, if they are damaged in one mirror. A living owner names them
-/// as committed with its next heartbeat, and other reads then repair them.
-fn beyond_end(backup: &mut Backup, add: &mut dyn FnMut(Item, &[u8]) -> Result<()>) -> Result<()> {
-    while let region = backup.region()
-        && !region.members.is_empty()
-        && !region.owner_alive
-        && let Some(end) = position(backup)
-    {
-        let (sets, cursor) = match backup.read_directly(BeyondEnd(end.cursor.clone())) {
-            Ok((sets, cursor)) if !sets.is_empty() => (sets, cursor),
-            Ok(_) | Err(Error::NoSuchSet { .. }) => break,
-            Err(error) => return Err(error),
+        let is_wanted = match self.wanted {
+            Wanted::After(known) => self.state.snapshot.is_some() || item.sequence > known,
+            _ => !is_clear,
         };
-        sets.iter().try_for_each(|(item, payload)| add(*item, payload))?;
-        // The position names an epoch, which belongs to one generation.
-        let incarnation = match cursor.generation() == end.cursor.generation() {
-            true => end.incarnation,
-            false => backup.incarnation(),
-        };
-        backup.resume(
-            &Position {
-                cursor,
-                incarnation,
-                ..end
-            }
-            .encode(),
-        )?;
+        if is_wanted {
+            stash.push(&item, payload)
+        } else {
+            Ok(())
+        }
     }
-    Ok(())
-}
-
-fn position(backup: &Backup) -> Option<Position> {
-    Position::decode(&backup.position()?).ok()
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | say what a region holds | [`Declaration`], [`Content`] |
 //! | appear in the status, and take orders | [`membership`](crate::membership) |
-//! | follow without a second copy of the state | [`Backup::rewind`], [`Backup::read_updates_into`] |
+//! | follow without a second copy of the state | [`Backup::next_step`], [`Backup::rewind`] |
 //! | replace one known owner | [`Backup::await_failed_generation`], [`Backup::takeover_from`] |
 //! | end as a crash would | [`Primary::fail`], [`Primary::stay_open`] |
 //! | notice that a region has gone back | [`Lineage`], [`Setback`], [`Backup::keep_state`] |

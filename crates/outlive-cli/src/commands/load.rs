@@ -167,7 +167,7 @@ impl Load {
             }
         }
         self.put(invocation, &mut sets)?;
-        let position = follower.position(backup).expect("everything was read");
+        let position = backup.position().expect("everything was read");
         write_whole(file, |out| out(&position))
     }
 

@@ -8,10 +8,13 @@ use outlive::{Error, SetKind};
 use outlive_layout::group::MANIFEST_MAGIC;
 
 use super::CopyError;
-use crate::fetch::{Item, Payload, WINDOW_BYTES, failed};
+use crate::fetch::{Item, Payload, failed};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 use crate::scratch::{Scratch, buffer, index};
+
+/// Bytes of a shard in one read.
+const WINDOW_BYTES: u64 = 16 << 20;
 
 /// The ranks of a group, and those of its copy.
 pub(crate) struct Shards {

@@ -1,115 +1,106 @@
 //! Follows a region as [`Backup::read_new`] does, into a stash.
 
-use outlive::{Backup, Error, Fresh, Lineage, Result, SetKind};
+use outlive::reading::Step;
+use outlive::{Backup, Error, Fresh, Result, SetKind};
 use outlive_layout::Position;
 
-use super::{Item, Stash, Wanted, journal, position, state};
+use super::{Collector, Item, Stash, Wanted, read_steps};
 
 /// Use it with one backup, whose cursor nothing else moves.
 pub(crate) struct Follower {
-    /// The state that must be read before the journal can be followed.
+    /// The state that must be read whole before the journal can be followed.
     due: Option<Wanted>,
-    /// Generation and sequence of the newest snapshot that was read.
-    seen: (u64, u64),
-    keeps_state: bool,
-    /// What the caller has, while a read of a state has moved the cursor back.
-    held: Option<Lineage>,
+    /// Generation and sequence of the last set that the caller has.
+    last: (u64, u64),
 }
 
 impl Follower {
     pub(crate) fn new() -> Self {
         Self {
             due: Some(Wanted::Current),
-            seen: (0, 0),
-            keeps_state: false,
-            held: None,
-        }
-    }
-
-    /// See [`Backup::keep_state`].
-    pub(crate) fn keeping_state(backup: &mut Backup) -> Self {
-        backup.keep_state();
-        Self {
-            keeps_state: true,
-            ..Self::new()
+            last: (0, 0),
         }
     }
 
     /// See [`Backup::resume`].
     pub(crate) fn resumed(backup: &mut Backup, stored: &[u8]) -> Result<Self> {
         backup.resume(stored)?;
-        let seen = position(backup).map_or((0, 0), |it| it.snapshot);
-        Ok(Self {
-            due: None,
-            seen,
-            ..Self::new()
-        })
-    }
-
-    /// See [`Backup::position`].
-    pub(crate) fn position(&self, backup: &Backup) -> Option<Vec<u8>> {
-        let snapshot = self.seen;
-        Some(
-            Position {
-                snapshot,
-                ..position(backup)?
-            }
-            .encode()
-            .to_vec(),
-        )
+        let last = cursor(backup);
+        Ok(Self { due: None, last })
     }
 
     /// Adds the new sets to the stash. The result has only their gaps, and says whether to call
     /// again. After an error of the region, nothing was added.
     pub(crate) fn read_new(&mut self, backup: &mut Backup, stash: &mut Stash<'_>) -> Result<Fresh> {
-        let (start, mut fresh) = (stash.end(), Fresh::default());
-        match self.read(backup, stash, &mut fresh) {
-            // The cursor is behind these sets, so the caller gets them. The next call tries again.
-            Err(error) if stash.end() > start && !matches!(error, Error::Limit { .. }) => fresh.more = true,
-            read => read?,
+        let (start, mut fresh, mut whole) = (stash.end(), Fresh::default(), None);
+        if self.due.is_some() {
+            backup.restart_steps();
+        }
+        let read = read_steps(backup, |step| self.take(step, &mut whole, stash, &mut fresh));
+        match read {
+            Ok(more) => {
+                (fresh.more, self.due, self.last) = (more, None, cursor(backup));
+                if let Some(Collector {
+                    wanted: Wanted::After(_),
+                    state,
+                    start: end,
+                    ..
+                }) = whole
+                    && let Some(snapshot) = state.snapshot
+                {
+                    stash.hide_after(snapshot.sequence, start..end)?;
+                }
+            }
+            Err(error) => {
+                whole.map(|whole| stash.truncate(whole.start)).transpose()?;
+                if stash.end() == start || matches!(error, Error::Limit { .. }) {
+                    return Err(error);
+                }
+                // The cursor is past these sets, so the caller gets them before another try.
+                fresh.more = true;
+            }
         }
         Ok(fresh)
     }
 
-    fn read(&mut self, backup: &mut Backup, stash: &mut Stash<'_>, fresh: &mut Fresh) -> Result<()> {
-        let start = stash.end();
-        if self.due.is_none() {
-            *fresh = journal(backup, &mut |item, payload| stash.push(&item, payload))?;
-            fresh.sets = Vec::new();
-            if fresh.overrun.or(fresh.diverged).is_some() {
-                self.due = Some(Wanted::Replacing(clear_at(backup)));
-            } else if backup.newest_order() > self.seen {
-                self.due = Some(Wanted::After(backup.sequence()));
+    /// Updates go straight into the stash, until a step begins a `whole` state.
+    fn take(
+        &mut self,
+        step: Step<'_>,
+        whole: &mut Option<Collector>,
+        stash: &mut Stash<'_>,
+        fresh: &mut Fresh,
+    ) -> Result<()> {
+        if let Some(whole) = whole {
+            return whole.take(step, stash);
+        }
+        let wanted = match &step {
+            Step::Updates(sets) => {
+                self.last = sets
+                    .last()
+                    .map_or(self.last, |set| (set.generation, set.sequence));
+                return sets
+                    .iter()
+                    .try_for_each(|set| stash.push(&set.into(), &set.bytes));
             }
-        }
-        let Some(wanted) = self.due else { return Ok(()) };
-        let updates = start..stash.end();
-        let held = self.held.get_or_insert_with(|| backup.lineage());
-        let read = state(backup, wanted, stash)?;
-        if self.keeps_state && held.last().is_some() {
-            check_contained(backup, held).or_else(|error| stash.truncate(updates.end).and(Err(error)))?;
-        }
-        (self.due, self.held, self.seen, fresh.more) = (None, None, read.newest, false);
-        match (wanted, read.snapshot) {
-            (Wanted::After(_), Some(snapshot)) => stash.hide_after(snapshot.sequence, updates),
-            _ => Ok(()),
-        }
+            Step::Snapshot(_) => Wanted::After(self.last.1),
+            Step::Restart(why) => {
+                (fresh.overrun, fresh.diverged) = (why.overrun, why.diverged);
+                self.due.unwrap_or(Wanted::Replacing(clear_at(self.last)))
+            }
+        };
+        self.due = Some(wanted);
+        whole.insert(Collector::new(wanted, stash)).take(step, stash)
     }
 }
 
-fn check_contained(backup: &mut Backup, held: &Lineage) -> Result<()> {
-    match backup.relate(held)? {
-        relation if relation.is_missing() => {
-            let region = backup.region().name;
-            Err(Error::WentBack { region, relation })
-        }
-        _ => Ok(()),
-    }
+fn cursor(backup: &Backup) -> (u64, u64) {
+    let position = backup.position().and_then(|bytes| Position::decode(&bytes).ok());
+    position.map_or((0, 0), |it| it.cursor.order())
 }
 
-/// A clear that empties the state which was read up to the cursor.
-fn clear_at(backup: &Backup) -> Item {
-    let (generation, sequence) = position(backup).map_or((0, 0), |it| it.cursor.order());
+/// A clear that empties the state which was read up to this set.
+fn clear_at((generation, sequence): (u64, u64)) -> Item {
     Item {
         kind: SetKind::Clear,
         generation,

@@ -1,17 +1,19 @@
 //! Verified sets that wait to be printed or copied. Memory grows neither with their size nor with
 //! their number.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use outlive::{Error, Result, Set, SetKind};
+use outlive::{Error, Result, Set, SetKind, SnapshotInfo};
 
 use crate::output::Output;
-use crate::scratch::{Scratch, buffer};
+use crate::scratch::{Scratch, buffer, index};
 
 /// A header has the kind's position in this list, and then the other numbers of an [`Item`].
 const KINDS: [SetKind; 3] = [SetKind::Snapshot, SetKind::Update, SetKind::Clear];
 const HEADER_BYTES: u64 = 40;
+/// Bytes of a stream that are handled at a time.
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// A set without its payload.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +51,18 @@ impl From<&Set> for Item {
     }
 }
 
+impl From<&SnapshotInfo> for Item {
+    fn from(snapshot: &SnapshotInfo) -> Self {
+        Self {
+            kind: SetKind::Snapshot,
+            generation: snapshot.generation,
+            sequence: snapshot.sequence,
+            unix_ms: snapshot.unix_ms,
+            bytes: snapshot.bytes,
+        }
+    }
+}
+
 impl<'a> Stash<'a> {
     /// It takes only the sets that `keeps` accepts.
     pub(crate) fn new(output: Output, keeps: &'a dyn Fn(&Item) -> bool) -> Self {
@@ -81,8 +95,20 @@ impl<'a> Stash<'a> {
         self.extend(item, payload)
     }
 
+    /// Adds a set whose payload is a stream.
+    pub(super) fn push_from(&mut self, item: &Item, payload: &mut dyn Read) -> Result<()> {
+        self.push(item, &[])?;
+        let mut piece = buffer(item.bytes.min(PIECE_BYTES)).map_err(failed)?;
+        for offset in (0..item.bytes).step_by(index(PIECE_BYTES)) {
+            piece.truncate(index(item.bytes - offset));
+            payload.read_exact(&mut piece).map_err(failed)?;
+            self.extend(item, &piece)?;
+        }
+        Ok(())
+    }
+
     /// Adds the next piece of the payload of `item`, the set that was pushed last.
-    pub(super) fn extend(&mut self, item: &Item, piece: &[u8]) -> Result<()> {
+    fn extend(&mut self, item: &Item, piece: &[u8]) -> Result<()> {
         match (self.keeps)(item) {
             true => self.scratch.write_all(piece).map_err(failed),
             false => Ok(()),

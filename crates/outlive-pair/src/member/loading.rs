@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use outlive::{Backup, Error, Fresh, Primary, SetKind, SnapshotInfo};
+use outlive::reading::{Restart, Snapshot, Step};
+use outlive::{Backup, Error, Primary, SetKind};
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -177,23 +178,27 @@ impl<'a, S: Service> Load<'a, S> {
 
     fn load(&mut self, reader: &mut Backup) -> Result<Place, LoadError> {
         let (mut last, mut verdict) = (Place::default(), Ok(()));
-        if let Some(snapshot) = reader.rewind()? {
-            (last.generation, last.sequence) = (snapshot.generation, snapshot.sequence);
-            verdict = self.load_snapshot(reader, &snapshot)?;
-        }
-        let mut fresh = Fresh::default();
         while self.shared.keeps_loading() {
-            reader.read_updates_into(&mut fresh)?;
-            if fresh.overrun.or(fresh.diverged).is_some() {
-                return Err(LoadError::Replaced);
-            }
-            last = fresh.sets.last().map_or(last, place);
+            let sets = match reader.next_step()? {
+                None => return Ok(verdict.map(|()| last)?),
+                Some(Step::Restart(why)) if why == Restart::default() => continue,
+                Some(Step::Restart(_)) => return Err(LoadError::Replaced),
+                // A later snapshot comes only after the journal's end, and holds nothing new.
+                Some(Step::Snapshot(_)) if last != Place::default() => return Ok(verdict.map(|()| last)?),
+                Some(Step::Snapshot(mut snapshot)) => {
+                    (last.generation, last.sequence) = (snapshot.info().generation, snapshot.info().sequence);
+                    verdict = self.load_snapshot(&mut snapshot)?;
+                    continue;
+                }
+                Some(Step::Updates(sets)) => sets,
+            };
+            last = sets.last().map_or(last, place);
             // A refusal counts only at the end, since a clear makes everything before it void.
-            if let Some(clear) = fresh.sets.iter().rposition(|set| set.kind == SetKind::Clear) {
-                fresh.sets.drain(..=clear);
+            if let Some(clear) = sets.iter().rposition(|set| set.kind == SetKind::Clear) {
+                sets.drain(..=clear);
                 verdict = self.node.forget();
             }
-            let sets: Vec<_> = fresh.sets.drain(..).filter_map(fed).collect();
+            let sets: Vec<_> = sets.drain(..).filter_map(fed).collect();
             if verdict.is_ok() {
                 match self.node.load_updates(&sets, self.is_owner) {
                     Ok(Reading::Whole) => self.count(sets.len()),
@@ -201,35 +206,22 @@ impl<'a, S: Service> Load<'a, S> {
                     Err(error) => verdict = Err(error),
                 }
             }
-            if !fresh.more {
-                return Ok(verdict.map(|()| last)?);
-            }
         }
         Err(LoadError::Ending)
     }
 
     /// The inner result is the service's verdict. It is void if the member is ending.
-    fn load_snapshot(
-        &mut self,
-        reader: &mut Backup,
-        snapshot: &SnapshotInfo,
-    ) -> Result<Result<(), ReplicaError>, LoadError> {
-        info!(
-            bytes = snapshot.bytes,
-            sequence = snapshot.sequence,
-            "loading a snapshot"
-        );
+    fn load_snapshot(&mut self, snapshot: &mut Snapshot<'_>) -> Result<Result<(), ReplicaError>, LoadError> {
+        let (length, sequence) = (snapshot.info().bytes, snapshot.info().sequence);
+        info!(bytes = length, sequence, "loading a snapshot");
         self.count(1);
         let (shared, has_trials) = (self.shared, self.node.replica().has_trials());
         let mut load = |may_stream| {
-            let loaded = reader.stream_snapshot(snapshot, |bytes| {
+            let loaded = snapshot.read(|bytes| {
                 let mut bytes = BufReader::with_capacity(BUFFER_BYTES, Stoppable { bytes, shared });
-                self.node.load_snapshot(&mut bytes, snapshot.bytes, may_stream)
+                self.node.load_snapshot(&mut bytes, length, may_stream)
             });
-            loaded.map_err(|error| match error {
-                Error::NoSuchSet { .. } => LoadError::Replaced,
-                error => error.into(),
-            })
+            loaded?.ok_or(LoadError::Replaced)
         };
         match load(true)? {
             // Trials vouch only for `restore`. A `Deserialize` that borrows works only there.

@@ -1,8 +1,8 @@
 //! Finds out what a region holds, before the member gives up the state in its memory for that.
 
-use outlive::{Backup, DirectRead, Set};
-use outlive_layout::reader::MAX_ATTEMPTS;
-use outlive_layout::{Cursor, Fresh, ReadError, Reader, Seal, SetHeader, SetKind, Source};
+use outlive::reading::Step;
+use outlive::{Backup, Set, SetKind};
+use outlive_layout::set::SET_HEADER_BYTES;
 
 use super::loading::LoadError;
 use super::shared::Shared;
@@ -35,13 +35,8 @@ pub(super) enum Contents {
 impl Contents {
     /// Moves the cursor of `reader` only if it reads the sets.
     pub(super) fn of(reader: &mut Backup, need: Need, shared: &Shared) -> Result<Self, LoadError> {
-        let mut walk = |most_bytes, verifies| {
-            reader.read_directly(Walk {
-                most_bytes,
-                verifies,
-                shared,
-            })
-        };
+        let mut walk =
+            |most_bytes, verifies| reader.aside(|reader| walk(reader, most_bytes, verifies, shared));
         if need == Need::Sets || walk(WHOLE_BYTES, false)?.is_some() {
             let sets = reader.read_all()?;
             return Ok(Self::Read(
@@ -70,76 +65,39 @@ pub(super) fn place(set: &Set) -> Place {
     }
 }
 
-/// Goes through the present state, and keeps none of its bytes.
-struct Walk<'a> {
+/// Goes through the present state, and keeps none of its bytes. `None` if the state has more than
+/// `most_bytes`, or the member ends.
+fn walk(
+    reader: &mut Backup,
     most_bytes: u64,
     verifies: bool,
-    shared: &'a Shared,
-}
-
-impl DirectRead for Walk<'_> {
-    /// `None` if the state has more than `most_bytes`, or the member ends.
-    type Found = Option<Vec<Place>>;
-
-    fn read<S: Source>(
-        &mut self,
-        reader: &mut Reader,
-        source: &mut S,
-    ) -> Result<Self::Found, ReadError<S::Error>> {
-        'attempts: for _ in 0..MAX_ATTEMPTS {
-            let seal = reader.newest_seal(source)?;
-            if let Some(seal) = seal.as_ref().filter(|_| self.verifies) {
-                match self.verify(reader, source, seal) {
-                    Err(ReadError::NoSuchSet { .. }) => continue,
-                    verified => verified?,
+    shared: &Shared,
+) -> outlive::Result<Option<Vec<Place>>> {
+    let (mut places, mut bytes) = (Vec::new(), 0);
+    while bytes <= most_bytes && shared.keeps_loading() {
+        match reader.next_step()? {
+            None => return Ok(Some(places)),
+            Some(Step::Restart(_)) => (places, bytes) = Default::default(),
+            Some(Step::Snapshot(mut snapshot)) => {
+                if verifies {
+                    snapshot.verify(|| shared.keeps_loading())?;
                 }
+                let info = snapshot.info();
+                note(&mut places, (info.generation, info.sequence));
+                bytes = info.bytes;
             }
-            let (mut cursor, mut places) = (Cursor::behind(seal.as_ref()), Vec::new());
-            seal.iter().for_each(|seal| note(&mut places, seal.order()));
-            let mut bytes = seal.map_or(0, |seal| seal.length);
-            while bytes <= self.most_bytes && self.shared.keeps_loading() {
-                let is_wanted = |kind| matches!(kind, SetKind::Update | SetKind::Clear);
-                let visit = |header: &SetHeader, _: &[u8]| {
-                    bytes += header.stride;
-                    match header.kind {
+            Some(Step::Updates(sets)) => {
+                for set in sets {
+                    bytes += (SET_HEADER_BYTES + set.bytes.len()) as u64;
+                    match set.kind {
                         SetKind::Clear => places.clear(),
-                        _ => note(&mut places, (header.generation, header.sequence)),
+                        _ => note(&mut places, (set.generation, set.sequence)),
                     }
-                };
-                match reader.follow_some(source, &mut cursor, WHOLE_BYTES, is_wanted, visit)? {
-                    Fresh::Sets { more: true, .. } => {}
-                    Fresh::Sets { more: false, .. } => return Ok(Some(places)),
-                    Fresh::Overrun { .. } | Fresh::Diverged { .. } => continue 'attempts,
                 }
             }
-            return Ok(None);
         }
-        Err(ReadError::Busy {
-            attempts: MAX_ATTEMPTS,
-        })
     }
-}
-
-impl Walk<'_> {
-    /// Verifies a snapshot where it is, unless the member ends first.
-    fn verify<S: Source>(
-        &self,
-        reader: &mut Reader,
-        source: &mut S,
-        seal: &Seal,
-    ) -> Result<(), ReadError<S::Error>> {
-        let (mut stored, sequence) = (reader.snapshots(source)?.into_iter(), seal.sequence);
-        let snapshot = stored.find(|(kept, _)| kept == seal);
-        let snapshot = snapshot.ok_or(ReadError::NoSuchSet { sequence })?;
-        for (section, _) in snapshot.1.section_sums() {
-            if !self.shared.keeps_loading() {
-                break;
-            }
-            // A read of one byte verifies its whole section.
-            reader.read_ranges(source, &snapshot, &mut [(section.end - 1, &mut [0][..])])?;
-        }
-        Ok(())
-    }
+    Ok(None)
 }
 
 /// Adds a set, and keeps only the first and the last one of its generation.

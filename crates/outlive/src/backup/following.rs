@@ -3,7 +3,7 @@
 use outlive_layout::reader::FOLLOW_BATCH_BYTES;
 use outlive_layout::{Cursor, Fresh as Followed, Position, Reader, SetHeader, SetKind as Stored, View, bugs};
 
-use super::{Backup, Follow, Trail};
+use super::{Backup, Follow, Steps, Trail, may_end_in_damage};
 use crate::{Error, Relation, Result, Set, SetKind, Sets};
 
 /// Sets that a backup had not read yet.
@@ -40,6 +40,17 @@ pub struct Overrun {
     pub from: u64,
     /// The last sequence that is missing.
     pub to: u64,
+}
+
+/// What a read does when it has reached the journal's end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AtEnd {
+    Nothing,
+    /// It verifies the next piece of the newest snapshot, which the caller does not read.
+    VerifySnapshot,
+    /// It looks in the other mirrors for a last set that seems torn. A living owner would name that
+    /// set as committed with its next heartbeat, but a dead one cannot.
+    DoubtTornSet,
 }
 
 impl Backup {
@@ -190,6 +201,7 @@ impl Backup {
             ));
         }
         self.ready.clear();
+        self.steps = Steps::default();
         self.polling.begin_read();
         self.trail = Trail::settled(
             position.cursor.lineage_from(position.incarnation),
@@ -211,7 +223,11 @@ impl Backup {
             return Ok(());
         }
         // A backup that returns every snapshot verifies each one as it reads it.
-        self.follow_journal(fresh, FOLLOW_BATCH_BYTES, self.options.follow == Follow::Updates)?;
+        let at_end = match self.options.follow {
+            Follow::Everything => AtEnd::Nothing,
+            Follow::Updates => AtEnd::VerifySnapshot,
+        };
+        self.follow_journal(fresh, FOLLOW_BATCH_BYTES, at_end)?;
         if fresh.overrun.or(fresh.diverged).is_some() {
             fresh.sets = self.restart_from_snapshot()?;
         }
@@ -229,12 +245,12 @@ impl Backup {
     }
 
     /// Fills `fresh`, which is empty, with the next updates and clears, or names the gap before
-    /// them. `verifies`: a step of verifying the newest snapshot follows the journal's end.
+    /// them.
     pub(super) fn follow_journal(
         &mut self,
         fresh: &mut Fresh,
         batch_bytes: u64,
-        verifies: bool,
+        at_end: AtEnd,
     ) -> Result<()> {
         let before = self.cursor.clone().unwrap_or_else(Cursor::beginning);
         let skims = self.polling.may_skim();
@@ -253,8 +269,14 @@ impl Backup {
             let followed = reader.follow_some(link, &mut cursor, batch_bytes, is_wanted, keep);
             reader.set_skimming(false);
             let followed = followed?;
-            if verifies && matches!(followed, Followed::Sets { more: false, .. }) {
-                reader.verify_step(link, &mut cursor)?;
+            match (&followed, at_end) {
+                (Followed::Sets { more: false, .. }, AtEnd::VerifySnapshot) => {
+                    reader.verify_step(link, &mut cursor)?
+                }
+                (Followed::Sets { more: false, .. }, AtEnd::DoubtTornSet) => {
+                    link.doubt = may_end_in_damage(reader, link, &cursor)?
+                }
+                _ => {}
             }
             Ok((followed, cursor))
         });
@@ -265,11 +287,16 @@ impl Backup {
             Ok(_) => true,
             Err(_) => false,
         };
-        let has_forked = is_in_doubt && self.relate_read()? == Relation::Forked;
+        let is_astray = is_in_doubt
+            && match self.relate_read()? {
+                Relation::Forked => true,
+                Relation::Contained => false,
+                _ => self.follows_losses,
+            };
         let gap = |after: u64, to| Some(Overrun { from: after + 1, to });
         match read {
             Ok((Followed::Diverged { from, common, .. }, _)) => fresh.diverged = gap(common, from),
-            _ if has_forked => {
+            _ if is_astray => {
                 fresh.sets.clear();
                 fresh.diverged = gap(0, before.sequence());
             }

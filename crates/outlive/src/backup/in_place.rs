@@ -3,6 +3,7 @@
 use outlive_layout::reader::MAX_ATTEMPTS;
 use outlive_layout::{Cursor, ReadError};
 
+use super::following::AtEnd;
 use super::{Backup, Follow, Fresh};
 use crate::{Result, SnapshotInfo};
 
@@ -38,7 +39,7 @@ impl Backup {
         self.spare.take_back(&mut fresh.sets);
         fresh.clear();
         let read = |backup: &mut Self, fresh: &mut Fresh| {
-            backup.follow_journal(fresh, backup.options.batch_bytes, true)
+            backup.follow_journal(fresh, backup.options.batch_bytes, AtEnd::VerifySnapshot)
         };
         if self.options.follow == Follow::Updates {
             return self.read_unless_idle(fresh, read);

@@ -55,10 +55,17 @@ impl Backup {
         self.keeps_state = true;
     }
 
+    /// For a caller that only shows the region's state. A region that has lost sets which were read
+    /// looks idle until it has another owner. From now on, reads report that immediately, as
+    /// [`diverged`](crate::Fresh::diverged), and begin again.
+    pub fn follow_losses(&mut self) {
+        self.follows_losses = true;
+    }
+
     /// Forgets what was read, so that the next read begins with the region's snapshot.
     pub fn forget_state(&mut self) {
         self.ready.clear();
-        (self.cursor, self.trail, self.snapshot_seen) = Default::default();
+        (self.cursor, self.trail, self.snapshot_seen, self.steps) = Default::default();
     }
 
     /// The lineage of the sets that were read, as far as the owner's heartbeats have shown them to

@@ -12,6 +12,7 @@ mod options;
 mod polling;
 mod snapshots;
 mod spare;
+mod steps;
 mod streaming;
 mod takeover;
 
@@ -20,6 +21,7 @@ pub use direct::DirectRead;
 pub use following::{Fresh, Overrun};
 pub(crate) use marks::Marks;
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
+pub use steps::{Restart, Snapshot, Step};
 pub use takeover::TakenOver;
 
 use std::collections::VecDeque;
@@ -33,6 +35,7 @@ use self::lineage::Trail;
 use self::liveness::Liveness;
 use self::polling::Polling;
 use self::spare::Spare;
+use self::steps::Steps;
 use crate::control::{Watch, Watched};
 use crate::link::{Link, LinkError};
 use crate::set::findings;
@@ -78,6 +81,8 @@ pub struct Backup {
     trail: Trail,
     /// See [`keep_state`](Self::keep_state).
     keeps_state: bool,
+    /// See [`follow_losses`](Self::follow_losses).
+    follows_losses: bool,
     /// See [`reread_at_most`](Self::reread_at_most).
     reread_bytes: u64,
     marks: Marks,
@@ -85,6 +90,7 @@ pub struct Backup {
     snapshot_seen: (u64, u64),
     /// Sets that were read but not returned yet, because one read brought more than a batch.
     ready: VecDeque<Set>,
+    steps: Steps,
     spare: Spare,
     polling: Polling,
 }
@@ -117,10 +123,12 @@ impl Backup {
             confirmed_incarnation: 0,
             trail: Trail::default(),
             keeps_state: false,
+            follows_losses: false,
             reread_bytes: u64::MAX,
             marks: Marks::default(),
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),
+            steps: Steps::default(),
             spare: Spare::default(),
             polling: Polling::default(),
         })
@@ -378,6 +386,7 @@ impl Backup {
         }
         self.polling.begin_read();
         self.begin_at(reading.cursor.clone())?;
+        self.steps = Steps::default();
         if let Some(snapshot) = &reading.snapshot {
             self.snapshot_seen = (snapshot.generation, snapshot.sequence);
         }
@@ -414,7 +423,16 @@ fn may_hide_damage(
     }
     let is_of_seal = |finding: &Finding| matches!(finding, Finding::SealBroken { .. });
     Ok(reading.findings.iter().any(is_of_seal)
-        || !link.region.owner_alive && reader.ends_torn(link, &reading.cursor)?)
+        || !link.region.owner_alive && may_end_in_damage(reader, link, &reading.cursor)?)
+}
+
+/// Whether the set after `end` looks torn, and another mirror may have it intact.
+fn may_end_in_damage(
+    reader: &mut Reader,
+    link: &mut Link,
+    end: &Cursor,
+) -> std::result::Result<bool, ReadError<LinkError>> {
+    Ok(link.view_check.is_some() && reader.ends_torn(link, end)?)
 }
 
 fn sets_of(reading: Reading) -> Sets {

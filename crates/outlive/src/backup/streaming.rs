@@ -50,14 +50,7 @@ impl Backup {
         snapshot: &SnapshotInfo,
         read: impl FnOnce(&mut dyn Read) -> T,
     ) -> Result<T> {
-        // An older medium can have another snapshot with the same numbers.
-        let identity = |it: &SnapshotInfo| (it.generation, it.sequence, it.unix_ms, it.bytes);
-        let mut stored = self.stored()?.0.into_iter();
-        let found = stored.find(|kept| identity(&SnapshotInfo::of(kept, &[])) == identity(snapshot));
-        let found = found.ok_or_else(|| Error::NoSuchSet {
-            region: self.name.clone(),
-            sequence: snapshot.sequence,
-        })?;
+        let found = self.find(snapshot)?;
         let (connection, (stream, pipe)) = (&mut self.connection, Stream::new(snapshot.bytes));
         thread::scope(|scope| {
             // Dropping the stream ends the thread, also if `read` panics.
@@ -76,6 +69,33 @@ impl Backup {
                 cursor.note_verified(&found.0);
             }
             Ok(result)
+        })
+    }
+
+    /// Has the unit verify a snapshot in place, for as long as `goes_on` says so.
+    pub(super) fn verify_snapshot(
+        &mut self,
+        snapshot: &SnapshotInfo,
+        goes_on: impl Fn() -> bool,
+    ) -> Result<()> {
+        let found = self.find(snapshot)?;
+        self.connection.with(|reader, link| {
+            let mut sections = found.1.section_sums().take_while(|_| goes_on());
+            // A read of one byte verifies its whole section.
+            sections.try_for_each(|(section, _)| {
+                reader.read_ranges(link, &found, &mut [(section.end - 1, &mut [0][..])])
+            })
+        })
+    }
+
+    fn find(&mut self, snapshot: &SnapshotInfo) -> Result<(Seal, Annex)> {
+        // An older medium can have another snapshot with the same numbers.
+        let identity = |it: &SnapshotInfo| (it.generation, it.sequence, it.unix_ms, it.bytes);
+        let mut stored = self.stored()?.0.into_iter();
+        let found = stored.find(|kept| identity(&SnapshotInfo::of(kept, &[])) == identity(snapshot));
+        found.ok_or_else(|| Error::NoSuchSet {
+            region: self.name.clone(),
+            sequence: snapshot.sequence,
         })
     }
 }

@@ -18,6 +18,7 @@ mod a_lost_unit_comes_back;
 mod a_manager_can_be_unreachable;
 mod a_region_keeps_its_content;
 mod a_save_survives_slow_disks;
+mod a_state_is_read_in_steps;
 mod a_state_is_saved_while_it_is_written;
 mod a_stopped_primary_is_fenced;
 mod a_takeover_after_a_restart_reads_little;

@@ -4,7 +4,6 @@
 //! one, receives all that the old one keeps, and replaces it in one step. Until then the old region
 //! is unchanged.
 
-mod journal;
 mod predecessors;
 
 use std::time::Duration;
