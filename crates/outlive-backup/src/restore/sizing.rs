@@ -4,11 +4,12 @@
 use outlive::{Primary, RegionSpec};
 
 use crate::format::{Entry, Part, Shape};
-use crate::shrink::LEAST_PAIR_JOURNAL_BYTES;
-use crate::{Error, Result};
+use crate::{Error, Holdings, Need, Result};
 
 /// The largest snapshot and the journal of a new pair. The journal limits the size of a request.
 const USUAL_PAIR_BYTES: (u64, u64) = (64 << 20, 128 << 20);
+/// A restored pair gets at least such snapshots, also on a unit that is short of room.
+const LEAST_PAIR_SNAPSHOT_BYTES: u64 = 1 << 20;
 
 /// What the caller of a restore knows and wants to know of sizes.
 #[derive(Clone, Copy)]
@@ -54,8 +55,7 @@ impl Creator<'_> {
     }
 
     pub(super) fn for_pair(self, part: &(Part, Vec<Entry>)) -> Result<Primary> {
-        let (original, journal) = (original_shape(part), journal_for(&part.1));
-        let snapshot = part.0.snapshots.iter().map(|it| it.bytes).max().unwrap_or(0);
+        let original = original_shape(part);
         let spec = |max_snapshot: u64, journal_bytes: u64| {
             let shape = Shape {
                 max_snapshot: max_snapshot.min(original.max_snapshot),
@@ -64,35 +64,39 @@ impl Creator<'_> {
             };
             shape.spec()
         };
-        // The updates may have enlarged the state, and the next snapshot must take it.
-        let state = (snapshot / 4).saturating_mul(5).saturating_add(journal);
-        // One update may take half of a journal, and is no longer than its segment.
-        let longest = part.1.iter().map(|it| it.bytes).max().unwrap_or(0);
-        let journal = journal
-            .max((longest / 2).saturating_mul(5))
-            .max(LEAST_PAIR_JOURNAL_BYTES);
+        let Need {
+            max_snapshot: state,
+            journal_bytes: journal,
+        } = holdings(part).need(true);
         let usual = spec(
             state.max(USUAL_PAIR_BYTES.0),
             journal.max(state / 2).max(USUAL_PAIR_BYTES.1),
         );
-        let least = spec(state.max(LEAST_PAIR_JOURNAL_BYTES), journal);
+        let least = spec(state.max(LEAST_PAIR_SNAPSHOT_BYTES), journal);
         Ok(self.fitting(original.spec(), usual, least)?.0)
     }
 }
 
 /// The original's shape, with a longer journal if the span has skipped snapshots.
-pub(super) fn original_shape((part, segments): &(Part, Vec<Entry>)) -> Shape {
+pub(super) fn original_shape(part: &(Part, Vec<Entry>)) -> Shape {
+    // Each update has fitted into the original's journal.
+    let updates = Holdings {
+        longest_update_bytes: 0,
+        ..holdings(part)
+    };
+    let shape = part.0.shape;
     Shape {
-        journal_bytes: part.shape.journal_bytes.max(journal_for(segments)),
-        ..part.shape
+        journal_bytes: shape.journal_bytes.max(updates.need(false).journal_bytes),
+        ..shape
     }
 }
 
-/// A journal keeps up to a 16th for marks.
-fn journal_for(segments: &[Entry]) -> u64 {
-    let bytes = segments
-        .iter()
-        .map(|segment| segment.bytes)
-        .fold(0, u64::saturating_add);
-    bytes.saturating_add(bytes / 4)
+fn holdings((part, segments): &(Part, Vec<Entry>)) -> Holdings {
+    let lengths = segments.iter().map(|segment| segment.bytes);
+    Holdings {
+        snapshot_bytes: part.snapshots.iter().map(|it| it.bytes).max().unwrap_or(0),
+        update_bytes: lengths.clone().fold(0, u64::saturating_add),
+        // No update is longer than its segment.
+        longest_update_bytes: lengths.max().unwrap_or(0),
+    }
 }

@@ -1,15 +1,11 @@
 //! Divides a smaller region between snapshots and journal, so that it takes what a region holds.
 
 use outlive::{Backup, Content, Reshape, SnapshotInfo};
-use outlive_layout::geometry::{BLOCK_BYTES, MAX_REGION_BYTES, MIN_RING_BYTES};
-use outlive_layout::set::SET_HEADER_BYTES;
+use outlive_layout::geometry::{BLOCK_BYTES, MAX_REGION_BYTES};
 
 use super::too_small;
 use crate::format::Shape;
-use crate::{Error, Result};
-
-/// A pair accepts requests of up to an eighth of its journal, so a shorter one is of little use.
-pub(crate) const LEAST_PAIR_JOURNAL_BYTES: u64 = 1 << 20;
+use crate::{Error, Holdings, Result};
 
 /// How the sets of a region fit into a smaller one.
 #[derive(Clone, Debug)]
@@ -32,7 +28,9 @@ impl Fit {
         let needed = kept
             .iter()
             .filter(|it| !is_pair || it.pinned || Some(it.sequence) == newest);
-        let largest = needed.map(|it| it.bytes).max().unwrap_or(0);
+        let mut held = Holdings::default();
+        needed.for_each(|it| held.add_snapshot(it.bytes));
+        let largest = held.snapshot_bytes;
         let asked = changes.max_snapshot.filter(|bytes| *bytes > 0);
         if asked.is_some_and(|asked| asked < largest) {
             return Err(Error::Refused(format!(
@@ -40,33 +38,37 @@ impl Fit {
                 region.name
             )));
         }
-        let (updates, journal_bytes) = journal(source)?;
+        source.walk_journal(|set| {
+            held.add_update(set.bytes.len() as u64);
+            outlive::Result::Ok(())
+        })?;
+        let (need, before) = (held.need(is_pair), source.max_snapshot()?);
         let least = Shape {
             slots: changes.slots.unwrap_or(region.slots),
             max_snapshot: asked
-                .unwrap_or(largest)
+                .unwrap_or(need.max_snapshot.min(before))
                 .clamp(1, MAX_REGION_BYTES)
                 .next_multiple_of(BLOCK_BYTES),
-            journal_bytes: journal_bytes.max(if is_pair { LEAST_PAIR_JOURNAL_BYTES } else { 0 }),
+            journal_bytes: need.journal_bytes,
             ..Shape::default()
         };
         let Some(spare) = size.checked_sub(least.spec().size) else {
             let advice = match is_pair {
                 true => {
                     "deleted data counts until `outlive log` shows a new snapshot, which a running pair saves when its \
-                     journal is half full, and `kv` also when its state has halved"
+                     journal is half full, and `kv` also when its state has halved; if you know the state's size, \
+                     name it with --max-snapshot"
                 }
                 false => "a new snapshot replaces the updates and the oldest snapshot",
             };
             let why = format!(
-                "for {} snapshots of {} bytes and {updates} bytes of updates; {advice}",
-                least.slots,
-                asked.unwrap_or(largest)
+                "for {} snapshots of {} bytes and {} bytes of updates; {advice}",
+                least.slots, least.max_snapshot, held.update_bytes
             );
             return Err(too_small(&region.name, least.spec().size, &why));
         };
         // The snapshots keep their share of the region, or get half of it as in a new region.
-        let (before, slots) = (source.max_snapshot()?, u64::from(least.slots.max(1)));
+        let slots = u64::from(least.slots.max(1));
         let scaled = u128::from(before) * u128::from(size) / u128::from(region.size);
         let share = u64::try_from(scaled).unwrap_or(before).max(size / 2 / slots);
         let share = share.clamp(least.max_snapshot, least.max_snapshot + spare / slots);
@@ -77,16 +79,4 @@ impl Fit {
             left_out: kept,
         })
     }
-}
-
-/// The bytes of the updates after the newest snapshot, and those of a journal that takes them.
-fn journal(source: &mut Backup) -> outlive::Result<(u64, u64)> {
-    let (mut all, mut longest) = (0, 0);
-    source.walk_journal(|set| {
-        let bytes = (SET_HEADER_BYTES + set.bytes.len()).next_multiple_of(8) as u64;
-        (all, longest) = (all + bytes, bytes.max(longest));
-        outlive::Result::Ok(())
-    })?;
-    // One update may take half of a journal. Marks, and the reserves of a pair, take a fifth.
-    Ok((all, all.max(2 * longest) / 4 * 5 + MIN_RING_BYTES))
 }

@@ -7,7 +7,6 @@ use outlive::{Content, Primary, Reshape, Session, SnapshotInfo};
 use outlive_proto::formats;
 
 pub use self::fit::Fit;
-pub(crate) use self::fit::LEAST_PAIR_JOURNAL_BYTES;
 use crate::{Error, Result};
 
 /// The format level from which members accept the region that has replaced theirs.

@@ -181,6 +181,17 @@ fn an_emptied_pair_is_restored_and_shrunk_without_its_backlog() {
 }
 
 #[test]
+fn a_pair_that_is_shrunk_to_the_least_size_can_save_what_its_updates_have_added() {
+    let (_server, site) = site();
+    let primary = site.create(&RegionSpec::checkpoint(32 * MIB));
+    save(&primary, pair_snapshot(1 << 20));
+    (0..30).for_each(|it| drop(primary.append(noise(it, 100_000)).unwrap()));
+    primary.close().unwrap();
+    shrink_to(&site, least(&site)).unwrap();
+    save(&site.own(NAME), pair_snapshot((1 << 20) + 30 * 100_000));
+}
+
+#[test]
 fn a_directory_has_the_same_files_after_each_shrink_and_its_host_goes_on() {
     let ((_server, site), dir) = (site(), tempdir().unwrap());
     let (mut owned, mut random) = (emptied(&site, 32 * MIB, dir.path()), fastrand::Rng::with_seed(1));
