@@ -19,8 +19,8 @@ pub(super) fn reachable(now: Growth, slots: u32, most: u64) -> u64 {
 }
 
 /// Once the state takes seven eighths of a snapshot, makes that three quarters, within `most`. The
-/// journal keeps its proportion until it is as large as the state. So a region with two slots takes
-/// at most 3.7 times its state.
+/// journal becomes as large as the state, whatever a shrink or a restore has left of it. So a
+/// region with two slots takes at most 3.7 times its state.
 pub(super) fn expanded(now: Growth, slots: u32, state_bytes: u64, most: u64) -> Option<Growth> {
     let max_snapshot = (state_bytes / 3 * 4).min(reachable(now, slots, most));
     // A region has a limited number of expansions.
@@ -29,10 +29,7 @@ pub(super) fn expanded(now: Growth, slots: u32, state_bytes: u64, most: u64) -> 
     if state_bytes <= now.max_snapshot / 8 * 7 || !is_worthwhile {
         return None;
     }
-    let in_proportion =
-        u128::from(now.journal) * u128::from(max_snapshot) / u128::from(now.max_snapshot.max(1));
-    let journal = state_bytes.min(in_proportion.try_into().unwrap_or(u64::MAX));
-    let mut growth = now.expanded_to(max_snapshot, journal, slots);
+    let mut growth = now.expanded_to(max_snapshot, state_bytes, slots);
     growth.size = growth.size.min(most);
     Some(growth)
 }
@@ -44,6 +41,7 @@ pub(super) fn is_urgent(state_bytes: u64, max_snapshot: u64) -> bool {
 }
 
 /// Doubles snapshots and region until the state takes at most half of a snapshot, within `most`.
+/// The journal gets at least that half.
 pub(super) fn doubled(now: Growth, slots: u32, state_bytes: u64, most: u64) -> Option<Growth> {
     let wanted = (2 * state_bytes)
         .div_ceil(now.max_snapshot.max(1))
@@ -52,7 +50,11 @@ pub(super) fn doubled(now: Growth, slots: u32, state_bytes: u64, most: u64) -> O
     let mut factors = std::iter::successors(Some(wanted), |times| Some(times / 2).filter(|times| *times > 1));
     factors.find_map(|times| {
         let least = now.for_snapshot(now.max_snapshot * times, slots);
-        let size = (now.size * times).max(least.size).min(most);
+        let with_journal = now.expanded_to(least.max_snapshot, least.max_snapshot / 2, slots);
+        let size = (now.size * times)
+            .max(least.size)
+            .max(with_journal.size)
+            .min(most);
         (least.size <= most).then(|| Growth::new(size, least.max_snapshot, 0))
     })
 }
@@ -101,6 +103,15 @@ mod tests {
         }
         sizes.dedup();
         assert!(sizes.len() <= 57, "{}", sizes.len());
+    }
+
+    #[test]
+    fn a_short_journal_catches_up_with_the_state() {
+        let shrunk = |mib: u64| Growth::new((2 * mib + 2) << 20, mib << 20, 1 << 20);
+        let large = expanded(shrunk(120), 2, 115 << 20, u64::MAX).unwrap();
+        assert_eq!(large.journal >> 20, 115);
+        let small = doubled(shrunk(8), 2, 5 << 20, u64::MAX).unwrap();
+        assert_eq!((small.size >> 20, small.max_snapshot >> 20), (40, 16));
     }
 
     #[test]
