@@ -244,10 +244,7 @@ impl Owned {
             limits()
                 .plan(needed, largest)
                 .filter(|_| limits().could_take(needed, largest))
-                .map_or(Ok(()), |growth| match primary.extender().can_expand()? {
-                    true => primary.extender().expand(&growth),
-                    false => primary.grow(&growth),
-                })?;
+                .map_or(Ok(()), |growth| primary.make_room(&growth))?;
         }
         if !limits().take(needed) {
             let [needed, limit] =

@@ -293,10 +293,10 @@ impl Recorder {
         let journal = &self.journal;
         let (extender, used) =
             journal.with_primary(|primary| Ok((primary.extender(), primary.usage().used)))?;
-        if extender.can_expand()? {
-            return self.after_growth(extender.expand(growth));
-        }
-        extender.extend(growth.size)?;
+        let growth = &match extender.provide(growth) {
+            Ok(Some(remaining)) => remaining,
+            done => return self.after_growth(done.map(drop)),
+        };
         let now = extender.room();
         if (growth.max_snapshot, growth.journal) != (now.max_snapshot, now.journal) && used > MOVED_AT_MOST {
             self.save()?;

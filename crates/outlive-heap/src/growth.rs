@@ -6,6 +6,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use outlive::writing::Offer;
 use outlive::{Extender, Obstacle};
 
 use crate::extension::Extension;
@@ -165,9 +166,9 @@ impl Plan {
     fn carry_out(&self, recorder: &mut Recorder) -> Result<(), Obstacle> {
         // This waits for an absent unit, which would seem to have no room.
         recorder.primary.confirm()?.wait()?;
-        self.check_room()?;
+        let (_, expands) = self.check_room()?;
         recorder.level.refresh(&self.rescue.session)?;
-        if !self.extender.can_expand()? {
+        if !expands {
             recorder.end_fold();
         }
         let found = self.rescue.session.describe(&self.rescue.name)?;
@@ -181,21 +182,20 @@ impl Plan {
 
     /// Has the units prepare the space of an expansion. Returns false if the region allows none.
     pub(crate) fn prepare(&self) -> Result<bool, Obstacle> {
-        let expands = self.extender.can_expand()?;
+        let (size, expands) = self.check_room()?;
         if expands {
-            self.extender.extend(self.check_room()?)?;
+            self.extender.extend(size)?;
         }
         Ok(expands)
     }
 
-    /// Returns the region's next size, if its units have room for that.
-    pub(crate) fn check_room(&self) -> Result<u64, Obstacle> {
-        let expands = self.extender.can_expand()?;
+    /// Returns the region's next size and whether it expands, if its units have room for that.
+    pub(crate) fn check_room(&self) -> Result<(u64, bool), Obstacle> {
+        let Offer { ceiling, expands, .. } = self.extender.offer(u64::MAX)?;
         let size = region::room_for(&self.extender, self.heap_bytes, self.longest_step, expands).size;
-        let ceiling = self.rescue.session.ceiling(&self.rescue.name, u64::MAX)?;
-        match size > ceiling.size || matches!(ceiling.obstacle, Obstacle::Mirror) {
+        match size > ceiling.size {
             true => Err(ceiling.obstacle),
-            false => Ok(size),
+            false => Ok((size, expands)),
         }
     }
 }

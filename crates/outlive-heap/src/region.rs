@@ -87,16 +87,12 @@ pub(crate) fn make_room_by(
     let extender = primary.extender();
     // This adds no space. It fails soon without a manager, for which the next call would wait.
     extender.try_extend(region.size.max(primary.room().size))?;
-    let expands = extender.can_expand()?;
-    let mut growth = room_for(&extender, heap_bytes, longest_step, expands);
-    // An earlier attempt may have extended the region further.
-    growth.size = growth.size.max(region.size);
-    match expands {
-        true => extender
-            .try_extend(growth.size)
-            .and_then(|()| extender.expand(&growth)),
-        false => primary.try_grow(&growth),
-    }
+    primary.try_make_room(&room_for(
+        &extender,
+        heap_bytes,
+        longest_step,
+        extender.can_expand()?,
+    ))
 }
 
 /// Refuses a heap. Every open for another content does that by itself.

@@ -14,8 +14,8 @@ pub use bytes::Bytes;
 pub use outlive_fabric::PersistMethod;
 
 pub use crate::primary::{
-    Approval, Ceiling, Confirm, Extender, Growth, JournalUsage, Obstacle, OwnerReader, Progress, Reshape,
-    SaveOptions, Saving,
+    Approval, Ceiling, Confirm, Extender, Growth, JournalUsage, Obstacle, Offer, OwnerReader, Progress,
+    Reshape, SaveOptions, Saving,
 };
 pub use crate::raw::{RawOptions, RawRegion};
 pub use crate::spec::{Level, RegionKind};

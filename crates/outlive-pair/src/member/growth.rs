@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use outlive::writing::Offer;
 use outlive::{Ceiling, Extender, Growth, Obstacle, Primary, Session};
 use tracing::{debug, error, info};
 
@@ -175,23 +176,12 @@ impl Space {
             self.reachable.store(0, Ordering::Relaxed);
             return Err(Obstacle::MaxSize);
         }
-        let ceiling = self.session.ceiling(&self.pair, self.max_size)?;
-        if matches!(ceiling.obstacle, Obstacle::Mirror) {
-            return Err(ceiling.obstacle);
-        }
-        let can_expand = extender.can_expand()?;
-        if is_large && can_expand {
+        let Offer { ceiling, expands, .. } = extender.offer(self.max_size)?;
+        if is_large && expands {
             return self.step(extender, state_bytes, ceiling).map(|()| None);
         }
         self.reachable.store(0, Ordering::Relaxed);
-        let growth = self.with_earlier_space(doubled(ceiling.size).ok_or(ceiling.obstacle)?)?;
-        if !can_expand {
-            extender.extend(growth.size)?;
-            return Ok(Some(growth));
-        }
-        extender.expand(&growth)?;
-        self.note_growth(&growth);
-        Ok(None)
+        Ok(self.obtain(extender, &doubled(ceiling.size).ok_or(ceiling.obstacle)?)?)
     }
 
     /// Expands a large region if that is due. Also fails if the state is near the ceiling.
@@ -203,8 +193,7 @@ impl Space {
         };
         note_reachable();
         if let Some(growth) = sizes::expanded(extender.room(), extender.slots(), state_bytes, ceiling.size) {
-            extender.expand(&self.with_earlier_space(growth)?)?;
-            self.note_growth(&growth);
+            self.obtain(extender, &growth)?;
         }
         if sizes::is_urgent(state_bytes, note_reachable()) {
             return Err(ceiling.obstacle);
@@ -213,10 +202,13 @@ impl Space {
         Ok(())
     }
 
-    /// An earlier primary may have extended the region further.
-    fn with_earlier_space(&self, mut growth: Growth) -> outlive::Result<Growth> {
-        growth.size = growth.size.max(self.session.describe(&self.pair)?.size);
-        Ok(growth)
+    /// Returns the move that remains, if any.
+    fn obtain(&self, extender: &Extender, growth: &Growth) -> outlive::Result<Option<Growth>> {
+        let remaining = extender.provide(growth)?;
+        if remaining.is_none() {
+            self.note_growth(&extender.room());
+        }
+        Ok(remaining)
     }
 
     fn ask_as_backup(&self, max_snapshot: u64) -> outlive::Result<()> {

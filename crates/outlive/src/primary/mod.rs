@@ -13,7 +13,7 @@ mod wait;
 
 pub use commit::{Commit, Confirm, Progress};
 pub use growth::reshape::Reshape;
-pub use growth::{Ceiling, Extender, Growth, Obstacle};
+pub use growth::{Ceiling, Extender, Growth, Obstacle, Offer};
 pub use open::tenure::Setback;
 pub use options::{OpenOptions, SaveOptions};
 pub use snapshot::approval::Approval;

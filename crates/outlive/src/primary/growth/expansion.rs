@@ -1,5 +1,7 @@
 //! Grows a region without moving what it holds.
 
+use std::time::Duration;
+
 use outlive_layout::geometry::{BLOCK_BYTES, ring_start};
 use outlive_proto::formats;
 
@@ -56,6 +58,10 @@ impl Extender {
     /// As for [`extend`](Self::extend); [`Error::Invalid`] if the size is too small, or the region
     /// [cannot be expanded](Self::can_expand). The primary goes on after all of these.
     pub fn expand(&self, growth: &Growth) -> Result<()> {
+        self.expand_within(growth, self.0.session.options().retry_for)
+    }
+
+    pub(super) fn expand_within(&self, growth: &Growth, retry_for: Duration) -> Result<()> {
         formats::require(
             self.0.session.format_level()?,
             formats::EXTENT_MAPS,
@@ -67,7 +73,7 @@ impl Extender {
         let wanted = growth.wanted();
         // Check first, so that a size that cannot work takes no space.
         resize::check(&self.0.lock().writer.plan_expansion(&wanted))?;
-        self.extend(wanted.size)?;
+        self.extend_within(wanted.size, retry_for)?;
         resize::expand(&self.0, wanted)
     }
 }

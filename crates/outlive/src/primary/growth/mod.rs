@@ -1,9 +1,10 @@
 //! A region that grows while it is in use: its journal, its snapshots and its raw part.
 //!
 //! [`Growth`] computes the room that a move needs, and [`Session::ceiling`] finds the room that
-//! there is. Callers decide when to grow, and by how much.
+//! there is. Callers decide when to grow, and by how much. [`Primary::make_room`] does the rest.
 
 mod expansion;
+mod provision;
 pub(super) mod reshape;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use outlive_layout::Wanted;
 use outlive_layout::geometry::{BLOCK_BYTES, ring_start};
 
+pub use self::provision::Offer;
 use super::Primary;
 use super::connection::resize;
 use super::shared::PrimaryShared;
