@@ -1,11 +1,15 @@
 //! Copies the content of one region to another.
 
+mod earlier;
+mod room;
 mod shards;
 
 use outlive::group::Manifest;
-use outlive::{Backup, Content, Error, Lineage, Primary, SaveOptions, SetKind, SnapshotInfo};
+use outlive::{Backup, Content, Error, Growth, Lineage, Primary, SaveOptions, SetKind, SnapshotInfo};
+use outlive_backup::Holdings;
 use serde_json::json;
 
+pub(crate) use self::earlier::Earlier;
 pub(crate) use self::shards::Shards;
 use crate::failure::Failure;
 use crate::fetch::{self, Follower, Item, Stash};
@@ -26,10 +30,11 @@ pub(crate) struct Copier {
     pub(crate) primary: Primary,
     /// The copy may hold sets from an earlier time that must be replaced.
     holds_other: bool,
-    /// Largest snapshot of the region, when sets were last stored.
-    source_snapshot: Option<u64>,
-    /// Replace them even if the region holds nothing.
-    allow_empty: bool,
+    /// Those sets, until the first state of the region was compared with them.
+    earlier: Option<Earlier>,
+    terms: Terms,
+    /// The region's room, when sets were last stored.
+    source_room: Option<Growth>,
     commits: Pipeline,
     /// Sequence of the last set that was read from the source region.
     sequence: u64,
@@ -43,14 +48,37 @@ pub(crate) struct Copier {
     step: Option<(Item, Manifest)>,
 }
 
+/// What the user has said about replacing a copy.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Terms {
+    /// Replace it even if the region holds nothing.
+    pub(crate) allow_empty: bool,
+    /// It is not meant to have the size of its original.
+    pub(crate) has_own_size: bool,
+    /// It is to take later sets, too.
+    pub(crate) follows: bool,
+}
+
 /// What the sets of one read are.
 #[derive(Default)]
 struct Summary {
     first: Option<Item>,
     has_snapshot: bool,
-    has_payload: bool,
+    sets: u64,
+    bytes: u64,
+    held: Holdings,
     /// The last set, if it is a group's manifest.
     step: Option<(Item, Manifest)>,
+}
+
+impl Summary {
+    /// Those of the `kept` snapshots that precede the one with which these sets begin.
+    fn before<'a>(&self, kept: &'a [SnapshotInfo]) -> &'a [SnapshotInfo] {
+        let newest = self.first.filter(|set| set.kind == SetKind::Snapshot);
+        &kept[..newest.map_or(0, |newest| {
+            kept.partition_point(|it| it.sequence < newest.sequence)
+        })]
+    }
 }
 
 /// Why copying stopped, and on which side.
@@ -82,8 +110,9 @@ impl Copier {
             output,
             primary,
             holds_other: false,
-            source_snapshot: None,
-            allow_empty: false,
+            earlier: None,
+            terms: Terms::default(),
+            source_room: None,
             commits: Pipeline::default(),
             sequence: 0,
             copied: Vec::new(),
@@ -93,12 +122,12 @@ impl Copier {
         }
     }
 
-    /// Replaces the copy's earlier content. An empty region replaces it only if `allow_empty` is
-    /// set.
-    pub(crate) fn over_other(self, allow_empty: bool) -> Self {
+    /// Replaces the copy's earlier content.
+    pub(crate) fn over_other(self, earlier: Earlier, terms: Terms) -> Self {
         Self {
             holds_other: true,
-            allow_empty,
+            earlier: Some(earlier),
+            terms,
             ..self
         }
     }
@@ -115,7 +144,7 @@ impl Copier {
                 .map_err(CopyError::Source)?;
             let read = self.summarise(&mut sets).map_err(CopyError::Source)?;
             if read.first.is_some() {
-                self.step = read.step;
+                self.step.clone_from(&read.step);
             }
             if let Some(step) = self.step.clone() {
                 match self.copy_step(step, backup, interrupt) {
@@ -131,13 +160,15 @@ impl Copier {
                 }
                 continue;
             }
-            let holds_nothing = !fresh.more && !read.has_payload;
-            if self.holds_other && holds_nothing && !self.allow_empty {
+            let holds_nothing = !fresh.more && read.bytes == 0;
+            if self.holds_other && holds_nothing && !self.terms.allow_empty {
                 return Err(CopyError::Empty(self.empty()));
             }
-            let is_first = self.sequence == 0;
-            if let Some(newest) = read.first.filter(|set| is_first && set.kind == SetKind::Snapshot) {
-                self.copy_before(newest.sequence, backup, interrupt)?;
+            if let Some(earlier) = self.earlier.take() {
+                self.renew(earlier, (&read, &mut sets), backup, interrupt)?;
+            } else if self.sequence == 0 && read.has_snapshot {
+                let kept = backup.snapshots().map_err(CopyError::Source)?;
+                self.copy_snapshots(read.before(&kept), backup, interrupt)?;
             }
             self.store_labelled(&mut sets, read.has_snapshot, backup)?;
             self.sequence = backup.sequence();
@@ -157,7 +188,11 @@ impl Copier {
         sets.each(|item, payload| {
             summary.first.get_or_insert(item);
             summary.has_snapshot |= item.kind == SetKind::Snapshot;
-            summary.has_payload |= item.bytes > 0;
+            (summary.sets, summary.bytes) = (summary.sets + 1, summary.bytes + item.bytes);
+            match item.kind {
+                SetKind::Snapshot => summary.held.add_snapshot(item.bytes),
+                _ => summary.held.add_update(item.bytes),
+            }
             summary.step = self.shards.manifest_in(&item, payload)?.map(|it| (item, it));
             outlive::Result::Ok(())
         })?;
@@ -181,6 +216,7 @@ impl Copier {
             .map_err(CopyError::Copy)?;
         self.shards.advance(next);
         self.copied.clear();
+        self.earlier = None;
         (self.step, self.sequence) = (None, backup.sequence());
         self.note_original(backup);
         Ok(())
@@ -195,16 +231,83 @@ impl Copier {
         }
     }
 
-    /// Copies the older snapshots that the region still keeps, oldest first, so that they can be
-    /// loaded from the copy, too.
-    fn copy_before(
+    /// Prepares an earlier copy for the region's first state, which is in `sets`. Stores the older
+    /// snapshots that it lacks, and hides the sets that it has.
+    fn renew(
         &mut self,
-        newest: u64,
+        mut earlier: Earlier,
+        (read, sets): (&Summary, &mut Stash<'_>),
         backup: &mut Backup,
         interrupt: &Interrupt,
     ) -> Result<(), CopyError> {
         let kept = backup.snapshots().map_err(CopyError::Source)?;
-        for earlier in kept.iter().filter(|kept| kept.sequence < newest) {
+        let older = read.before(&kept);
+        self.make_room(read.held, older, backup)?;
+        for snapshot in older {
+            interrupt.check().map_err(CopyError::Interrupted)?;
+            let mut bytes = self.stash();
+            // A snapshot that cannot be read now is reported when its turn comes.
+            if earlier.may_have(snapshot) && fetch::set(backup, snapshot.sequence, &mut bytes).is_ok() {
+                let found = earlier.find(snapshot, &mut bytes).map_err(CopyError::Copy)?;
+                self.copied.extend(found.map(|copy| (snapshot.sequence, copy)));
+            }
+        }
+        let continues = self
+            .continue_from(&mut earlier, read, sets)
+            .map_err(CopyError::Copy)?;
+        let has = |snapshot: &SnapshotInfo| self.copied.iter().any(|(it, _)| *it == snapshot.sequence);
+        let is_passed = |it: &SnapshotInfo| continues || has(it) || earlier.is_past(it);
+        let (passed, due) = older.split_at(older.iter().rposition(is_passed).map_or(0, |last| last + 1));
+        for snapshot in passed {
+            if has(snapshot) {
+                self.commits.sets += 1;
+                self.commits.bytes += snapshot.bytes;
+            } else if snapshot.pinned || kept.len() <= self.primary.slots() as usize {
+                self.output.warn(&views::passed(snapshot));
+            }
+        }
+        if continues {
+            self.pin_like(&kept).map_err(CopyError::Copy)?;
+        }
+        self.copy_snapshots(due, backup, interrupt)
+    }
+
+    /// If `sets` begin with the copy's state, hides that part and returns true.
+    fn continue_from(
+        &mut self,
+        earlier: &mut Earlier,
+        read: &Summary,
+        sets: &mut Stash<'_>,
+    ) -> outlive::Result<bool> {
+        let end = earlier.common_end(sets)?;
+        if end == 0 {
+            return Ok(false);
+        }
+        sets.hide_before(end);
+        let (rest, journal) = (self.summarise(sets)?, self.primary.usage());
+        // Sets before a clear may fill the copy's journal. Only a snapshot frees that.
+        if journal.used + rest.held.update_bytes + rest.held.longest_update_bytes > journal.capacity {
+            sets.hide_before(0);
+            return Ok(false);
+        }
+        let snapshot = read.first.filter(|set| set.kind == SetKind::Snapshot);
+        self.copied
+            .extend(snapshot.map(|it| it.sequence).zip(earlier.newest()));
+        self.commits.sets += read.sets - rest.sets;
+        self.commits.bytes += read.bytes - rest.bytes;
+        self.holds_other = false;
+        Ok(true)
+    }
+
+    /// Copies older snapshots of the region, oldest first, so that they can be loaded from the
+    /// copy, too.
+    fn copy_snapshots(
+        &mut self,
+        older: &[SnapshotInfo],
+        backup: &mut Backup,
+        interrupt: &Interrupt,
+    ) -> Result<(), CopyError> {
+        for earlier in older {
             interrupt.check().map_err(CopyError::Interrupted)?;
             if earlier.bytes > self.primary.max_snapshot()
                 && !earlier.pinned
@@ -282,25 +385,6 @@ impl Copier {
         }
         pinned.retain(|sequence| !wanted.contains(sequence));
         self.primary.unpin(&pinned)
-    }
-
-    /// Grows the copy when the region has grown since the last call.
-    fn grow_like(&mut self, backup: &mut Backup) -> Result<(), CopyError> {
-        // These sets are stored all the same, and the next ones ask again.
-        let Ok(max_snapshot) = backup.max_snapshot() else {
-            return Ok(());
-        };
-        let has_grown = self
-            .source_snapshot
-            .replace(max_snapshot)
-            .is_some_and(|before| before < max_snapshot);
-        let now = self.primary.room();
-        if !has_grown || max_snapshot <= now.max_snapshot {
-            return Ok(());
-        }
-        let times = max_snapshot.div_ceil(now.max_snapshot);
-        let growth = outlive::Growth::new(now.size * (times + 1), now.max_snapshot * times, 0);
-        self.primary.grow(&growth).map_err(CopyError::Copy)
     }
 
     fn store(&mut self, sets: &mut Stash<'_>, kept: &[SnapshotInfo]) -> outlive::Result<()> {

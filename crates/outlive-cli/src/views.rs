@@ -127,6 +127,15 @@ pub(crate) fn left_out(snapshot: &outlive::SnapshotInfo) -> String {
     )
 }
 
+/// The warning for a snapshot that a renewed copy does not get.
+pub(crate) fn passed(snapshot: &outlive::SnapshotInfo) -> String {
+    format!(
+        "the earlier snapshot of {} ({}) is left out, because the copy has later commits already; a new copy gets it",
+        crate::output::time(snapshot.unix_ms),
+        size(snapshot.bytes)
+    )
+}
+
 /// A set without its payload.
 pub(crate) fn set(set: &Set) -> Value {
     item(&set.into())

@@ -13,7 +13,7 @@ use outlive_backup::Fit;
 use outlive_layout::Geometry;
 use serde_json::json;
 
-use crate::copier::{Copier, CopyError, Shards};
+use crate::copier::{Copier, CopyError, Earlier, Shards, Terms};
 use crate::creation::{Copies, create};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -95,8 +95,14 @@ impl Copy {
         region.max_snapshot = backup.max_snapshot()?;
         let name = self.copy.as_ref().unwrap_or(&self.name);
         self.copies.warn_if_other(&there, name, invocation.output);
-        self.refuse_newer_copy(&mut backup, &there, name)?;
-        let mut copier = self.open(&session, &there, &region, &mut backup, invocation.output)?;
+        let relation = self.refuse_newer_copy(&mut backup, &there, name)?;
+        let mut copier = self.open(
+            &session,
+            &there,
+            (&region, relation),
+            &mut backup,
+            invocation.output,
+        )?;
         let spinner = progress::spinner("copying");
         let copied = copier.copy_new(&mut backup, &interrupt);
         spinner.finish_and_clear();
@@ -162,18 +168,24 @@ impl Copy {
     }
 
     /// Keeps --replace from overwriting the only copy of commits that the original has lost.
-    fn refuse_newer_copy(&self, original: &mut Backup, there: &Session, name: &str) -> Result<(), Failure> {
+    /// Returns what has become of the copy's state there, if that was asked.
+    fn refuse_newer_copy(
+        &self,
+        original: &mut Backup,
+        there: &Session,
+        name: &str,
+    ) -> Result<Option<Relation>, Failure> {
         if !self.replace || self.opening.accept_loss {
-            return Ok(());
+            return Ok(None);
         }
         let mut copy = match there.backup(name) {
             // Opening the copy creates it, or says what is wrong with it.
-            Err(Error::NoSuchRegion { .. } | Error::NotCheckpoint { .. }) => return Ok(()),
+            Err(Error::NoSuchRegion { .. } | Error::NotCheckpoint { .. }) => return Ok(None),
             copy => copy.map_err(CopyError::Copy)?,
         };
-        match original.relate_copy(&mut copy)?.is_missing() {
-            true => Err(Failure::new(Exit::Corrupt, self.copy_is_newer())),
-            false => Ok(()),
+        match original.relate_copy(&mut copy)? {
+            relation if relation.is_missing() => Err(Failure::new(Exit::Corrupt, self.copy_is_newer())),
+            relation => Ok(Some(relation)),
         }
     }
 
@@ -191,7 +203,7 @@ impl Copy {
         &self,
         here: &Session,
         there: &Session,
-        region: &RegionView,
+        (region, relation): (&RegionView, Option<Relation>),
         source: &mut Backup,
         output: Output,
     ) -> Result<Copier, Failure> {
@@ -250,11 +262,16 @@ impl Copy {
             output,
         );
         let copier = Copier::new(source, primary, shards, output);
-        Ok(if existing.generation > 0 {
-            copier.over_other(self.allow_empty)
-        } else {
-            copier
-        })
+        if existing.generation == 0 {
+            return Ok(copier);
+        }
+        let earlier = Earlier::new(fetch::open(there, name)?, relation == Some(Relation::Contained));
+        let terms = Terms {
+            allow_empty: self.allow_empty,
+            has_own_size: self.size.or(self.max_snapshot).is_some(),
+            follows: self.follow,
+        };
+        Ok(copier.over_other(earlier.map_err(CopyError::Copy)?, terms))
     }
 
     /// The largest snapshot of a new copy.

@@ -29,7 +29,7 @@ pub(crate) struct Stash<'a> {
     /// A header and a payload for each set.
     scratch: Scratch,
     keeps: &'a dyn Fn(&Item) -> bool,
-    /// Sets that a later snapshot has made obsolete.
+    /// Sets that a later snapshot has made obsolete, or that the caller has already.
     hidden: Vec<Range<u64>>,
 }
 
@@ -37,6 +37,13 @@ pub(crate) struct Stash<'a> {
 pub(crate) struct Payload<'a> {
     scratch: &'a mut Scratch,
     start: u64,
+}
+
+impl Item {
+    /// Whether one may be a copy of the other. A copy has other numbers.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (self.kind, self.unix_ms, self.bytes) == (other.kind, other.unix_ms, other.bytes)
+    }
 }
 
 impl From<&Set> for Item {
@@ -132,6 +139,38 @@ impl<'a> Stash<'a> {
             range.start += HEADER_BYTES + item.bytes;
         }
         Ok(())
+    }
+
+    /// Hides the sets before this offset, and no others.
+    pub(crate) fn hide_before(&mut self, offset: u64) {
+        self.hidden.clear();
+        self.hidden.push(0..offset);
+    }
+
+    /// The end of the set at `offset`, if it [is like](Item::is_like) this one and has its payload.
+    pub(crate) fn end_of_same(
+        &mut self,
+        offset: u64,
+        item: &Item,
+        payload: &mut dyn Read,
+    ) -> Result<Option<u64>> {
+        if offset == self.end() || !self.item_at(offset)?.is_like(item) {
+            return Ok(None);
+        }
+        let (start, mut piece) = (offset + HEADER_BYTES, Vec::new());
+        let mut own = Payload {
+            scratch: &mut self.scratch,
+            start,
+        };
+        for at in (0..item.bytes).step_by(index(PIECE_BYTES)) {
+            let own = own.piece(at..item.bytes.min(at + PIECE_BYTES))?;
+            piece.resize(own.len(), 0);
+            payload.read_exact(&mut piece).map_err(failed)?;
+            if piece != own {
+                return Ok(None);
+            }
+        }
+        Ok(Some(start + item.bytes))
     }
 
     /// Visits the sets in order.

@@ -18,6 +18,7 @@ mod completions;
 mod context_files;
 mod copies;
 mod copy;
+mod copy_renewal;
 mod crowds;
 mod damaged_heap;
 mod damaged_mirrors;

@@ -40,7 +40,8 @@ use crate::control::{Watch, Watched};
 use crate::link::{Link, LinkError};
 use crate::set::findings;
 use crate::{
-    Content, Error, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind, Sets, raw,
+    Content, Error, Growth, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind,
+    Sets, raw,
 };
 
 /// Why the primary is suspected.
@@ -321,11 +322,22 @@ impl Backup {
     /// # Errors
     /// [`Error::Unreachable`].
     pub fn max_snapshot(&mut self) -> Result<u64> {
-        if let Some(reader) = self.connection.reader().filter(|_| self.is_caught_up()) {
-            return Ok(reader.geometry().max_snapshot);
+        Ok(self.room()?.max_snapshot)
+    }
+
+    /// The [room](crate::Primary::room) that the region's sets have now, without a raw part.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn room(&mut self) -> Result<Growth> {
+        let room = |reader: &Reader| {
+            let geometry = reader.geometry();
+            Growth::new(geometry.size, geometry.max_snapshot, geometry.ring_len)
+        };
+        match self.connection.reader().filter(|_| self.is_caught_up()) {
+            Some(reader) => Ok(room(reader)),
+            None => self.connection.with(|reader, _| Ok(room(reader))),
         }
-        self.connection
-            .with(|reader, _| Ok(reader.geometry().max_snapshot))
     }
 
     /// Bytes of the region's [raw part](crate::RegionSpec::raw_part); 0 if it was created without
