@@ -34,3 +34,8 @@ pub(crate) fn failed(error: io::Error) -> Error {
         Error::Region,
     )
 }
+
+/// Whether this is the [failure](failed) of such a file.
+pub(crate) fn is_of_scratch(error: &Error) -> bool {
+    matches!(error, Error::File { path, .. } if *path == scratch_folder())
+}

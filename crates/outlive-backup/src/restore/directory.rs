@@ -10,7 +10,7 @@ use super::regions::append;
 use super::sizing::{Creator, original_shape};
 use crate::format::{Entry, Image, Part};
 use crate::places::Places;
-use crate::scratch::{failed, scratch_file};
+use crate::scratch::{failed, is_of_scratch, scratch_file};
 use crate::store::stripes;
 use crate::{Error, Progress, Result};
 
@@ -25,7 +25,7 @@ impl Restore {
     pub(super) fn fill_directory(
         &self,
         part: &(Part, Vec<Entry>),
-        creator: Creator<'_>,
+        mut creator: Creator<'_>,
         progress: Progress<'_>,
     ) -> Result<(Primary, u64)> {
         let base = part.0.snapshots.last().ok_or_else(stripes::incomplete)?;
@@ -49,10 +49,15 @@ impl Restore {
             },
             Some(created) => (created?, None),
         };
-        let commit_ms = match compaction {
-            Some(compaction) => self.write_compacted(part, stored, compaction, &primary, progress)?,
-            None => self.write_as_stored(part, stored, &primary, progress)?,
+        let primary = match compaction.map(|it| self.write_compacted(part, stored, it, &primary, progress)) {
+            None => primary,
+            Some(Err(error)) if is_of_scratch(&error) => {
+                primary.close()?;
+                creator.instead_of_compacted(shape.spec(), error)?
+            }
+            Some(written) => return Ok((primary, written?)),
         };
+        let commit_ms = self.write_as_stored(part, stored, &primary, progress)?;
         Ok((primary, commit_ms))
     }
 

@@ -30,7 +30,7 @@ impl Creator<'_> {
     /// Creates the first of these regions for which the units have room. Also returns whether that
     /// is the `original`, which is left out if the `usual` one saves much.
     pub(super) fn fitting(
-        self,
+        &mut self,
         original: RegionSpec,
         usual: RegionSpec,
         least: RegionSpec,
@@ -54,7 +54,20 @@ impl Creator<'_> {
         created
     }
 
-    pub(super) fn for_pair(self, part: &(Part, Vec<Entry>)) -> Result<Primary> {
+    /// Creates the `original` in place of a region whose compaction has failed with `error`.
+    pub(super) fn instead_of_compacted(self, original: RegionSpec, error: Error) -> Result<Primary> {
+        let primary = match (self.create)(original) {
+            Err(Error::Region(outlive::Error::NoSpace { .. })) => return Err(error),
+            created => created?,
+        };
+        (self.sizing.warn)(&format!(
+            "{}: the folder for temporary files (TMPDIR) cannot take a compaction, so the region gets the size of its original",
+            self.name
+        ));
+        Ok(primary)
+    }
+
+    pub(super) fn for_pair(mut self, part: &(Part, Vec<Entry>)) -> Result<Primary> {
         let original = original_shape(part);
         let spec = |max_snapshot: u64, journal_bytes: u64| {
             let shape = Shape {

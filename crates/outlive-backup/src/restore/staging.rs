@@ -84,8 +84,12 @@ impl<'a> Staging<'a> {
             .primary_beyond(&name, &OpenOptions::default(), &place)?)
     }
 
-    /// Creates that region without an owner.
+    /// Creates that region without an owner. It replaces the closed region of an earlier call.
     pub(crate) fn create_empty(&mut self, at: usize, spec: &RegionSpec) -> Result<RegionView> {
+        if let Some(earlier) = self.made.iter().position(|name| *name == self.staged(at)) {
+            self.session.delete(&self.made[earlier])?;
+            self.made.remove(earlier);
+        }
         let region = self.session.create_and_wait(&self.staged(at), spec)?;
         self.made.push(self.staged(at));
         Ok(region)

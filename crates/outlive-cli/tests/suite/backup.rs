@@ -375,3 +375,35 @@ fn mistakes_are_refused_with_advice() {
     fs::rename(new, format!("{place}/heads")).unwrap();
     world.ok(&["backup", "verify", place]);
 }
+
+#[test]
+fn a_directory_is_restored_as_stored_if_the_temporary_folder_cannot_take_its_compaction() {
+    if !crate::run::can_run_programs() {
+        return;
+    }
+    let world = World::with_media("2GiB");
+    let _serve = world.serve();
+    let [dir, place, small, out] =
+        ["shop", "stored", "small", "out"].map(|it| world.path(it).display().to_string());
+    let script = "head -c 6000000 /dev/urandom > data; sync data; touch written; sleep 1000";
+    let run = [
+        "run", "--name", "shop", "--dir", &dir, "--size", "800MiB", "--", "sh", "-c", script,
+    ];
+    let mut running = Process::start(world.command(run));
+    eventually(|| world.path("shop/written").exists());
+    world.ok(&["backup", "shop", "--to", &place]);
+    world.ok(&["stop", "shop"]);
+    running.wait();
+
+    let mount = r#"mkdir "$TMPDIR" && mount -t tmpfs -o size=2m small "$TMPDIR" && exec "$@""#;
+    let before = ["--mount", "sh", "-c", mount, "sh"];
+    let mut restore = world.wrapped("unshare", &before, &["restore", &place, "--as", "again"]);
+    let said = crate::support::ends_well(restore.env("TMPDIR", small), &[0]).stderr;
+    assert!(said.contains("the size of its original"), "{said}");
+    world.fails(&["region", "show", "again+restoring"], 3, "again+restoring");
+    let second = world.path("second").display().to_string();
+    world.ok(&["backup", "again", "--to", &second]);
+    world.ok(&["restore", &second, "--into", &out]);
+    let data = |folder: &str| std::fs::read(world.path(folder).join("data")).unwrap();
+    assert!(data("out") == data("shop"));
+}
