@@ -60,7 +60,8 @@ impl Ranges {
     }
 
     /// The smallest set of at most `most` ranges that includes this one.
-    pub(crate) fn coarsened(&self, most: usize) -> Self {
+    #[must_use]
+    pub fn coarsened(&self, most: usize) -> Self {
         let neighbours = self.iter().zip(self.iter().skip(1));
         let mut between: Vec<_> = neighbours.map(|(one, next)| one.end..next.start).collect();
         between.sort_unstable_by_key(|range| range.end - range.start);

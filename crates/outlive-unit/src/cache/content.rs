@@ -5,11 +5,12 @@
 use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use outlive_layout::Ranges;
 use outlive_media::superblock::{BLOCK, BLOCK_BYTES};
 use outlive_media::{MediaError, Medium, bugs};
 
+use super::addresses::{indices, overlap};
 use super::lock;
-use super::range_set::{RangeSet, indices, overlap};
 use super::segment::Segment;
 use crate::registry::METADATA_LEN;
 use crate::translation::Translation;
@@ -36,9 +37,9 @@ struct State {
     /// The cache is valid below this address.
     loaded: u64,
     /// What the loader is reading, and the parts of it that were written meanwhile.
-    reading: Option<(Range<u64>, RangeSet)>,
+    reading: Option<(Range<u64>, Ranges)>,
     /// What adapters wrote and the medium refused. A reader may have seen it, so it is not undone.
-    unstored: RangeSet,
+    unstored: Ranges,
 }
 
 /// The right to store the region's data on the medium. It keeps a copy from the cache from passing
@@ -55,7 +56,7 @@ impl Content {
             segments: Vec::new(),
             loaded: 0,
             reading: None,
-            unstored: RangeSet::default(),
+            unstored: Ranges::default(),
         });
         Self {
             medium,
@@ -73,7 +74,7 @@ impl Content {
     pub(crate) fn retire(&self) {
         let _writing = self.writing();
         let mut state = lock(&self.state);
-        (state.translation, state.unstored) = (None, RangeSet::default());
+        (state.translation, state.unstored) = (None, Ranges::default());
     }
 
     pub(super) fn is_retired(&self) -> bool {
@@ -94,7 +95,7 @@ impl Content {
         if let Some((reading, written)) = &mut state.reading
             && let Some(part) = overlap(reading, &range)
         {
-            written.add(part);
+            written.insert(part);
         }
         state.store(at, bytes);
     }
@@ -184,7 +185,7 @@ impl Content {
     pub(super) fn load_step(&self, buffer: &mut [u8]) -> Result<(), MediaError> {
         let mut state = lock(&self.state);
         let range = state.loaded..state.pinned().min(state.loaded + buffer.len() as u64);
-        state.reading = Some((range.clone(), RangeSet::default()));
+        state.reading = Some((range.clone(), Ranges::default()));
         drop(state);
         let buffer = &mut buffer[indices(&range, range.start)];
         let read = self.read_medium(range.start, buffer);
@@ -266,8 +267,10 @@ impl Writing<'_> {
     /// Records that the medium has refused what an adapter wrote to this range.
     pub(crate) fn postpone(&self, range: Range<u64>) {
         let unstored = &mut lock(&self.content.state).unstored;
-        unstored.add(range);
-        unstored.limit(MOST_UNSTORED);
+        unstored.insert(range);
+        if unstored.iter().count() > MOST_UNSTORED {
+            *unstored = unstored.coarsened(1);
+        }
     }
 
     /// Stores what was [postponed](Self::postpone). It is flushed as well, because a new owner may
@@ -275,8 +278,8 @@ impl Writing<'_> {
     pub(crate) fn catch_up(&self) -> Result<(), MediaError> {
         while let Some(range) = self.content.first_unstored() {
             self.copy(&range)?;
-            self.content.settle(range)?;
-            lock(&self.content.state).unstored.pop();
+            self.content.settle(range.clone())?;
+            lock(&self.content.state).unstored.remove(range);
         }
         Ok(())
     }

@@ -11,10 +11,10 @@
 //! - One thread, the loader, pins, loads and releases memory. It holds no lock of the data path
 //!   while it pins memory or reads the medium.
 
+mod addresses;
 mod content;
 mod loader;
 mod pool;
-mod range_set;
 mod region;
 mod segment;
 

@@ -7,10 +7,10 @@ use outlive_fabric::RegionId;
 use outlive_fabric::verbs::{Cached, ExposedRange, Pin, Uncached};
 use outlive_proto::v1;
 
+use super::addresses::overlap;
 use super::content::Content;
 use super::lock;
 use super::pool::Pool;
-use super::range_set::overlap;
 use super::segment::Segment;
 
 /// How long a connection's first request waits for the loader. That is enough for a small region,

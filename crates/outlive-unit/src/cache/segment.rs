@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use outlive_fabric::verbs::{CacheMemory, Pin};
 use outlive_media::{CachePages, CachedBytes};
 
-use super::range_set::indices;
+use super::addresses::indices;
 
 /// The memory for a range of a region's virtual addresses.
 pub(super) struct Segment {
