@@ -9,7 +9,7 @@ use rustix::fs::{FallocateFlags, FlockOperation, IFlags, fallocate, flock, ioctl
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use super::ZEROS_BYTES;
+use super::{ZEROS_BYTES, holes};
 use crate::MediaError;
 use crate::superblock::{BLOCK, FORMATTING, MIN_MEDIA_LEN};
 
@@ -112,7 +112,9 @@ pub(super) fn allocate(file: &File, path: &Path, size: u64) -> Result<(), MediaE
         write_in_place(file);
         file.write_all_at(&FORMATTING, 0)?;
         file.sync_all()?;
-        match fallocate(file, FallocateFlags::empty(), 0, size) {
+        let step = holes::most_at_once(file).unwrap_or(usize::MAX);
+        let allocate_step = |at| fallocate(file, FallocateFlags::empty(), at, (size - at).min(step as u64));
+        match (0..size).step_by(step).try_for_each(allocate_step) {
             Err(Errno::OPNOTSUPP) => write_zeros(file, BLOCK, size - BLOCK)?,
             outcome => outcome?,
         }

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 
-use rustix::fs::{AtFlags, FallocateFlags, SeekFrom, StatxFlags, fallocate, statx};
+use rustix::fs::{AtFlags, FallocateFlags, SeekFrom, StatxFlags, fallocate, fstatfs, statx};
 use rustix::io::Errno;
 
 use super::clear::{DROPPED_AT_ONCE, find};
@@ -14,6 +14,10 @@ use super::extents::next_hole;
 
 /// Bytes allocated in one step: a block group of ext4, whose bitmap may have to be read first.
 const ALLOCATED_AT_ONCE: usize = 128 << 20;
+/// btrfs frees what one call has allocated only when all of it is punched.
+const ALLOCATED_AT_ONCE_ON_BTRFS: usize = 4 << 20;
+/// What `fstatfs` names as the type of btrfs.
+const BTRFS_SUPER_MAGIC: u32 = 0x9123_683e;
 /// `stx_blocks` counts in this unit.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -46,10 +50,17 @@ pub(super) fn within(file: &File, mut range: Range<u64>) -> Option<Vec<Range<u64
     }
 }
 
+/// The most bytes to allocate in one call, if more could not be given back in parts.
+pub(super) fn most_at_once(file: &File) -> Option<usize> {
+    let is_btrfs = fstatfs(file).is_ok_and(|found| u32::try_from(found.f_type) == Ok(BTRFS_SUPER_MAGIC));
+    is_btrfs.then_some(ALLOCATED_AT_ONCE_ON_BTRFS)
+}
+
 /// Allocates a range, if the file system can. The file's length stays as it is.
 pub(super) fn fill(file: &File, range: &Range<u64>) -> io::Result<()> {
-    for at in range.clone().step_by(ALLOCATED_AT_ONCE) {
-        let len = (range.end - at).min(ALLOCATED_AT_ONCE as u64);
+    let step = most_at_once(file).unwrap_or(ALLOCATED_AT_ONCE);
+    for at in range.clone().step_by(step) {
+        let len = (range.end - at).min(step as u64);
         let allocated = match fallocate(file, FallocateFlags::KEEP_SIZE, at, len) {
             // NFS has only the other mode, which must not be used behind the file's end.
             Err(Errno::OPNOTSUPP) if super::check_length(file, at + len).is_ok() => {

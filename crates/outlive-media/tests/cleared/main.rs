@@ -60,8 +60,18 @@ fn gives_back(format: &[&str]) {
     volume.trim(RANGE.start, len).unwrap();
     assert!(allocated() >= MEDIUM, "the upgrade is not finished");
     volume.raise_format_level(SPARSE_VERSION).unwrap();
+    let free = || {
+        rustix::fs::syncfs(std::fs::File::open(&path).unwrap()).unwrap();
+        let found = rustix::fs::statvfs(&path).unwrap();
+        found.f_bavail * found.f_frsize
+    };
+    let free_before = free();
     volume.trim(RANGE.start, len).unwrap();
     assert!(is_trimmed());
+    assert!(
+        free() > free_before + len - (8 << 20),
+        "other files cannot use the space"
+    );
     drop(volume);
 
     let fixed = disk.open(None);
