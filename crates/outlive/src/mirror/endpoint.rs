@@ -87,9 +87,6 @@ pub(crate) struct Mirrors {
     resync: Option<Resync>,
     /// How many resyncs were begun.
     resyncs: u64,
-    /// The mirrors whose medium has failed an operation or shown wrong bytes. Their next resync
-    /// compares everything.
-    suspects: Members,
     repairs: Repairs,
     /// The resync is paused.
     pauses_resync: bool,
@@ -187,7 +184,6 @@ impl Mirrors {
             borrowers: Members::default(),
             resync: None,
             resyncs: 0,
-            suspects: Members::default(),
             repairs: Repairs::default(),
             pauses_resync: false,
             news: start.news,

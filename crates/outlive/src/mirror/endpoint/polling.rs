@@ -68,7 +68,7 @@ impl Mirrors {
             return;
         };
         if let Err(Refusal::Media(_) | Refusal::DiskFull(_) | Refusal::Unreadable(_)) = result {
-            self.suspects = self.suspects.with(index);
+            self.status.footprint().set_suspect(self.quorum.unit(index), true);
         }
         match (connection.completed(), result) {
             (Some(Sent::Op(number)), result) => self.complete_op(index, number, result),
@@ -118,7 +118,7 @@ impl Mirrors {
             self.status.checks.suspect_damage();
         } else if let Some(index) = differing {
             // If the lead is the wrong one, the survey before the resync finds that.
-            self.suspects = self.suspects.with(index);
+            self.status.footprint().set_suspect(self.quorum.unit(index), true);
             self.lose(
                 index,
                 &Loss::Other("it holds other bytes than the other mirror".to_owned()),

@@ -106,7 +106,7 @@ impl Mirrors {
         let (lead, len, is_surveyed) = (self.lead, self.len, member.needs_survey);
         let journal_end = footprint
             .journal_end()
-            .filter(|_| !self.suspects.contains(target));
+            .filter(|_| !footprint.is_suspect(self.quorum.unit(target)));
         let known = journal_end
             .zip(member.connection.as_ref())
             .map(|(journal_end, connection)| Known {
@@ -153,7 +153,9 @@ impl Mirrors {
     fn begin_copying(&mut self, target: usize, plan: Plan, written: Ranges) {
         let phase = Phase::Copying(Box::new(Copying::new(plan, written, self.max_op_bytes())));
         self.resync = Some(Resync { target, phase });
-        self.suspects = self.suspects.without(Members::one(target));
+        self.status
+            .footprint()
+            .set_suspect(self.quorum.unit(target), false);
         self.members[target].gets_operations = true;
         self.ops.joined(target);
     }
@@ -165,7 +167,9 @@ impl Mirrors {
 
     fn give_up(&mut self, target: usize, why: &str) {
         self.log_failed_resync(target, why);
-        self.suspects = self.suspects.with(target);
+        self.status
+            .footprint()
+            .set_suspect(self.quorum.unit(target), true);
         self.lose(target, &Loss::Other(why.to_owned()));
     }
 

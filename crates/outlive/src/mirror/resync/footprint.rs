@@ -1,11 +1,12 @@
 //! What an owner has written beyond what the region's head shows. A resync copies only bytes that
-//! are in use, so it must know.
+//! are in use, so it must know. It must also know which mirrors have failed this owner.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use outlive_layout::Ranges;
+use outlive_layout::{Ranges, UnitId};
 
 use crate::locks::lock;
 
@@ -16,6 +17,9 @@ const UNKNOWN: u64 = u64::MAX;
 pub(crate) struct Footprint {
     journal_end: AtomicU64,
     unsealed: Mutex<Unsealed>,
+    /// The mirrors whose medium has failed an operation or shown wrong bytes. Their next resync
+    /// compares everything.
+    suspects: Mutex<BTreeSet<UnitId>>,
 }
 
 /// The save or the resize that is under way.
@@ -32,6 +36,7 @@ impl Default for Footprint {
         Self {
             journal_end: AtomicU64::new(UNKNOWN),
             unsealed: Mutex::default(),
+            suspects: Mutex::default(),
         }
     }
 }
@@ -63,6 +68,17 @@ impl Footprint {
     /// `None` for an owner that has not read the region.
     pub(in crate::mirror) fn journal_end(&self) -> Option<u64> {
         Some(self.journal_end.load(Ordering::Relaxed)).filter(|end| *end != UNKNOWN)
+    }
+
+    pub(in crate::mirror) fn is_suspect(&self, unit: UnitId) -> bool {
+        lock(&self.suspects).contains(&unit)
+    }
+
+    pub(in crate::mirror) fn set_suspect(&self, unit: UnitId, is_suspect: bool) {
+        match is_suspect {
+            true => lock(&self.suspects).insert(unit),
+            false => lock(&self.suspects).remove(&unit),
+        };
     }
 
     pub(in crate::mirror) fn unsealed(&self) -> Unsealed {

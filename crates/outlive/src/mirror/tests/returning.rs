@@ -464,3 +464,52 @@ fn come_and_go(expands: bool) {
     }
     assert!(checks > 10, "{checks}");
 }
+
+#[test]
+fn an_owner_remembers_a_faulty_mirror_over_a_new_connection() {
+    let mut region = Region::full(Level::Persistent);
+    let offset = region
+        .writer
+        .geometry()
+        .journal_offset(region.writer.head() - 8 * CHUNK);
+    write_at(&region.units[1], &[offset], b"wrong bytes");
+    let link = &mut region.link;
+    link.endpoint.post_checksum(link.data.key, offset, 100).unwrap();
+    link.drain(None).unwrap();
+    await_copies(link, 1);
+    // As in the pause of an expansion or a pin.
+    let mut next = open_in(1, &region.units, Rights::ReadWrite).unwrap();
+    next.mirrors.as_ref().unwrap().inherit(link.footprint());
+    next.own(Level::Persistent, false).unwrap();
+    region.link = next;
+    await_copies(&mut region.link, 2);
+    region.assert_same();
+}
+
+#[test]
+fn other_bytes_after_a_wrap_mark_cost_a_restarted_mirror_only_a_resync() {
+    let geometry = Geometry::new(MIB, 2, CHUNK).unwrap();
+    let mut region = Region::new(&geometry, MIB, Level::Persistent);
+    // What an earlier lap has left on the one mirror that was there.
+    write_at(&region.units[0], &[geometry.ring_end() - 8], b"old lap");
+    while region.writer.head() < geometry.ring_len {
+        region.save(b"a state");
+        region.append(geometry.ring_len / 5 * 2);
+    }
+    region.units[1].stop();
+    region.units[1].start();
+    let mut next = open_in(2, &region.units, Rights::ReadWrite).unwrap();
+    let journal = region.writer.tail()..region.writer.head();
+    assert!(journal.contains(&(geometry.ring_len - 8)));
+    next.footprint().note_journal_end(journal.end);
+    next.keep_mirrors(|| super::super::InFlight {
+        geometry,
+        map: region.writer.map().clone(),
+        committed: journal.end,
+        verified: journal.start,
+        journal,
+    });
+    next.own(Level::Persistent, false).unwrap();
+    await_copies(&mut next, 2);
+    region.assert_same();
+}
