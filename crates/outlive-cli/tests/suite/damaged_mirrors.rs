@@ -309,8 +309,19 @@ fn opens_and_takeovers_give_up_nothing_that_another_mirror_has_whole() {
                 accept_loss,
                 ..OpenOptions::default()
             };
-            let primary = region.open(&options);
-            eventually(|| rotten.iter().all(Rotten::is_repaired));
+            let primary = region.session.primary("orders", &options).unwrap();
+            let began_with = primary.copies();
+            assert!(
+                primary
+                    .await_copies(copies.parse().unwrap(), Duration::from_secs(60))
+                    .unwrap()
+            );
+            assert!(
+                crate::support::site::in_time(|| rotten.iter().all(Rotten::is_repaired)),
+                "the owner began with {began_with} of {copies} copies; repaired: {:?}; members: {:?}",
+                Vec::from_iter(rotten.iter().map(Rotten::is_repaired)),
+                region.site.members("orders")
+            );
             primary.close().unwrap();
         }
         rot();
