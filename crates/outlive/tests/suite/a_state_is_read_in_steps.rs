@@ -1,4 +1,5 @@
 //! A backup returns a state of any size as a restart, a snapshot's stream and batches of updates.
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use outlive::reading::Step;
 use outlive::{
