@@ -25,6 +25,7 @@ use crate::error::{RunError, naming};
 use crate::files::{accessed, modified, with_access};
 use crate::history::Point;
 use crate::locks::lock;
+use crate::processes;
 use crate::reserved::{MARKER, NEW_MARKER};
 use crate::tree::Stamp;
 
@@ -36,6 +37,9 @@ const BYTES: usize = 512;
 const STAMP_BYTES: usize = 34;
 /// A change is announced for this long ahead. The marker is rewritten when a quarter is left.
 pub(crate) const AHEAD: Duration = Duration::from_millis(200);
+/// A power cut comes at most this long after the last time that the marker on the disk names. A
+/// supervisor syncs the marker every 2 s. On a slower disk, files are only set aside without need.
+const CUT_WITHIN: Duration = Duration::from_secs(5);
 /// Bounds the wait for a clock that was set back meanwhile.
 const LONGEST_TICK: Duration = Duration::from_millis(50);
 
@@ -74,6 +78,27 @@ impl State {
     pub(crate) fn has_lost_power(&self) -> bool {
         !self.is_clean && is_same_boot(&self.boot, boot_id()) != Some(true)
     }
+
+    /// After a power cut, the time from which the stamps on the disk may not match their files.
+    pub(crate) fn unstamped_from_us(&self) -> Option<u64> {
+        self.is_cut_off()
+            .then(|| self.until_us.saturating_sub(2 * micros(CUT_WITHIN)))
+    }
+
+    /// Extends `until_us` over the changes whose announcement a power cut may have lost. A change
+    /// after the host's next start is never among them.
+    fn allow_for_cut(&mut self, booted_us: Option<u64>) {
+        if self.is_cut_off() {
+            let known_us = self.until_us.max(self.swept_us);
+            let booted_us = booted_us.filter(|booted| *booted > known_us);
+            self.until_us = (known_us + micros(CUT_WITHIN)).min(booted_us.unwrap_or(u64::MAX));
+        }
+    }
+
+    /// Unlike [`has_lost_power`](Self::has_lost_power), false where that cannot be known.
+    fn is_cut_off(&self) -> bool {
+        !self.is_clean && is_same_boot(&self.boot, boot_id()) == Some(false)
+    }
 }
 
 /// What is found in a directory.
@@ -106,6 +131,8 @@ pub(crate) fn find(root: &File, region: RegionId) -> io::Result<Found> {
 /// What the marker says, whichever region it names.
 pub(crate) fn stated(root: &File) -> io::Result<Option<State>> {
     Ok(state_in(&read(root)?).map(|mut state| {
+        let uptime = processes::age_of_first();
+        state.allow_for_cut(uptime.map(|uptime| now_us().saturating_sub(micros(uptime))));
         // A quick copy has times that its marker announced, but its files are not Outlive's work.
         if state.made_us != 0 && born_us(root).is_some_and(|born| born > state.made_us) {
             state.until_us = 0;
@@ -314,6 +341,13 @@ impl Marker {
         Ok(())
     }
 
+    /// Notes a sweep that began after the last change. An idle host saves that only with its next
+    /// [`rewrite`](Self::rewrite).
+    pub(crate) fn note_idle_sweep(&self, began_us: u64) {
+        let mut state = lock(&self.state);
+        state.swept_us = state.swept_us.max(began_us);
+    }
+
     /// Writes what it says once more, through to the disk.
     pub(crate) fn rewrite(&self) -> io::Result<()> {
         self.store(&lock(&self.state))?;
@@ -409,6 +443,23 @@ fn the_longest_state_fits_into_a_sector() {
     marker.change(longest).unwrap();
     let state = lock(&marker.state).clone();
     assert_eq!(find(&root, region).unwrap(), Found::Stated(state));
+}
+
+#[test]
+fn nothing_after_the_next_boot_counts_as_written_before_a_power_cut() {
+    let until_after = |is_clean, booted_us| {
+        let mut state = State {
+            until_us: 1000,
+            is_clean,
+            boot: "an earlier one".to_owned(),
+            ..State::default()
+        };
+        state.allow_for_cut(Some(booted_us));
+        state.until_us
+    };
+    assert_eq!(until_after(false, 3000), 3000);
+    assert_eq!(until_after(false, u64::MAX), 1000 + micros(CUT_WITHIN));
+    assert_eq!(until_after(true, 3000), 1000);
 }
 
 #[test]

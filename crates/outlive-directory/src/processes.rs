@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
@@ -52,14 +53,26 @@ pub fn family(ancestor: u32) -> Vec<u32> {
     family
 }
 
+/// For how long process 1 has run. Nobody has worked on this host for longer.
+pub(crate) fn age_of_first() -> Option<Duration> {
+    let ticks: u64 = stat_field(1, 22)?;
+    let started = Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second());
+    crate::clock::now().checked_sub(started)
+}
+
 fn parent(id: u32) -> Option<u32> {
+    stat_field(id, 4)
+}
+
+/// A field of `/proc/PID/stat` after the name, by its number in proc(5).
+fn stat_field<T: FromStr>(id: u32, number: usize) -> Option<T> {
     let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
     // The name comes before, in parentheses, and may hold any byte.
     let fields = stat.rsplit(|byte| *byte == b')').next()?;
     str::from_utf8(fields)
         .ok()?
         .split_whitespace()
-        .nth(1)?
+        .nth(number - 3)?
         .parse()
         .ok()
 }

@@ -68,6 +68,9 @@ impl Replica {
                 state.swept_us = state.swept_us.max(began.at_us);
             }
         })?;
+        if let Some(marker) = self.marker.get() {
+            marker.note_idle_sweep(began.at_us);
+        }
         self.drop_swept_stamps(began.at_us);
         Ok(())
     }

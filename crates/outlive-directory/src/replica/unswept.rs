@@ -2,7 +2,8 @@
 //!
 //! A sweep of a large directory takes seconds, and the tree's stamps end with the process. So the
 //! marker keeps the stamps of the files that this host has changed since its last sweep, each in a
-//! slot. Any other file with a later time of change is somebody else's.
+//! slot. Any other file with a later time of change is somebody else's. A power cut may lose the
+//! slots of the last seconds, so the files of that time count as this host's.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -108,17 +109,20 @@ impl Replica {
         }
         let kept = marker::stamps(self.root()).map_err(|error| RunError::at(self.dir(), error))?;
         let mut aside = Aside::new(self);
-        let is_swept = |found: &Stat| !changed(found).may_be_after(state.swept_us);
+        let unstamped_from_us = state.unstamped_from_us().unwrap_or(u64::MAX);
+        let is_exempt = |found: &Stat| {
+            !changed(found).may_be_after(state.swept_us) || changed(found).may_be_after(unstamped_from_us)
+        };
         // The files in a folder that another process has moved here keep their old times.
         let mut foreign_folders = HashSet::new();
         self.walk_changed(state.swept_us, &mut |folder, name, inside, is_folder| {
             if is_folder {
                 let found = fstat(folder)?;
-                if inside.parent().is_some() && !is_swept(&found) && !kept.contains(&stamp(&found)) {
+                if inside.parent().is_some() && !is_exempt(&found) && !kept.contains(&stamp(&found)) {
                     foreign_folders.insert(inside.to_owned());
                 }
             } else if let Some(found) = look_up(folder, name)?
-                && (!is_swept(&found) || inside.ancestors().any(|it| foreign_folders.contains(it)))
+                && (!is_exempt(&found) || inside.ancestors().any(|it| foreign_folders.contains(it)))
                 && !is_own(&found, state, &kept)
                 && !region.is_some_and(|region| has_file(region, inside, &found))
             {

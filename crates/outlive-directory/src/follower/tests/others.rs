@@ -228,3 +228,42 @@ fn the_untouched_files_of_a_changed_folder_stay() {
     assert_eq!(site.aside("inner/added").unwrap(), "of a person");
     assert_eq!(site.aside("inner/old"), None);
 }
+
+/// Leaves the marker that a disk has after a power cut, which has come so long ago.
+fn cut_power(follower: Follower, ago_s: u64, idle_s: u64) {
+    let swept_us = marker::now_us() - ago_s * 1_000_000;
+    let lagging = follower.replica.mark(|state| {
+        (state.until_us, state.swept_us) = (swept_us - idle_s * 1_000_000, swept_us);
+        state.boot = "an earlier one".to_owned();
+    });
+    lagging.unwrap();
+}
+
+#[test]
+fn what_a_host_wrote_just_before_a_power_cut_is_fetched_again() {
+    for idle_s in [0, 3600] {
+        let (site, owned) = site_with_files();
+        let follower = join(&site, site.sets());
+        // The disk has these files, but not the marker's word of them.
+        meddle(&site);
+        cut_power(follower, 1, idle_s);
+        owned.close().unwrap();
+        let dir = site.folder("dir");
+        Owned::begin(site.primary(), &dir, &OwnerOptions::default()).unwrap();
+        assert!(!dir.with_added_extension("aside").exists());
+        assert!(site.text("added").is_none() && site.text("leaves").is_some());
+    }
+}
+
+#[test]
+fn what_was_written_long_after_a_host_has_failed_is_set_aside() {
+    let (site, _owned) = site_with_files();
+    let follower = join(&site, site.sets());
+    meddle(&site);
+    cut_power(follower, 10, 0);
+    join(&site, site.sets());
+    assert_eq!(
+        FOREIGN_NAMES.map(|it| site.aside(it).unwrap()),
+        ["of a person"; 4]
+    );
+}
