@@ -349,3 +349,19 @@ fn an_empty_volume_is_given_to_the_programs_user() {
     let _host = hosts.host_with("a", &["--user", "nobody"], IDLES);
     eventually(|| rustix::fs::stat(&volume).is_ok_and(|found| found.st_uid != 0));
 }
+
+#[test]
+fn a_host_without_its_unit_waits_only_once_when_it_is_stopped() {
+    let Some(hosts) = Hosts::new() else { return };
+    let options = ["--suspect-after", "750ms", "--stop-within", "10s"];
+    let mut host = hosts.host_with("a", &options, IDLES);
+    host.await_event("running", 1);
+    hosts.serve.process.stop();
+    host.await_words("the program is frozen");
+    host.process.signal(Signal::TERM);
+    host.await_words("is killed");
+    let killed = std::time::Instant::now();
+    assert_eq!(host.process.wait(), 1, "{}", host.said());
+    assert!(killed.elapsed().as_secs() < 10, "it has waited a second time");
+    hosts.serve.process.signal(Signal::CONT);
+}

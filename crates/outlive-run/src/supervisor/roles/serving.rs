@@ -382,7 +382,10 @@ impl Supervisor<'_> {
         let uncommitted = || SupervisorError::Uncommitted {
             bytes: held.directory.status().uncommitted_bytes,
         };
-        let mut closed = done.recv_timeout(self.options.stop_within);
+        // A frozen program has waited for the same unit, so that time counts.
+        let waited = clock::now().saturating_sub(held.leased_until());
+        let left = self.options.stop_within.saturating_sub(waited);
+        let mut closed = done.recv_timeout(left.max(STOP_LOOK.min(self.options.stop_within)));
         while goes_on
             && matches!(closed, Err(RecvTimeoutError::Timeout))
             && self.orders.stop_within(Duration::ZERO).is_none()
