@@ -62,6 +62,15 @@ pub enum RunError {
         /// This host's directory.
         dir: PathBuf,
     },
+    /// The directory is to fill an empty region, but a site with another authority has kept it.
+    #[error(
+        "{} was kept by another site, which may still serve newer files, and nothing was touched: join that site again, and give `run` a context file of it. If that site is gone, start once with --adopt",
+        dir.display()
+    )]
+    OtherSite {
+        /// This host's directory.
+        dir: PathBuf,
+    },
     /// The region has lost committed changes, which the host has that owned it then.
     #[error(
         "the region has lost committed changes, as after an older medium: start the host that ran the program last with --adopt, or any host with --replace to do without them"

@@ -1,15 +1,19 @@
 //! What a supervisor's other threads tell the directory, whichever replica has it open.
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+use crate::error::RunError;
 use crate::locks::lock;
-use crate::marker::Marker;
+use crate::marker::{Marker, site_of};
 
-/// A supervisor's order to stop, and its pause count.
+/// A supervisor's site, its order to stop, and its pause count.
 #[derive(Default)]
 pub struct Instructions {
+    /// The marks of the authorities that this host trusts. Empty if they are not known.
+    site: Vec<String>,
     is_stopping: AtomicBool,
     has_interrupted: AtomicBool,
     /// The [pause count](outlive::MemberOrders::pause_count), and the marker that stores it.
@@ -17,6 +21,25 @@ pub struct Instructions {
 }
 
 impl Instructions {
+    /// For a host that trusts the authorities with these marks. Its markers name the first.
+    pub fn of_site(site: Vec<String>) -> Self {
+        Self {
+            site,
+            ..Self::default()
+        }
+    }
+
+    /// Refuses to make a directory the source of a region if another site has kept it. That site
+    /// may still serve a newer state of it.
+    pub(crate) fn refuse_other_site(&self, dir: &Path) -> Result<(), RunError> {
+        match site_of(dir) {
+            Some(site) if !self.site.is_empty() && !self.site.contains(&site) => {
+                Err(RunError::OtherSite { dir: dir.to_owned() })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Interrupts a join or an import. Changes and later snapshots go on.
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -63,6 +86,7 @@ impl Instructions {
     ) -> io::Result<Arc<Marker>> {
         let mut pause = lock(&self.pause);
         let marker = Arc::new(write(pause.0)?);
+        marker.change(|state| state.site = self.site.first().cloned())?;
         pause.1 = Arc::downgrade(&marker);
         Ok(marker)
     }

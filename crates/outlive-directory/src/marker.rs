@@ -69,6 +69,9 @@ pub(crate) struct State {
     pub(crate) pause: u64,
     /// Changes with each start of the host.
     pub(crate) boot: String,
+    /// The mark of the site's authority. Releases before 0.4.0 write none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) site: Option<String>,
     /// When the marker's file was made. One that was made later is a copy. Zero: not known.
     made_us: u64,
 }
@@ -162,6 +165,11 @@ pub fn was_owner(dir: &Path) -> bool {
 pub fn died_as_owner(dir: &Path) -> bool {
     let state = state_of(dir);
     state.was_owner && !state.is_clean
+}
+
+/// The site that has kept this directory last, if its marker says so.
+pub(crate) fn site_of(dir: &Path) -> Option<String> {
+    state_of(dir).site
 }
 
 /// The pause count that this host had when it last had a part in this region.
@@ -439,6 +447,7 @@ fn the_longest_state_fits_into_a_sector() {
     let longest = |state: &mut State| {
         (state.checked_us, state.swept_us) = (Some(time), time);
         (state.applied, state.origin) = (point, Some(time));
+        state.site = Some("twelve chars".to_owned());
     };
     marker.change(longest).unwrap();
     let state = lock(&marker.state).clone();

@@ -1,13 +1,16 @@
 //! The options of an [`Owned`](super::Owned) directory.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use outlive::Session;
 
 use crate::choice::Chooser;
+use crate::error::RunError;
 use crate::instructions::Instructions;
+use crate::marker::refuse_partial;
 
 /// Threads that serve a file system by default. A thread is busy while a program waits for a
 /// commit, so there are more than processors.
@@ -63,4 +66,14 @@ pub struct Keeping {
     pub is_placed: bool,
     /// What the supervisor's other threads say.
     pub instructions: Arc<Instructions>,
+}
+
+impl Keeping {
+    /// Refuses a directory that must not fill a region.
+    pub fn refuse_source(&self, dir: &Path) -> Result<(), RunError> {
+        if !self.adopt {
+            self.instructions.refuse_other_site(dir)?;
+        }
+        refuse_partial(dir)
+    }
 }

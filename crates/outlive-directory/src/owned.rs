@@ -193,7 +193,10 @@ impl Owned {
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
         let (id, region) = (primary.region(), primary.name().to_owned());
-        let workdir = match marker::refuse_partial(below).and_then(|()| keeping.workdir_of_import(&primary)) {
+        let workdir = match keeping
+            .refuse_source(below)
+            .and_then(|()| keeping.workdir_of_import(&primary))
+        {
             Ok(workdir) => workdir,
             Err(error) => {
                 primary.close()?;

@@ -176,7 +176,9 @@ for_service(!is_forbidden, error.into())
         let options = self.options(dir.clone());
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
-        let supervision = self.supervision();
+        let mut supervision = self.supervision();
+        let site = invocation.context()?.client_tls().authority_marks();
+        supervision.site = site.map_err(|error| Failure::from_error(Exit::Failure, &error))?;
         let [judged, asked, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
         let _ready = probes::require(move || judged.obstacle());
         let _primary = probes::primary_unless(move || asked.why_not_primary());

@@ -146,7 +146,7 @@ pub fn supervise_with(
         .as_ref()
         .map(|forwarding| forwarding.listen(&remark))
         .transpose()?;
-    let instructions = Arc::default();
+    let instructions = Arc::new(Instructions::of_site(supervision.site.clone()));
     let state = Arc::new(State::new(Disk::watch(
         &options.program.directory,
         &instructions,

@@ -67,3 +67,26 @@ fn a_revoked_host_does_not_wait() {
     hosts.world.ok(&["access", "revoke", "shop", "--yes"]);
     assert_ne!(host.process.wait(), 0, "{}", host.said());
 }
+
+#[test]
+fn a_directory_fills_a_region_of_another_site_only_if_it_is_adopted() {
+    let Some(hosts) = Hosts::new() else { return };
+    let mut host = hosts.host_with("a", &SMALL, "echo stale > orders");
+    assert_eq!(host.process.wait(), 0);
+    let other = World::new();
+    let _serve = other.serve();
+    let run = ["run", "--name", &hosts.name, "--size", "16MiB", "--dir"];
+    let run = [&run[..], &[host.dir.to_str().unwrap()]].concat();
+    let with = |options: &[&'static str]| [&run, options, &["--", "grep", "stale", "orders"]].concat();
+    other.fails(&with(&[]), 1, "another site");
+    other.fails(&["region", "show", &hosts.name], 3, &hosts.name);
+    other.ok(&["region", "create", &hosts.name, "--directory", "--size", "16MiB"]);
+    let refused = other.run(&with(&["--replace"]));
+    assert!(
+        refused.code == 1 && refused.stderr.contains("another site"),
+        "{}",
+        refused.stderr
+    );
+    other.ok(&with(&["--adopt"]));
+    other.ok(&with(&[]));
+}

@@ -72,6 +72,9 @@ pub struct Supervision {
     pub adopt: bool,
     /// The size up to which the region grows. `None`: as far as its units have room.
     pub max_size: Option<u64>,
+    /// The marks of the authorities that this host trusts. Only with [`adopt`](Self::adopt) does a
+    /// directory that was kept under another one fill a region. Empty: any directory does.
+    pub site: Vec<String>,
     /// Shows other threads what the supervisor does.
     pub observer: Observer,
 }
@@ -87,6 +90,7 @@ impl Default for Supervision {
             stop_command: None,
             adopt: false,
             max_size: None,
+            site: Vec::new(),
             observer: Observer::default(),
         }
     }

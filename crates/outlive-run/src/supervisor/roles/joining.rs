@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 use outlive_directory::{
-    Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, note_loss, refuse_partial,
-    regions_for, was_owner,
+    Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, note_loss, regions_for, was_owner,
 };
 
 use super::lease;
@@ -54,7 +53,7 @@ impl Supervisor<'_> {
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
         let program = &self.options.program;
-        refuse_partial(&program.directory)?;
+        self.keeping().refuse_source(&program.directory)?;
         let workdir = self.launch.folder(&self.launch.first_choice()?);
         // A mistyped command should leave no region behind.
         if let Some(command) = program.command.first() {
