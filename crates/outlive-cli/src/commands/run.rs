@@ -72,6 +72,10 @@ pub(crate) struct Run {
     /// Run the program as this user; as root only
     #[arg(long, value_name = "USER")]
     user: Option<String>,
+    /// Let the program see this name of its host, on all hosts. For programs that name their files
+    /// after the host, such as RabbitMQ
+    #[arg(long, value_name = "NAME", value_parser = parse_hostname, conflicts_with = "enter")]
+    hostname: Option<String>,
     /// Size that the region begins with; it grows by itself. Default for a new one: twice the
     /// directory, and at least 512MiB
     #[arg(long, value_parser = parse_size)]
@@ -316,6 +320,7 @@ for_service(!is_forbidden, error.into())
     fn supervision(&self) -> Supervision {
         let mut supervision = Supervision::default();
         supervision.workdir.clone_from(&self.workdir);
+        supervision.hostname.clone_from(&self.hostname);
         supervision.check.clone_from(&self.check);
         supervision.ready_within = self.ready_within;
         supervision.on_release.clone_from(&self.on_release);
@@ -418,6 +423,14 @@ SupervisorError::Region(error) => error.into(),
             ))
         }
         error => Failure::from_error(Exit::Failure, &error),
+    }
+}
+
+fn parse_hostname(text: &str) -> Result<String, String> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
+    match (1..=64).contains(&text.len()) && text.chars().all(is_plain) {
+        true => Ok(text.to_owned()),
+        false => Err("expected 1 to 64 letters, digits and . - _".to_owned()),
     }
 }
 

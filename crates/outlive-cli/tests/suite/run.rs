@@ -6,6 +6,7 @@ mod damage;
 mod data;
 mod growth;
 mod host_faults;
+mod hostname;
 mod lockout;
 mod mistakes;
 mod one_host;

@@ -115,8 +115,11 @@ fn enter_and_fork(process: Process) -> Result<Fork, EnterError> {
         )));
     }
     let mut kinds = ThreadNameSpaceType::MOUNT | ThreadNameSpaceType::PROCESS_ID;
-    if !same_user_namespace(process.pid) {
+    if !shares_namespace(process.pid, "user") {
         kinds |= ThreadNameSpaceType::USER;
+    }
+    if !shares_namespace(process.pid, "uts") {
+        kinds |= ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME;
     }
     move_into_thread_name_spaces(held.as_fd(), kinds).map_err(|errno| match errno {
         // An older kernel takes only the descriptor of a single namespace.
@@ -127,9 +130,10 @@ fn enter_and_fork(process: Process) -> Result<Fork, EnterError> {
     fork().map_err(EnterError::failed("start a process"))
 }
 
-/// The kernel refuses to enter the present user namespace again.
-fn same_user_namespace(pid: u32) -> bool {
-    let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/user")).ok();
+/// The kernel refuses to enter the present user namespace again, and lets only root enter the
+/// host's other ones.
+fn shares_namespace(pid: u32, kind: &str) -> bool {
+    let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/{kind}")).ok();
     namespace(&pid.to_string()) == namespace("self")
 }
 

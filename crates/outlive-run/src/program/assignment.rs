@@ -19,6 +19,8 @@ pub(super) struct Assignment {
     pub(super) identity: Option<Identity>,
     pub(super) umask: Option<u32>,
     pub(super) open_files: Option<u64>,
+    /// The host's name as the program sees it, if that is not the real one.
+    pub(super) hostname: Option<OsString>,
     pub(super) command: Vec<OsString>,
 }
 
@@ -33,7 +35,16 @@ impl Assignment {
             .open_files
             .map_or_else(|| NONE.into(), |most| most.to_string().into());
         let (directory, workdir) = (self.directory.clone().into(), self.workdir.clone().into());
-        let mut arguments = vec![mount.into(), identity, umask, open_files, directory, workdir];
+        let hostname = self.hostname.clone().unwrap_or_default();
+        let mut arguments = vec![
+            mount.into(),
+            identity,
+            umask,
+            open_files,
+            directory,
+            workdir,
+            hostname,
+        ];
         arguments.extend(self.command.iter().cloned());
         arguments
     }
@@ -46,6 +57,7 @@ impl Assignment {
             open_files,
             directory,
             workdir,
+            hostname,
             command @ ..,
         ] = arguments
         else {
@@ -64,6 +76,7 @@ impl Assignment {
                 NONE => None,
                 most => Some(most.parse().ok()?),
             },
+            hostname: (!hostname.is_empty()).then(|| hostname.clone()),
             command: command.to_vec(),
         })
     }
@@ -82,6 +95,7 @@ mod tests {
             identity: None,
             umask: None,
             open_files: None,
+            hostname: None,
             command: vec!["server".into(), "-".into(), "--".into()],
         };
         let passed = |assignment: &Assignment| Assignment::from_arguments(&assignment.to_arguments());
@@ -90,6 +104,7 @@ mod tests {
         assignment.identity = Identity::from_argument("5,6,7".as_ref()).unwrap();
         assignment.umask = Some(0o027);
         assignment.open_files = Some(1024);
+        assignment.hostname = Some("mq".into());
         assert_eq!(passed(&assignment).as_ref(), Some(&assignment));
     }
 }

@@ -125,13 +125,19 @@ impl Program {
     /// If the host or the options do not allow it.
     pub fn prepare(options: &ProgramOptions) -> Result<(Self, OwnedFd), ProgramError> {
         // A deleted folder has no path.
-        Self::prepare_in(options, &std::env::current_dir().unwrap_or_else(|_| "/".into()))
+        Self::prepare_in(
+            options,
+            &std::env::current_dir().unwrap_or_else(|_| "/".into()),
+            None,
+        )
     }
 
-    /// Like [`prepare`](Self::prepare), for a program that starts in `workdir`.
+    /// Like [`prepare`](Self::prepare), for a program that starts in `workdir`, and may see
+    /// another name of its host.
     pub(crate) fn prepare_in(
         options: &ProgramOptions,
         workdir: &Path,
+        hostname: Option<&str>,
     ) -> Result<(Self, OwnedFd), ProgramError> {
         let Some(command) = options.command.first() else {
             return Err(ProgramError::NoCommand);
@@ -145,6 +151,7 @@ impl Program {
             identity: account.as_ref().and_then(Account::to_assume),
             umask: options.umask,
             open_files: options.open_files,
+            hostname: hostname.map(Into::into),
             command: options.command.clone(),
         };
         let (channel, theirs) = Channel::pair().map_err(ProgramError::Stage)?;
@@ -153,6 +160,7 @@ impl Program {
         if let Some(account) = account {
             stage.envs(account.environment);
         }
+        stage.envs(hostname.map(|name| ("HOSTNAME", name)));
         // Ctrl-C reaches only the supervisor, which decides what it means for the program.
         let started = stage.process_group(0).spawn().map_err(ProgramError::Stage)?;
         // Holds the stage's end of the channel.

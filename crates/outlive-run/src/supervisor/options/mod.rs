@@ -57,6 +57,8 @@ pub struct Supervision {
     /// The folder that the program starts in. The region remembers it. `None`: as before, and at
     /// first its directory, unless the command needs files of the present folder.
     pub workdir: Option<PathBuf>,
+    /// The host's name as the program, its checks and entered commands see it. `None`: the real one.
+    pub hostname: Option<String>,
     /// Tells that the program is ready, and later that it hangs. A program with a check is a
     /// service: exit code 0 is a failure, too.
     pub check: Option<Check>,
@@ -84,6 +86,7 @@ impl Default for Supervision {
     fn default() -> Self {
         Self {
             workdir: None,
+            hostname: None,
             check: None,
             ready_within: Duration::from_secs(600),
             on_release: None,

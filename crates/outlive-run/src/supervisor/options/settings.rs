@@ -36,6 +36,13 @@ pub(in crate::supervisor) fn of(
     let settings = [
         ("--user", format!("id {}", user_id(&options.program)?)),
         ("--check", check.unwrap_or_else(|| "none".to_owned())),
+        (
+            "--hostname",
+            supervision
+                .hostname
+                .clone()
+                .unwrap_or_else(|| "not given".to_owned()),
+        ),
         ("--level", level.to_owned()),
         ("--names-async", switch(options.owner.names_async)),
         ("--cache", switch(options.owner.writeback_cache)),

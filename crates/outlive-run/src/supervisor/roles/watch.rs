@@ -152,7 +152,11 @@ impl Supervisor<'_> {
     }
 
     fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
-        let (program, device) = Program::prepare_in(&self.options.program, &self.workdir())?;
+        let (program, device) = Program::prepare_in(
+            &self.options.program,
+            &self.workdir(),
+            self.supervision.hostname.as_deref(),
+        )?;
         Ok(Stage {
             _mounted: mount::serve(&held.directory, device, self.unused.usage())
                 .map_err(SupervisorError::Mount)?,
