@@ -4,15 +4,12 @@
 //! So it may keep a folder's attributes only until the lease ends. It needs them for every path
 //! through that folder, and asks again.
 
-use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::clock;
 use crate::locks::lock;
+use crate::{clock, processes};
 
-/// Longest line of parents that is followed.
-const GENERATIONS: usize = 256;
 /// The kernel counts from the moment when it handles a reply, and rounds up to its ticks.
 const KERNEL_IS_LATE: Duration = Duration::from_millis(100);
 
@@ -66,34 +63,6 @@ impl Gate {
     /// Whether this thread of some process must wait for the next lease. The hooks must not, and
     /// the program must not get an error for a call that it made just before it was frozen.
     pub fn holds_back(&self, thread: u32) -> bool {
-        self.open_for().is_zero() && is_foreign(thread).unwrap_or(false)
+        self.open_for().is_zero() && processes::is_foreign(thread).unwrap_or(false)
     }
-}
-
-/// Whether a thread belongs neither to this process nor to one that it has started. `None` if
-/// `/proc` does not tell.
-fn is_foreign(mut thread: u32) -> Option<bool> {
-    let own = std::process::id();
-    // It may show another namespace's numbers.
-    if fs::read_link("/proc/self").ok()?.to_str()? != own.to_string() {
-        return None;
-    }
-    for _ in 0..GENERATIONS {
-        // The parent of the first process, or a process that this namespace does not see.
-        if thread == 0 {
-            return Some(true);
-        }
-        let status = fs::read(format!("/proc/{thread}/status")).ok()?;
-        let status = String::from_utf8_lossy(&status);
-        let number = |name| {
-            status
-                .lines()
-                .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
-        };
-        if number("Tgid:")? == own {
-            return Some(false);
-        }
-        thread = number("PPid:")?;
-    }
-    None
 }

@@ -26,7 +26,7 @@ use crate::marker;
 use crate::options::{Keeping, OwnerOptions};
 use crate::patrol::Finding;
 use crate::recorder::{Recorder, SavedSnapshot};
-use crate::replica::Replica;
+use crate::replica::{Replica, Writers};
 use crate::reserved::HISTORY;
 use crate::snapshot::Snapshot;
 
@@ -387,6 +387,19 @@ impl Owned {
     pub fn port_recorder(&self) -> impl Fn(Vec<u16>) + Send + use<> {
         let new_ports = Arc::clone(&self.watched.new_ports);
         move |ports| *lock(&new_ports) = Some(ports)
+    }
+
+    /// A function that names a process which writes to the files below the mount. It reads about
+    /// all processes, and so may hang.
+    pub fn writer_search(&self) -> impl Fn() -> Option<String> + Send + use<> {
+        let (recorder, device) = (Arc::downgrade(&self.recorder), self.recorder.replica.device());
+        move || {
+            let writers = Writers::on(device);
+            let replica = &recorder.upgrade()?.replica;
+            replica
+                .warning_of(&writers)
+                .or_else(|| replica.warning_of_aside(&writers))
+        }
     }
 
     /// The time from which the lease counts, by [`crate::clock`]. This host was the owner then.

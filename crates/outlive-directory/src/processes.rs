@@ -14,6 +14,8 @@ use std::time::Duration;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
 use rustix::time::{ClockId, clock_gettime};
 
+/// Longest line of parents that is followed.
+const GENERATIONS: usize = 256;
 /// Least pause between two searches through the processes.
 const REST: Duration = Duration::from_secs(1);
 /// On a host with many processes, the pause is so many times as long as the search.
@@ -51,6 +53,44 @@ pub fn family(ancestor: u32) -> Vec<u32> {
         next.extend(children.remove(&Some(id)).unwrap_or_default());
     }
     family
+}
+
+/// Whether a thread belongs neither to this process nor to one that it has started. `None` if
+/// `/proc` does not tell.
+pub fn is_foreign(mut thread: u32) -> Option<bool> {
+    let own = std::process::id();
+    // It may show another namespace's numbers.
+    if fs::read_link("/proc/self").ok()?.to_str()? != own.to_string() {
+        return None;
+    }
+    for _ in 0..GENERATIONS {
+        // The parent of the first process, or a process that this namespace does not see.
+        if thread == 0 {
+            return Some(true);
+        }
+        if process_of(thread)? == own {
+            return Some(false);
+        }
+        thread = parent(thread)?;
+    }
+    None
+}
+
+/// The process of a thread in words, with its id and name. `None` if the thread has ended.
+pub fn describe(thread: u32) -> Option<String> {
+    let id = process_of(thread)?;
+    let name = fs::read(format!("/proc/{id}/comm")).ok()?;
+    Some(format!(
+        "process {id} ({})",
+        String::from_utf8_lossy(&name).trim()
+    ))
+}
+
+fn process_of(thread: u32) -> Option<u32> {
+    let status = fs::read(format!("/proc/{thread}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let mut lines = status.lines();
+    lines.find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok())
 }
 
 /// For how long process 1 has run. Nobody has worked on this host for longer.

@@ -12,6 +12,7 @@ mod filesystem;
 mod listings;
 mod numbers;
 mod sync_forecast;
+mod writers;
 
 use std::collections::HashMap;
 use std::io;
@@ -30,6 +31,8 @@ use outlive_directory::{
     Tree, WRITE_BYTES, interim_name, lock, range_value,
 };
 use rustix::fs::{FallocateFlags, fallocate};
+
+pub(crate) use self::writers::Writers;
 
 use self::cache::Cache;
 use self::listings::Listings;
@@ -99,7 +102,12 @@ pub fn mount_options(device: BorrowedFd<'_>) -> String {
     )
 }
 
-pub(crate) fn serve(directory: &Owned, device: OwnedFd, usage: Usage) -> io::Result<Mounted> {
+pub(crate) fn serve(
+    directory: &Owned,
+    device: OwnedFd,
+    usage: Usage,
+    writers: Arc<Writers>,
+) -> io::Result<Mounted> {
     #[cfg(target_env = "gnu")]
     allocator::map_large_blocks();
     let (recorder, options, gate) = directory.parts();
@@ -114,6 +122,7 @@ pub(crate) fn serve(directory: &Owned, device: OwnedFd, usage: Usage) -> io::Res
         options,
         gate,
         usage,
+        writers,
         numbers: Numbers::random(),
         lookups: Mutex::default(),
         listings: Listings::default(),
@@ -133,6 +142,7 @@ struct Files {
     options: OwnerOptions,
     gate: Gate,
     usage: Usage,
+    writers: Arc<Writers>,
     numbers: Numbers,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,

@@ -72,6 +72,7 @@ impl Owned {
     /// # Errors
     /// If the kernel's side cannot be reached or is too old.
     pub fn serve(self: &Arc<Self>, device: OwnedFd) -> io::Result<Mounted> {
-        mount::serve(&self.0, device, mount::Usage::default())
+        let writers = Arc::new(mount::Writers::new(|_| None));
+        mount::serve(&self.0, device, mount::Usage::default(), writers)
     }
 }

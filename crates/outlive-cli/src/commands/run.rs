@@ -76,6 +76,10 @@ pub(crate) struct Run {
     /// after the host, such as RabbitMQ
     #[arg(long, value_name = "NAME", value_parser = parse_hostname, conflicts_with = "enter")]
     hostname: Option<String>,
+    /// Accept that the files at this path, as the program or its container sees it, do not survive
+    /// the host. That ends the warning of them; may be repeated
+    #[arg(long, value_name = "PATH", value_parser = parse_absolute)]
+    not_kept: Vec<PathBuf>,
     /// Size that the region begins with; it grows by itself. Default for a new one: twice the
     /// directory, and at least 512MiB
     #[arg(long, value_parser = parse_size)]
@@ -321,6 +325,7 @@ for_service(!is_forbidden, error.into())
         let mut supervision = Supervision::default();
         supervision.workdir.clone_from(&self.workdir);
         supervision.hostname.clone_from(&self.hostname);
+        supervision.not_kept.clone_from(&self.not_kept);
         supervision.check.clone_from(&self.check);
         supervision.ready_within = self.ready_within;
         supervision.on_release.clone_from(&self.on_release);
@@ -423,6 +428,13 @@ SupervisorError::Region(error) => error.into(),
             ))
         }
         error => Failure::from_error(Exit::Failure, &error),
+    }
+}
+
+fn parse_absolute(text: &str) -> Result<PathBuf, String> {
+    match text.starts_with('/') {
+        true => Ok(text.into()),
+        false => Err("expected an absolute path, as the warning names it".to_owned()),
     }
 }
 

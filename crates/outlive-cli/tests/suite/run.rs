@@ -11,6 +11,7 @@ mod lockout;
 mod mistakes;
 mod one_host;
 mod other_site;
+mod outsiders;
 mod relay;
 mod slowness;
 mod supervision;

@@ -7,14 +7,15 @@
 use std::collections::HashMap;
 use std::fs;
 use std::ops::ControlFlow;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
 use super::Replica;
 use super::aside::Aside;
 use super::create::look_up;
 use crate::error::RunError;
 use crate::processes;
+use crate::reserved::ASIDE;
 
 /// A process that may write to a file.
 struct Writer {
@@ -22,6 +23,16 @@ struct Writer {
     process: String,
     /// Where the file was, if it has no name any more.
     deleted: Option<PathBuf>,
+}
+
+impl Writer {
+    fn warning(&self, path: &Path) -> String {
+        format!(
+            "{} has {} open for writing, but not through the mount, so what it writes is not kept: end that process",
+            self.process,
+            path.display()
+        )
+    }
 }
 
 /// The writers of the files of one file system, by inode.
@@ -41,9 +52,8 @@ impl Writers {
                 .into_iter()
                 .map(|(inode, _)| (inode, None));
             for (inode, deleted) in files.chain(opened(id, device)) {
-                let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
-                let process = format!("process {id} ({})", name.trim());
-                writers.0.insert(inode, Writer { process, deleted });
+                let writer = processes::describe(id).map(|process| Writer { process, deleted });
+                writers.0.extend(writer.map(|writer| (inode, writer)));
             }
         }
         writers
@@ -107,10 +117,26 @@ impl Replica {
             drop(tree);
             found.map(|(writer, file)| (writer, self.dir().join(self.inside(file, b""))))
         })?;
-        Some(format!(
-            "{} has {} open for writing, but not through the mount, so what it writes is not kept: end that process",
-            writer.process,
-            path.display()
-        ))
+        Some(writer.warning(&path))
+    }
+
+    /// The same for the files that were set aside. A server that was started below the mount goes
+    /// on with those.
+    pub(crate) fn warning_of_aside(&self, writers: &Writers) -> Option<String> {
+        let reach = |folder: PathBuf| match folder.starts_with(self.dir()) {
+            true => self.below_mount(ASIDE),
+            false => folder,
+        };
+        let mut folders = vec![self.aside().map(reach)?];
+        while let Some(folder) = folders.pop() {
+            for entry in folder.read_dir().into_iter().flatten().flatten() {
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    folders.push(entry.path());
+                } else if let Some(writer) = writers.0.get(&entry.ino()) {
+                    return Some(writer.warning(&entry.path()));
+                }
+            }
+        }
+        None
     }
 }

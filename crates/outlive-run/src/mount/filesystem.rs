@@ -352,7 +352,7 @@ impl Filesystem for Files {
 
     fn create(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -362,6 +362,7 @@ impl Filesystem for Files {
         owner: Owner,
         reply: ReplyCreate,
     ) {
+        self.writers.note(request.pid());
         reply_created(
             reply,
             Self::create(self, self.entry(parent, name), Kind::File, mode, owner),
@@ -406,7 +407,7 @@ impl Filesystem for Files {
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         file: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -416,6 +417,7 @@ impl Filesystem for Files {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        self.writers.note(request.pid());
         let drops_privileges = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let dropped = if drops_privileges {
             self.drop_privileges(self.id(file))

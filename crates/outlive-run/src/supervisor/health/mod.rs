@@ -1,5 +1,6 @@
 //! Judges a program by the results of its checks. It knows no clock and no process.
 
+pub(super) mod below;
 pub(super) mod check;
 pub(super) mod disk;
 pub(super) mod fitness;

@@ -3,21 +3,26 @@
 //!
 //! Only files that stay open are found. Logs and the like are told from data by their paths.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use outlive_directory::{NOT_KEPT, is_expendable, lock, processes};
+use outlive_directory::processes::{self, WrittenFile};
+use outlive_directory::{NOT_KEPT, is_expendable, lock};
+use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
+use crate::mount::Writers;
 use crate::program::Program;
 use crate::supervisor::SupervisorError;
 use crate::supervisor::threads::spawn;
 
 /// Folders whose files do not even survive a reboot, or are made again.
 const TRANSIENT: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/cache"];
+/// Where engines of containers keep their own files. A container sees its volumes at other paths.
+const ENGINES: [&str; 3] = ["lib/containers", "lib/docker", "share/containers"];
 /// Words in the name of a file that holds no data.
 const NO_DATA: [&str; 6] = ["err", "lock", "log", "out", "pid", "tmp"];
 /// Extensions of data, whatever the folder.
@@ -26,26 +31,48 @@ const DATA: [&str; 6] = ["aof", "db", "rdb", "sqlite", "sqlite3", "wal"];
 const STANDARD_STREAMS: u32 = 3;
 
 /// Looks until it is dropped, on a thread of its own: reading about a process that hangs may hang.
-pub(in crate::supervisor) struct Outside(Arc<Mutex<Option<String>>>);
+pub(in crate::supervisor) struct Outside(Arc<Mutex<Findings>>);
+
+#[derive(Clone, Default)]
+pub(in crate::supervisor) struct Findings {
+    /// A warning of data outside the directory.
+    pub(in crate::supervisor) not_kept: Option<String>,
+    /// A warning that only processes outside the program write to the directory.
+    pub(in crate::supervisor) other_writer: Option<String>,
+}
 
 impl Outside {
-    /// `inspect` gets the program's processes at each look.
+    /// `family` returns the processes whose files count. What they write below an `accepted` path
+    /// is no reason to warn.
     pub(in crate::supervisor) fn watch(
         program: &Program,
-        mut inspect: impl FnMut(&[u32]) + Send + 'static,
+        writers: Arc<Writers>,
+        accepted: Vec<PathBuf>,
+        mut family: impl FnMut() -> Vec<u32> + Send + 'static,
     ) -> Result<Self, SupervisorError> {
         let outside = Self(Arc::default());
         let shown = Arc::downgrade(&outside.0);
         let (init, directory) = (program.init(), program.directory().to_owned());
         spawn("run-outside", move || {
-            let (mut before, mut rest) = (BTreeSet::new(), Duration::ZERO);
+            let (mut before, mut rest) = (BTreeMap::new(), Duration::ZERO);
+            let device = device_of(Path::new(&format!("/proc/{init}/root{}", directory.display())));
+            let is_kept = |file: &WrittenFile| match device {
+                // In a container, the directory has another path, and its own path other files.
+                Some(device) => file.device == device,
+                None => file.path.starts_with(&directory),
+            };
             while let Some(shown) = shown.upgrade() {
-                let (now, took) = processes::timed(|| {
-                    let family = processes::family(init);
-                    inspect(&family);
-                    data_files(init, family.into_iter(), &directory)
+                let ((now, other), took) = processes::timed(|| {
+                    let mut now = data_files(init, family(), &is_kept);
+                    now.retain(|path, _| !accepted.iter().any(|it| path.starts_with(it)));
+                    (now, device.and_then(|device| writers.look(device)))
                 });
-                *lock(&shown) = now.intersection(&before).next().map(|it| warning(it, &directory));
+                let lasting = now.iter().find(|(path, _)| before.contains_key(*path));
+                let findings = Findings {
+                    not_kept: lasting.map(|(_, file)| warning(file, &directory)),
+                    other_writer: other.map(|process| other_writer(&process, &directory)),
+                };
+                *lock(&shown) = findings;
                 rest = processes::rest_after(took, now.is_empty().then_some(rest));
                 before = now;
                 thread::sleep(rest);
@@ -54,31 +81,63 @@ impl Outside {
         Ok(outside)
     }
 
-    pub(in crate::supervisor) fn warning(&self) -> Option<String> {
+    pub(in crate::supervisor) fn findings(&self) -> Findings {
         lock(&self.0).clone()
     }
 }
 
-fn warning(file: &Path, directory: &Path) -> String {
+/// The file system that has this path. Asks no server, since that may hang.
+pub(in crate::supervisor) fn device_of(path: &Path) -> Option<u64> {
+    let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::empty()).ok()?;
+    Some(makedev(found.stx_dev_major, found.stx_dev_minor))
+}
+
+/// Whether the files at this path are gone after a reboot, or are made again.
+pub(in crate::supervisor) fn is_transient(path: &Path) -> bool {
+    TRANSIENT.iter().any(|folder| path.starts_with(folder))
+}
+
+fn warning(file: &WrittenFile, directory: &Path) -> String {
+    let acceptance = match device_of(&file.path) == Some(file.device) {
+        true => format!("touch {}", file.path.with_file_name(NOT_KEPT).display()),
+        // The host has no such path, as with a container's volume.
+        false => format!(
+            "--not-kept {}",
+            file.path.parent().unwrap_or(&file.path).display()
+        ),
+    };
     format!(
-        "the program writes {}, which is outside {} and does not survive this host: configure it to use the directory, or accept that with `touch {}`",
-        file.display(),
+        "the program writes {}, which is outside {} and does not survive this host: configure it to use the directory, or accept that with `{acceptance}`",
+        file.path.display(),
         directory.display(),
-        file.with_file_name(NOT_KEPT).display()
+    )
+}
+
+fn other_writer(process: &str, directory: &Path) -> String {
+    format!(
+        "only processes outside the program write to {}, such as {process}. `run` cannot stop them, so two hosts may answer after a takeover: make that process the program",
+        directory.display()
     )
 }
 
 /// What the program's processes have open for writing outside the directory.
-fn data_files(init: u32, family: impl Iterator<Item = u32>, directory: &Path) -> BTreeSet<PathBuf> {
-    let open = family.flat_map(|id| processes::written_files(id).map(move |file| (id, file)));
+fn data_files(
+    init: u32,
+    family: Vec<u32>,
+    is_kept: &dyn Fn(&WrittenFile) -> bool,
+) -> BTreeMap<PathBuf, WrittenFile> {
+    let open = family
+        .into_iter()
+        .flat_map(|id| processes::written_files(id).map(move |file| (id, file)));
     // What the init has was inherited from whoever started this host.
     let (given, own): (Vec<_>, Vec<_>) =
         open.partition(|(id, file)| *id == init || file.descriptor < STANDARD_STREAMS);
     let given: BTreeSet<_> = given.into_iter().map(|(_, file)| file.path).collect();
     own.into_iter()
-        .filter_map(|(_, file)| (!file.is_deleted).then_some(file.path))
-        .filter(|path| !path.starts_with(directory) && !given.contains(path))
-        .filter(|path| may_be_data(path) && !is_expendable(path))
+        .map(|(_, file)| file)
+        .filter(|file| !file.is_deleted && !is_kept(file) && !given.contains(&file.path))
+        .filter(|file| may_be_data(&file.path) && !is_expendable(&file.path))
+        .map(|file| (file.path.clone(), file))
         .collect()
 }
 
@@ -98,8 +157,10 @@ fn may_be_data(file: &Path) -> bool {
     let has_extension = name.rsplit_once('.').is_some_and(|(_, it)| DATA.contains(&it));
     let is_named_otherwise =
         file.iter().any(is_for_diagnosis) || name.split(['.', '-', '_']).any(|word| NO_DATA.contains(&word));
-    !TRANSIENT.iter().any(|folder| file.starts_with(folder))
-        && (is_numbered || has_extension || !is_named_otherwise)
+    let is_an_engines = file
+        .ancestors()
+        .any(|folder| ENGINES.iter().any(|it| folder.ends_with(it)));
+    !is_transient(file) && !is_an_engines && (is_numbered || has_extension || !is_named_otherwise)
 }
 
 #[cfg(test)]
@@ -123,6 +184,7 @@ mod tests {
             "/opt/app.log.1",
             "/opt/LOCK",
             "/dev/shm/a",
+            "/var/lib/containers/storage/db.sql",
         ] {
             assert!(!may_be_data(other.as_ref()), "{other}");
         }

@@ -59,6 +59,8 @@ pub struct Supervision {
     pub workdir: Option<PathBuf>,
     /// The host's name as the program, its checks and entered commands see it. `None`: the real one.
     pub hostname: Option<String>,
+    /// Paths, as the program sees them, whose files need not survive this host.
+    pub not_kept: Vec<PathBuf>,
     /// Tells that the program is ready, and later that it hangs. A program with a check is a
     /// service: exit code 0 is a failure, too.
     pub check: Option<Check>,
@@ -87,6 +89,7 @@ impl Default for Supervision {
         Self {
             workdir: None,
             hostname: None,
+            not_kept: Vec::new(),
             check: None,
             ready_within: Duration::from_secs(600),
             on_release: None,

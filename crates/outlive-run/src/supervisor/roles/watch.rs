@@ -2,20 +2,22 @@
 
 use std::ffi::OsStr;
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive_directory::{OwnedStatus, clock};
+use outlive_directory::{OwnedStatus, clock, processes};
 
 use super::hooks::Hook;
 use super::serving::Cause;
 use crate::enter::{Registration, shell_beside};
-use crate::mount::{self, Mounted};
+use crate::mount::{self, Mounted, Writers};
 use crate::program::Program;
 use crate::relay::{Admits, Relay, Target};
 use crate::stage;
 use crate::supervisor::health::Health;
+use crate::supervisor::health::below::Below;
 use crate::supervisor::health::check::Checked;
 use crate::supervisor::health::mounts::{Mounts, OwnMount};
 use crate::supervisor::health::outside::Outside;
@@ -46,6 +48,7 @@ pub(in crate::supervisor) struct Stage {
     program: Program,
     mounts: Mounts,
     own_mount: OwnMount,
+    writers: Arc<Writers>,
     _mounted: Mounted,
 }
 
@@ -65,6 +68,9 @@ struct Watch<'a> {
     mounts: &'a mut Mounts,
     own_mount: &'a mut OwnMount,
     outside: Outside,
+    below: Below,
+    /// Why it is not ready yet.
+    unready: Option<String>,
     lockout: Lockout,
     ending: Option<Ending>,
 }
@@ -128,6 +134,7 @@ impl Supervisor<'_> {
         self.warn(Topic::Relay, None);
         self.warn(Topic::Mounts, None);
         self.warn(Topic::NotKept, None);
+        self.warn(Topic::OtherWriter, None);
         self.warn(Topic::NestedData, None);
         self.warn(Topic::Unused, None);
         self.warn(Topic::Lockout, None);
@@ -157,11 +164,14 @@ impl Supervisor<'_> {
             &self.workdir(),
             self.supervision.hostname.as_deref(),
         )?;
+        let init = program.init();
+        let writers = Arc::new(Writers::new(move |thread| is_programs(init, thread)));
         Ok(Stage {
-            _mounted: mount::serve(&held.directory, device, self.unused.usage())
+            _mounted: mount::serve(&held.directory, device, self.unused.usage(), Arc::clone(&writers))
                 .map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
             own_mount: OwnMount::of(&program),
+            writers,
             program,
         })
     }
@@ -179,19 +189,34 @@ impl Supervisor<'_> {
     }
 }
 
+/// Whether the supervisor stops this thread with the program, as it does an entered command.
+fn is_programs(init: u32, thread: u32) -> Option<bool> {
+    let namespace = |id| std::fs::read_link(format!("/proc/{id}/ns/pid")).ok();
+    Some(!processes::is_foreign(thread)? || namespace(thread)? == namespace(init)?)
+}
+
 impl<'a> Watch<'a> {
     fn new(host: &'a Supervisor<'a>, held: &'a Held, stage: &'a mut Stage) -> Result<Self, SupervisorError> {
         let program = &mut stage.program;
         let health = Health::new(Instant::now(), host.supervision.ready_within);
         let check = host.supervision.check.as_ref();
         let results = check.map(|check| check.repeat(|script| host.beside(program, script)));
+        let (init, mut learn_ports) = (program.init(), ports::learner(&held.directory));
+        let family = move || {
+            let family = processes::family(init);
+            learn_ports(&family);
+            family
+        };
+        let (writers, accepted) = (Arc::clone(&stage.writers), host.supervision.not_kept.clone());
         Ok(Self {
             host,
             held,
             checks: results.transpose()?.map(|results| (results, health)),
             mounts: &mut stage.mounts,
             own_mount: &mut stage.own_mount,
-            outside: Outside::watch(program, ports::learner(&held.directory))?,
+            outside: Outside::watch(program, writers, accepted, family)?,
+            below: Below::search(&held.directory)?,
+            unready: Some(String::new()),
             lockout: Lockout::watch(host.options.forwarding.as_ref())?,
             program,
             unready_at: Instant::now(),
@@ -215,6 +240,9 @@ impl<'a> Watch<'a> {
             let is_leased = self.mind_lease()?;
             let status = self.held.directory.status();
             if let Some(cause) = self.mind_checks(is_leased, &status) {
+                return Ok(cause);
+            }
+            if let Some(cause) = self.mind_readiness() {
                 return Ok(cause);
             }
             self.admit_clients();
@@ -242,7 +270,9 @@ impl<'a> Watch<'a> {
             (self.host.tell)(Notice::Retrying { problem });
         }
         self.host.warn(Topic::Mounts, self.mounts.warning());
-        self.host.warn(Topic::NotKept, self.outside.warning());
+        let outside = self.outside.findings();
+        self.host.warn(Topic::NotKept, outside.not_kept);
+        self.host.warn(Topic::OtherWriter, outside.other_writer);
         self.host
             .warn(Topic::NestedData, self.host.nested_data(self.held));
         self.host
@@ -297,10 +327,7 @@ impl<'a> Watch<'a> {
 
     fn mind_checks(&mut self, is_leased: bool, status: &OwnedStatus) -> Option<Cause> {
         let (results, health) = self.checks.as_mut().filter(|_| self.ending.is_none())?;
-        let (host, now, was_ready) = (self.host, Instant::now(), health.is_ready());
-        if !was_ready {
-            self.unready_at = now;
-        }
+        let (host, now) = (self.host, Instant::now());
         if !is_leased || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
             health.excuse(now);
         } else if host.state.membership.is_paused() && !self.held.is_on_trial.get() {
@@ -309,9 +336,6 @@ impl<'a> Watch<'a> {
         results
             .try_iter()
             .for_each(|(began, result)| health.note(began, result));
-        if health.is_ready() && !was_ready {
-            (host.tell)(Notice::Ready);
-        }
         let failure = health
             .failure()
             .map(|how| format!("the program fails its check: {how}"));
@@ -327,13 +351,34 @@ impl<'a> Watch<'a> {
         None
     }
 
+    /// A switchover goes back at once from a host on which another process has the files.
+    fn mind_readiness(&mut self) -> Option<Cause> {
+        let writer = self.below.writer();
+        if self.unready.is_none() && writer.is_none() || self.ending.is_some() {
+            return None;
+        }
+        self.unready_at = Instant::now();
+        if let Some(how) = writer.clone().filter(|_| self.held.is_on_trial.get()) {
+            self.host.remark(how.clone());
+            let well_for = Duration::ZERO;
+            return Some(Cause::Hung { well_for, how });
+        }
+        let health = self.checks.as_ref().map(|(_, health)| health);
+        let unchecked = health.filter(|health| !health.is_ready() || self.below.is_pending());
+        let failure = unchecked.map(|health| health.failure().unwrap_or("it is being checked"));
+        self.unready = writer.or(failure.map(str::to_owned));
+        if self.unready.is_none() && health.is_some() {
+            (self.host.tell)(Notice::Ready);
+        }
+        None
+    }
+
     /// Clients of the relay wait, for a limited time, until the program has passed its check once.
     fn admit_clients(&self) {
         let is_serving = !self.is_frozen && self.ending.is_none();
         let relay = self.host.relay.as_ref().filter(|_| is_serving);
         if let Some((relay, forwarding)) = relay.zip(self.host.options.forwarding.as_ref()) {
-            let is_ready = self.checks.as_ref().is_none_or(|(_, health)| health.is_ready());
-            let admits = if is_ready { Admits::All } else { Admits::Family };
+            let admits = self.unready.as_ref().map_or(Admits::All, |_| Admits::Family);
             relay.aim_at(Target::At(forwarding.program_address()), admits);
         }
     }
@@ -348,15 +393,14 @@ impl<'a> Watch<'a> {
             Topic::Relay,
             failure.or_else(|| relay?.crowding()).or_else(|| relay?.absence()),
         );
-        self.host.state.set(match &self.checks {
+        self.host.state.set(match &self.unready {
             _ if self.ending.is_some() => Doing::Starting {
                 why: format!(
                     "it ends the program, which may take {:?} (--stop-within)",
                     self.host.options.stop_within
                 ),
             },
-            Some((_, health)) if !health.is_ready() => {
-                let how = health.failure().unwrap_or("it is being checked");
+            Some(how) => {
                 let mut why = format!("the program is not ready yet: {how}");
                 if relay.is_some_and(|relay| relay.clients() > 0) {
                     why += "; until then --listen admits only the processes that `run` has started, and clients that have waited for 30 s";
@@ -368,7 +412,7 @@ impl<'a> Watch<'a> {
                 }
                 Doing::Unready { generation, why }
             }
-            _ => Doing::Running { generation, status },
+            None => Doing::Running { generation, status },
         });
     }
 
