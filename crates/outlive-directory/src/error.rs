@@ -120,6 +120,28 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// Both the directory and its [local copy](crate::local_copy) have files.
+    #[error("both {} and {} have files, and nothing was touched: `run` keeps its files in the second, so move those of the first away (after `chattr -i` on it, if need be)", dir.display(), copy.display())]
+    TwoCopies {
+        /// The directory.
+        dir: PathBuf,
+        /// Its local copy.
+        copy: PathBuf,
+    },
+    /// The directory's files cannot be moved to its [local copy](crate::local_copy).
+    #[error("{} is a disk's mount point, and nothing was touched: mount that disk at {} instead, or give --dir a folder on it", dir.display(), copy.display())]
+    MountPoint {
+        /// The directory.
+        dir: PathBuf,
+        /// Its local copy.
+        copy: PathBuf,
+    },
+    /// The directory is sealed, but the program is not one of another manager.
+    #[error("the files of {0} are in {0}.outlive, where --unit, --container and --compose keep them: give one of these options, or run `outlive run --name NAME --dir {0} --put-back` first", dir.display())]
+    Sealed {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// The directory lies inside one that another process keeps or follows.
     #[error("{} is another program's directory: choose one outside of it", outer.display())]
     Nested {

@@ -23,6 +23,7 @@ mod history;
 mod instructions;
 mod journal;
 mod kept;
+pub mod local_copy;
 mod locks;
 mod lost_pages;
 mod marker;

@@ -50,7 +50,7 @@ pub use mount::{Mounted, mount_options};
 pub use outlive_directory::{
     Backlog, BadRecord, Change, Entry, FileId, Follower, Kind, OwnedStatus, OwnerOptions, Permissions,
     RAW_FORMAT, RunError, SavedSnapshot, SnapshotParser, SnapshotPart, Time, Unpacker, changes,
-    continued_from, has_changes, region, region_for,
+    continued_from, has_changes, local_copy, region, region_for,
 };
 pub use owned::Owned;
 
@@ -63,6 +63,7 @@ pub fn run_stage_if_asked() {
     let code = match stage.to_str() {
         Some(stage::PROGRAM) => program::run_stage(&arguments),
         Some(stage::ENTER) => enter::run_stage(&arguments),
+        Some(stage::GUARD) => supervisor::run_guard(&arguments),
         Some(stage::FLUSH) => program::flush_others(&arguments),
         _ => return,
     };

@@ -161,13 +161,24 @@ impl Files {
         attributes_of(&self.recorder, self.numbers, file)
     }
 
-    /// Answers with a file's attributes once the owner has a lease again.
-    fn when_leased(&self, file: FileId, answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static) {
+    /// Answers a thread with a file's attributes once the owner has a lease again. The program of
+    /// another manager waits without a limit: it is frozen, and must not find an error afterwards.
+    fn when_leased(
+        &self,
+        thread: u32,
+        file: FileId,
+        answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static,
+    ) {
         let (recorder, gate, began) = (Arc::clone(&self.recorder), self.gate.clone(), Instant::now());
         let numbers = self.numbers;
+        let patience = if self.writers.is_programs(thread) {
+            Duration::MAX
+        } else {
+            HELD_BACK
+        };
         aside(move || {
             while gate.open_for().is_zero() {
-                if began.elapsed() >= HELD_BACK || !recorder.journal.rest(LEASE_LOOK) {
+                if began.elapsed() >= patience || !recorder.journal.rest(LEASE_LOOK) {
                     return answer(Err(rustix::io::Errno::TIMEDOUT.into()));
                 }
             }

@@ -9,6 +9,7 @@ use std::process::Command;
 /// First arguments of stages. No user types them.
 pub(crate) const PROGRAM: &str = "--outlive-run-program";
 pub(crate) const ENTER: &str = "--outlive-run-enter";
+pub(crate) const GUARD: &str = "--outlive-run-guard";
 pub(crate) const FLUSH: &str = "--outlive-run-flush";
 
 /// This executable as a stage. An upgrade may have replaced its file, so it is not started by name.

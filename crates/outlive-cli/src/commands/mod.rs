@@ -37,6 +37,7 @@ mod remove;
 mod resize;
 pub(crate) mod restore;
 pub(crate) mod run;
+mod run_managed;
 pub(crate) mod save;
 pub(crate) mod scrub;
 mod scrub_arguments;

@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use outlive::{Error, Level};
 use outlive_run::enter::{EnterOptions, Place, enter_in};
 use outlive_run::program::{ProgramOptions, may_mount};
@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
+use super::run_managed::{ManagedArguments, put_back};
 use crate::creation::Copies;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -39,6 +40,9 @@ use crate::{service, spool};
 const EXAMPLES: &str = "\
 Examples:
   outlive run --name shop --dir /srv/shop --check tcp:6379 -- redis-server --appendonly yes --appendfsync always
+  outlive run --name cache --dir /var/lib/redis --unit redis-server.service
+  outlive run --name shop --dir /srv/shop --container shop
+  outlive run --name wiki --dir /srv/wiki --compose compose.yaml
   outlive run --name shop --enter -- tar c . > shop.tar      in the program's directory, for shells and tools
   outlive switchover shop                                    let the other host run it
   outlive stop shop                                          end it on all hosts";
@@ -52,8 +56,12 @@ const ADOPT: &str = "the hosts' directories are still there: start the host that
 /// directory, and takes over when the first one dies. The program needs no change: it works in an
 /// ordinary directory, and its `fsync` returns when the unit has the data. SIGTERM and Ctrl-C end
 /// the program and let the other host take over.
+///
+/// The program is a command, or a service that systemd, Docker or Podman starts: see --unit,
+/// --container and --compose.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(group = ArgGroup::new("awaited").args(["check", "unit", "container", "compose"]).multiple(true))]
 pub(crate) struct Run {
     /// A name for the program on all hosts; its region has the same
     #[arg(long, value_name = "NAME")]
@@ -65,6 +73,12 @@ pub(crate) struct Run {
     /// chooses among several of this name
     #[arg(long)]
     enter: bool,
+    #[command(flatten)]
+    managed: ManagedArguments,
+    /// Make the directory of a unit or container an ordinary one again, with this host's files,
+    /// and exit. Stop `run` on this host first
+    #[arg(long, conflicts_with_all = ["enter", "command", "manager"])]
+    put_back: bool,
     /// The folder that the command starts in; the region remembers the program's. Default for a
     /// new one: the directory, unless the command needs files of the present folder
     #[arg(long, value_name = "DIR")]
@@ -111,8 +125,9 @@ pub(crate) struct Run {
     /// restarted. If it keeps failing, it moves to another host
     #[arg(long, value_name = "CHECK")]
     check: Option<Check>,
-    /// How long the program may take until it first passes --check
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time, requires = "check")]
+    /// How long the program may take until it first passes --check, and a unit or container to
+    /// start
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time, requires = "awaited")]
     ready_within: Duration,
     /// A shell command that ends the program in place of the signal; what it prints is the
     /// program's input
@@ -152,7 +167,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     service: ServiceArguments,
     /// The program and its arguments
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(last = true, required_unless_present_any = ["manager", "put_back"], value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
@@ -161,6 +176,10 @@ impl Run {
         let Some(dir) = self.dir.as_ref().filter(|_| !self.enter) else {
             return self.enter(invocation);
         };
+        if self.put_back {
+            return put_back(dir, invocation.output);
+        }
+        let managed = self.managed.managed()?;
         self.check_addresses()?;
         if self
             .size
@@ -185,6 +204,7 @@ for_service(!is_forbidden, error.into())
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
         let mut supervision = self.supervision();
+        supervision.managed = managed;
         let site = invocation.context()?.client_tls().authority_marks();
         supervision.site = site.map_err(|error| Failure::from_error(Exit::Failure, &error))?;
         let [judged, asked, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());

@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::Replica;
 use crate::change::FileId;
+use crate::local_copy;
 use crate::tree::Content;
 
 /// A file of this name in a folder outside says that its contents need not survive the host.
@@ -80,6 +81,9 @@ impl Outward {
 /// The link's absolute target, if it leads out. Judges by the names alone: to follow the link might
 /// wait for this very file system.
 fn outside(dir: &Path, link: &Path, target: &Path) -> Option<PathBuf> {
+    // The program sees a local copy at the path without this extension.
+    let is_copy = dir.extension() == Some(local_copy::EXTENSION.as_ref());
+    let seen_at = Some(dir.with_extension("")).filter(|_| is_copy);
     let mut path = PathBuf::new();
     for part in dir.join(link).with_file_name("").join(target).components() {
         match part {
@@ -87,7 +91,8 @@ fn outside(dir: &Path, link: &Path, target: &Path) -> Option<PathBuf> {
             part => path.push(part),
         }
     }
-    (!path.starts_with(dir) && !path.starts_with("/dev")).then_some(path)
+    let is_inside = path.starts_with(dir) || seen_at.is_some_and(|dir| path.starts_with(dir));
+    (!is_inside && !path.starts_with("/dev")).then_some(path)
 }
 
 #[cfg(test)]
@@ -102,6 +107,10 @@ mod tests {
             !["x", "../x", "/srv/db/x", "../../db/x", "/dev/null"]
                 .into_iter()
                 .any(out)
+        );
+        assert_eq!(
+            outside("/srv/db.outlive".as_ref(), "wal".as_ref(), "/srv/db/x".as_ref()),
+            None
         );
     }
 }

@@ -25,6 +25,11 @@ impl Replica {
             Err(error) => Err(RunError::at(self.dir(), error)),
         }
     }
+
+    /// Whether a mount begins at the directory, so that it cannot be renamed.
+    pub(crate) fn is_mount_point(&self) -> io::Result<bool> {
+        is_mounted(self.root(), b".")
+    }
 }
 
 pub(super) fn refusal() -> io::Error {

@@ -147,7 +147,9 @@ impl Filesystem for Files {
     fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         if self.gate.holds_back(request.pid()) {
             let gate = self.gate.clone();
-            return self.when_leased(self.id(file), move |found| reply_attributes(&gate, reply, found));
+            return self.when_leased(request.pid(), self.id(file), move |found| {
+                reply_attributes(&gate, reply, found)
+            });
         }
         reply_attributes(&self.gate, reply, self.attributes(self.id(file)));
     }

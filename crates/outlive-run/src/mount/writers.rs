@@ -40,6 +40,10 @@ impl Writers {
         }
     }
 
+    pub(super) fn is_programs(&self, thread: u32) -> bool {
+        (self.is_programs)(thread) == Some(true)
+    }
+
     /// Notes that this thread creates or writes a file. Zero is the kernel, which may write for the
     /// program.
     pub(super) fn note(&self, thread: u32) {

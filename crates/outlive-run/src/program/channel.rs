@@ -15,8 +15,8 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// No message is longer: the largest holds a few numbers.
-const MAX_MESSAGE_BYTES: usize = 64;
+/// No message is longer: the largest holds the name of a unit of systemd.
+const MAX_MESSAGE_BYTES: usize = 320;
 
 /// From the supervisor to the init.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,18 +78,25 @@ impl Step {
 
 /// One end of the connection.
 #[derive(Debug)]
-pub(super) struct Channel(OwnedFd);
+pub(crate) struct Channel(OwnedFd);
 
 impl Channel {
     /// Two connected ends.
-    pub(super) fn pair() -> io::Result<(Self, Self)> {
+    pub(crate) fn pair() -> io::Result<(Self, Self)> {
         // Unlike a stream, this kind keeps the borders of messages.
         let kind = SocketType::SEQPACKET;
         let (ours, theirs) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
         Ok((Self(ours), Self(theirs)))
     }
 
-    pub(super) fn send(&self, message: &impl Serialize) -> io::Result<()> {
+    /// The end that the supervisor has given this process as its standard input.
+    pub(crate) fn from_input() -> io::Result<Self> {
+        let channel = io::stdin().as_fd().try_clone_to_owned()?;
+        rustix::net::sockopt::socket_type(&channel)?;
+        Ok(Self(channel))
+    }
+
+    pub(crate) fn send(&self, message: &impl Serialize) -> io::Result<()> {
         self.send_with(message, &[])
     }
 
@@ -107,7 +114,7 @@ impl Channel {
     }
 
     /// Waits for a message. `None` when the other end is closed.
-    pub(super) fn receive<M: DeserializeOwned>(&self) -> io::Result<Option<(M, Option<OwnedFd>)>> {
+    pub(crate) fn receive<M: DeserializeOwned>(&self) -> io::Result<Option<(M, Option<OwnedFd>)>> {
         let mut buffer = [0; MAX_MESSAGE_BYTES];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -137,7 +144,7 @@ impl Channel {
     }
 
     /// Closes the connection, also where another process holds a copy of this end.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         // An error means that the other end is closed already.
         let _ = rustix::net::shutdown(&self.0, Shutdown::Both);
     }
@@ -146,12 +153,6 @@ impl Channel {
 impl AsFd for Channel {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
-    }
-}
-
-impl From<OwnedFd> for Channel {
-    fn from(socket: OwnedFd) -> Self {
-        Self(socket)
     }
 }
 

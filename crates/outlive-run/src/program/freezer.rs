@@ -1,6 +1,6 @@
 //! Stops every process of the program when its lease ends, and lets them go on when it is renewed.
 //!
-//! The init does this, so that it also happens while the supervisor hangs.
+//! The init or a guard does this, so that it also happens while the supervisor hangs.
 
 use std::io;
 use std::time::Duration;
@@ -14,37 +14,51 @@ use outlive_directory::clock;
 /// To `kill`, every process of the namespace except the caller.
 pub(super) const EVERY_OTHER: Pid = Pid::from_raw(-1);
 /// What the kernel sends the init when the lease ends. Only this signal wakes a stopped process.
-pub(super) const ALARM: Signal = Signal::SIGCONT;
+pub(crate) const ALARM: Signal = Signal::SIGCONT;
 /// Interval at which a frozen program is stopped again, since anybody may continue it.
 const AGAIN_EVERY: Duration = Duration::from_millis(100);
 
-pub(super) struct Freezer {
+pub(crate) struct Freezer<F> {
+    /// Freezes the program with `true`, and thaws it with `false`.
+    freeze: F,
     timer: Timer,
     /// By the [`clock`]. `None`: the program needs no lease.
     until: Option<Duration>,
     is_frozen: bool,
 }
 
-impl Freezer {
-    pub(super) fn new() -> io::Result<Self> {
+/// Freezes or thaws all other processes of the init's namespace.
+pub(super) fn freeze_others(is_frozen: bool) {
+    let signal = if is_frozen {
+        Signal::SIGSTOP
+    } else {
+        Signal::SIGCONT
+    };
+    // An error means that there is no process.
+    let _ = kill(EVERY_OTHER, signal);
+}
+
+impl<F: Fn(bool)> Freezer<F> {
+    pub(crate) fn new(freeze: F) -> io::Result<Self> {
         let alarm = SigEvent::new(SigevNotify::SigevSignal {
             signal: ALARM,
             si_value: 0,
         });
         Ok(Self {
+            freeze,
             timer: Timer::new(ClockId::CLOCK_BOOTTIME, alarm)?,
             until: None,
             is_frozen: false,
         })
     }
 
-    pub(super) fn renew(&mut self, until: Duration) -> io::Result<()> {
+    pub(crate) fn renew(&mut self, until: Duration) -> io::Result<()> {
         self.until = Some(until);
         self.enforce()
     }
 
     /// Call this at each [`ALARM`], and after a start.
-    pub(super) fn enforce(&mut self) -> io::Result<()> {
+    pub(crate) fn enforce(&mut self) -> io::Result<()> {
         let Some(until) = self.until else { return Ok(()) };
         let now = clock::now();
         let is_over = until <= now;
@@ -54,12 +68,9 @@ impl Freezer {
             Expiration::IntervalDelayed(rings_at.into(), AGAIN_EVERY.into()),
             TimerSetTimeFlags::TFD_TIMER_ABSTIME,
         )?;
-        // An error means that there is no process.
-        let _ = match (is_over, std::mem::replace(&mut self.is_frozen, is_over)) {
-            (true, _) => kill(EVERY_OTHER, Signal::SIGSTOP),
-            (false, true) => kill(EVERY_OTHER, Signal::SIGCONT),
-            (false, false) => Ok(()),
-        };
+        if std::mem::replace(&mut self.is_frozen, is_over) || is_over {
+            (self.freeze)(is_over);
+        }
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ use rustix::process::{
 
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Order, Report, Step};
-use super::freezer::{ALARM, EVERY_OTHER, Freezer};
+use super::freezer::{ALARM, EVERY_OTHER, Freezer, freeze_others};
 use super::syncs::Syncs;
 use crate::fork;
 
@@ -38,7 +38,7 @@ pub(super) struct Init<'a> {
     assignment: &'a Assignment,
     supervisor: &'a Channel,
     signals: SignalFd,
-    freezer: Freezer,
+    freezer: Freezer<fn(bool)>,
     /// `None` where the system allows no filter.
     syncs: Option<Syncs>,
     program: Option<Pid>,
@@ -68,7 +68,7 @@ impl<'a> Init<'a> {
             assignment,
             supervisor,
             signals: SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
-            freezer: Freezer::new()?,
+            freezer: Freezer::<fn(bool)>::new(freeze_others)?,
             syncs: None,
             program: None,
             catches_term: false,

@@ -64,8 +64,10 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
 
+pub(crate) use self::channel::Channel;
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
+pub(crate) use self::freezer::{ALARM, Freezer};
 pub(crate) use self::mount::FUSE_DEVICE;
 pub use outlive_directory::is_kept;
 
@@ -75,7 +77,7 @@ pub(crate) use self::stage::run as run_stage;
 pub(crate) use self::syncs::{flush_others, hold_entered_syncs, sync_directory};
 
 use self::assignment::Assignment;
-use self::channel::{Channel, Order, Report};
+use self::channel::{Order, Report};
 use crate::identity::Account;
 
 /// What to run, and where.

@@ -30,7 +30,8 @@ const DEATH_GRACE: Duration = Duration::from_millis(500);
 
 /// Runs the stage, with the supervisor's channel as its standard input. Returns the exit code.
 pub(crate) fn run(arguments: &[OsString]) -> i32 {
-    let (Some(assignment), Ok(supervisor)) = (Assignment::from_arguments(arguments), take_channel()) else {
+    let (Some(assignment), Ok(supervisor)) = (Assignment::from_arguments(arguments), Channel::from_input())
+    else {
         eprintln!("outlive: this option is only for the command itself");
         return 2;
     };
@@ -42,13 +43,6 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
             1
         }
     }
-}
-
-/// The supervisor gave the channel as the standard input.
-fn take_channel() -> io::Result<Channel> {
-    let channel: OwnedFd = io::stdin().as_fd().try_clone_to_owned()?;
-    rustix::net::sockopt::socket_type(&channel)?;
-    Ok(Channel::from(channel))
 }
 
 /// For a program that is given no other input.

@@ -23,6 +23,9 @@ pub enum SupervisorError {
     /// The program cannot be started.
     #[error(transparent)]
     Program(#[from] ProgramError),
+    /// This host cannot run a unit, a container or a Compose project. The text says what it needs.
+    #[error("{0}")]
+    Managed(String),
     /// The file system cannot be served.
     #[error("cannot serve the directory as a file system")]
     Mount(#[source] io::Error),

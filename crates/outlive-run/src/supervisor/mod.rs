@@ -16,6 +16,7 @@
 mod error;
 mod health;
 mod input;
+mod managed;
 mod network;
 mod notice;
 mod observer;
@@ -35,11 +36,15 @@ use std::time::{Duration, Instant};
 
 use outlive::membership::Profile;
 use outlive::{Content, Declaration, MemberKind, RegionId, RegionSpec, Session};
-use outlive_directory::{Choice, Instructions, Owned, died_as_owner, pause_count, refuse_nested};
+use outlive_directory::{
+    Choice, Instructions, Owned, RunError, died_as_owner, local_copy, pause_count, refuse_nested,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use self::error::SupervisorError;
 pub use self::health::check::Check;
+pub(crate) use self::managed::guard::run as run_guard;
+pub use self::managed::{Engine, Managed};
 pub use self::network::forwarding::Forwarding;
 pub use self::notice::Notice;
 pub use self::observer::Observer;
@@ -49,6 +54,7 @@ pub use self::site::orders::Order;
 use self::health::disk::Disk;
 use self::health::unused::Unused;
 use self::input::Input;
+use self::managed::Service;
 use self::network::floating::Floating;
 use self::options::{access, settings};
 use self::roles::note::Note;
@@ -119,13 +125,25 @@ pub fn supervise_with(
     // Without a slash at its end, resolving it asks the mount nothing.
     let given = std::path::absolute(&options.program.directory).map(|it| it.components().collect());
     let link = given.ok().filter(|given: &PathBuf| *given != directory);
-    let may_be_engaged = died_as_owner(&directory);
-    let access = access::of(options, supervision, &directory);
-    let mut supervision = supervision.clone();
+    let (mut options, mut supervision) = (options.clone(), supervision.clone());
+    let (mut service, mut files) = (None, directory.clone());
+    if let Some(managed) = &supervision.managed {
+        service = Some(Arc::new(Service::new(
+            managed,
+            &directory,
+            &supervision.not_kept,
+        )?));
+        files = local_copy::path_of(&directory);
+        options.program.command = vec![managed.to_string().into()];
+        supervision.workdir = Some(directory.clone());
+    } else if local_copy::is_sealed(&directory) {
+        return Err(RunError::Sealed { dir: directory }.into());
+    }
+    let may_be_engaged = died_as_owner(&files);
+    let access = access::of(&options, &supervision, &directory);
     supervision.check = supervision.check.map(|it| it.past(options.forwarding.as_ref()));
     let supervision = &supervision;
-    let settings = settings::of(options, supervision, &directory)?;
-    let mut options = options.clone();
+    let settings = settings::of(&options, supervision, &directory)?;
     let program = &mut options.program;
     program.directory = directory;
     let launch = Launch::of(
@@ -147,10 +165,7 @@ pub fn supervise_with(
         .map(|forwarding| forwarding.listen(&remark))
         .transpose()?;
     let instructions = Arc::new(Instructions::of_site(supervision.site.clone()));
-    let state = Arc::new(State::new(Disk::watch(
-        &options.program.directory,
-        &instructions,
-    )?));
+    let state = Arc::new(State::new(Disk::watch(&files, &instructions)?));
     let mut profile = Profile::new(&options.name, &options.address, MemberKind::Program);
     profile.clients = Some(access);
     let (reporter, orders) = member::join(session, profile, &state, &instructions, orders)?;
@@ -159,6 +174,8 @@ pub fn supervise_with(
         session,
         options: &options,
         supervision,
+        service,
+        files,
         settings,
         launch: Arc::new(launch),
         choice: RefCell::default(),
@@ -207,6 +224,10 @@ struct Supervisor<'a> {
     session: &'a Session,
     options: &'a RunOptions,
     supervision: &'a Supervision,
+    /// The program, if another manager starts it.
+    service: Option<Arc<Service>>,
+    /// Where this host's files are: in the directory, or in its local copy for such a program.
+    files: PathBuf,
     settings: settings::Settings,
     launch: Arc<Launch>,
     /// What the region remembers of the program's folder, as far as this host has read it.
@@ -272,7 +293,7 @@ impl Supervisor<'_> {
             return Ok(Outcome::Stopped);
         };
         // Before the first report: the manager may have forgotten the pause.
-        let pauses = pause_count(&self.options.program.directory, region);
+        let pauses = pause_count(&self.files, region);
         self.state.membership.recall_pause(pauses);
         // No marker is open yet, so nothing is written.
         drop(self.instructions.keep_pause_count(pauses));
@@ -335,6 +356,7 @@ impl Supervisor<'_> {
     fn take_part(&self) -> Result<Option<Outcome>, SupervisorError> {
         // Somebody may have removed it.
         make_directory(&self.options.program)?;
+        self.seal()?;
         let held = match self.open()? {
             Some(primary) => self.begin(primary)?,
             None if self.orders.stop_within(Duration::ZERO).is_some() => return Ok(None),
@@ -355,6 +377,23 @@ impl Supervisor<'_> {
         self.state.set(Doing::Starting { why: String::new() });
         self.release();
         served
+    }
+
+    /// Moves the files of a managed service to the local copy, unless they are there.
+    fn seal(&self) -> Result<(), SupervisorError> {
+        let Some(service) = &self.service else {
+            return Ok(());
+        };
+        local_copy::seal(&self.options.program.directory, || {
+            service
+                .stop(self.options.stop_within)
+                .map_err(SupervisorError::Managed)?;
+            self.remark(format!(
+                "the service was stopped, and its files move to {}",
+                self.files.display()
+            ));
+            Ok(())
+        })
     }
 
     /// Makes a call that waits for the units as long as the program would. `None` if this host is

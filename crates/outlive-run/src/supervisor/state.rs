@@ -50,6 +50,7 @@ pub(super) enum Topic {
     Directory,
     Mounts,
     NotKept,
+    Volumes,
     OtherWriter,
     Workdir,
     NestedData,

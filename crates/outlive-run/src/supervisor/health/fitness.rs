@@ -10,6 +10,7 @@ use super::check::{Check, Checked};
 use crate::enter::runs_here;
 use crate::program::{FUSE_DEVICE, find_command};
 use crate::relay::Relay;
+use crate::supervisor::managed::Idle;
 use crate::supervisor::network::floating::named_in;
 use crate::supervisor::network::ports::is_taken;
 use crate::supervisor::state::Topic;
@@ -28,6 +29,7 @@ const INPUTS: [&str; 14] = [
 /// Looks for what would make the program fail on this host.
 pub(in crate::supervisor) struct Fitness {
     probes: Vec<Probe>,
+    idle: Option<Idle>,
     looked_at: Option<Instant>,
 }
 
@@ -56,6 +58,7 @@ impl Fitness {
         }
         Ok(Self {
             probes,
+            idle: host.service.as_ref().map(Idle::watch).transpose()?,
             looked_at: None,
         })
     }
@@ -66,6 +69,9 @@ impl Fitness {
             return;
         }
         self.looked_at = Some(Instant::now());
+        if let Some(remark) = self.idle.as_ref().and_then(Idle::remark) {
+            host.remark(remark);
+        }
         if let Some(port) = host.awaits_port.get()
             && (runs_here(&host.options.name) || !is_taken(port))
         {
@@ -82,8 +88,7 @@ impl Fitness {
             }
         }
         let workdir = host.workdir();
-        let command = host.options.program.command.first();
-        let missing = command.and_then(|command| find_command(command, &workdir).err());
+        let missing = host.find_program(&workdir).err();
         let no_workdir =
             || (!workdir.is_dir()).then(|| format!("--workdir {} is missing", workdir.display()));
         let missing = missing.map(|error| error.to_string()).or_else(no_workdir);

@@ -115,7 +115,7 @@ fn warning(file: &WrittenFile, directory: &Path) -> String {
 
 fn other_writer(process: &str, directory: &Path) -> String {
     format!(
-        "only processes outside the program write to {}, such as {process}. `run` cannot stop them, so two hosts may answer after a takeover: make that process the program",
+        "only processes outside the program write to {}, such as {process}. `run` cannot stop them, so two hosts may answer after a takeover: make that process the program, or name its unit or container with --unit, --container or --compose",
         directory.display()
     )
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use outlive::Level;
 use outlive_directory::OwnerOptions;
 
-use super::{Check, Forwarding, Observer};
+use super::{Check, Forwarding, Managed, Observer};
 use crate::program::ProgramOptions;
 use crate::restarts::RestartPolicy;
 
@@ -57,7 +57,11 @@ pub struct Supervision {
     /// The folder that the program starts in. The region remembers it. `None`: as before, and at
     /// first its directory, unless the command needs files of the present folder.
     pub workdir: Option<PathBuf>,
-    /// The host's name as the program, its checks and entered commands see it. `None`: the real one.
+    /// The program is a service that another manager starts. The [command](ProgramOptions::command)
+    /// is not used then, and the files are in the [local copy](outlive_directory::local_copy).
+    pub managed: Option<Managed>,
+    /// The host's name as the program, its checks and entered commands see it. `None`: the real
+    /// one.
     pub hostname: Option<String>,
     /// Paths, as the program sees them, whose files need not survive this host.
     pub not_kept: Vec<PathBuf>,
@@ -88,6 +92,7 @@ impl Default for Supervision {
     fn default() -> Self {
         Self {
             workdir: None,
+            managed: None,
             hostname: None,
             not_kept: Vec::new(),
             check: None,

@@ -52,13 +52,10 @@ impl Supervisor<'_> {
     }
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
-        let program = &self.options.program;
-        self.keeping().refuse_source(&program.directory)?;
-        let workdir = self.launch.folder(&self.launch.first_choice()?);
         // A mistyped command should leave no region behind.
-        if let Some(command) = program.command.first() {
-            find_command(command, &workdir)?;
-        }
+        self.find_program(&self.launch.folder(&self.launch.first_choice()?))?;
+        self.seal()?;
+        self.keeping().refuse_source(&self.files)?;
         let most = self.supervision.max_size.unwrap_or(u64::MAX);
         let create = |region| {
             self.session
@@ -67,11 +64,19 @@ impl Supervisor<'_> {
         if let Some(size) = self.options.size {
             return Ok(create(outlive_directory::region(size.min(most)))?);
         }
-        let [usual, small] = regions_for(&program.directory, most)?;
+        let [usual, small] = regions_for(&self.files, most)?;
         let is_smaller = small.size < usual.size;
         match create(usual) {
             Err(Error::NoSpace { .. }) if is_smaller => Ok(create(small)?),
             created => Ok(created?),
+        }
+    }
+
+    /// Fails if this host lacks the program.
+    pub(in crate::supervisor) fn find_program(&self, workdir: &Path) -> Result<(), SupervisorError> {
+        match (&self.service, self.options.program.command.first()) {
+            (Some(service), _) => service.lack().map(SupervisorError::Managed).map_or(Ok(()), Err),
+            (None, command) => Ok(command.map_or(Ok(()), |command| find_command(command, workdir))?),
         }
     }
 
@@ -102,7 +107,7 @@ impl Supervisor<'_> {
         if self.yields() {
             return Ok(None);
         }
-        let stays_back = !self.state.membership.may_open() && !was_owner(&self.options.program.directory);
+        let stays_back = !self.state.membership.may_open() && !was_owner(&self.files);
         let region = self.session.describe(&self.options.name)?;
         // The lowest, because a region that was made anew counts from the beginning.
         let first = region.generation + u64::from(!region.owner_alive);
@@ -159,12 +164,7 @@ impl Supervisor<'_> {
         }
         let fenced = clock::now();
         self.compare();
-        let directory = Owned::begin_with(
-            primary,
-            &self.options.program.directory,
-            &self.owner_options(),
-            &keeping,
-        )?;
+        let directory = Owned::begin_with(primary, &self.files, &self.owner_options(), &keeping)?;
         if keeping.adopt {
             self.remark("the region has this directory's files now, and hosts that have followed it set theirs aside: leave --adopt out from now on".to_owned());
         }

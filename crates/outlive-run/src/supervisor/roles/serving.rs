@@ -101,6 +101,12 @@ impl Supervisor<'_> {
                     None if self.is_service(ended.catches_term) => (Failure::Code(0), began.elapsed()),
                     None => return self.finish(held, ended),
                 },
+                // A manager may refuse for a moment, as Docker does just after a boot.
+                Ok(Cause::NotStarted(ProgramError::Manager(how))) => {
+                    detail = format!(": {how}");
+                    self.remark(how);
+                    (Failure::Code(1), Duration::ZERO)
+                }
                 // Most likely the command is mistyped.
                 Ok(Cause::NotStarted(error))
                     if !self.is_proven.get() && self.peers.has_standby() == Some(false) =>
@@ -244,7 +250,7 @@ impl Supervisor<'_> {
     /// Whether the options say that a program which has succeeded should still be running.
     pub(super) fn is_service(&self, catches_term: bool) -> bool {
         let has_clients = self.options.forwarding.is_some() || self.supervision.stop_command.is_some();
-        self.supervision.check.is_some() || (catches_term && has_clients)
+        self.supervision.check.is_some() || self.service.is_some() || (catches_term && has_clients)
     }
 
     /// Nothing tells whether a program that catches SIGTERM is done, or was told to end by somebody
@@ -293,7 +299,7 @@ impl Supervisor<'_> {
             _ => {}
         }
         if !reason.is_fenced() {
-            let directory = self.options.program.directory.clone();
+            let directory = self.files.clone();
             return Err(SupervisorError::Lost {
                 directory,
                 source: reason,

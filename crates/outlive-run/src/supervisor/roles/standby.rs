@@ -52,11 +52,7 @@ impl Supervisor<'_> {
                 ..BackupOptions::default()
             },
         )?;
-        let follower = Follower::open(
-            &self.options.program.directory,
-            &mut backup,
-            self.owner_options().replace,
-        );
+        let follower = Follower::open(&self.files, &mut backup, self.owner_options().replace);
         // The hook would undo that of the supervisor which has the directory.
         if !matches!(follower, Err(RunError::InUse { .. })) {
             self.release();

@@ -13,7 +13,7 @@ use super::hooks::Hook;
 use super::serving::Cause;
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted, Writers};
-use crate::program::Program;
+use crate::program::{Program, ProgramError};
 use crate::relay::{Admits, Relay, Target};
 use crate::stage;
 use crate::supervisor::health::Health;
@@ -22,6 +22,7 @@ use crate::supervisor::health::check::Checked;
 use crate::supervisor::health::mounts::{Mounts, OwnMount};
 use crate::supervisor::health::outside::Outside;
 use crate::supervisor::health::unused::Unused;
+use crate::supervisor::managed::Run;
 use crate::supervisor::network::lockout::Lockout;
 use crate::supervisor::network::ports;
 use crate::supervisor::shell::Shell;
@@ -56,6 +57,8 @@ struct Watch<'a> {
     host: &'a Supervisor<'a>,
     held: &'a Held,
     program: &'a mut Program,
+    /// The service of another manager. `program` then only holds the mount.
+    managed: Option<Run>,
     checks: Option<(Receiver<Checked>, Health)>,
     /// When it was started, or last found not to be ready yet.
     unready_at: Instant,
@@ -89,13 +92,20 @@ impl Supervisor<'_> {
         let mut stage = kept.map_or_else(|| self.mount(held).map(Box::new), Ok)?;
         let program = &mut stage.program;
         program.lease(held.leased_until())?;
-        match program.run_with(self.input.for_program()) {
-            Err(error) if !error.is_final() => {
-                held.stage.set(Some(stage));
-                return Ok(Cause::NotStarted(error));
-            }
-            started => started?,
-        }
+        let managed = match &self.service {
+            Some(service) => Some(Run::start(
+                service,
+                held.leased_until(),
+                self.supervision.ready_within,
+            )?),
+            None => match program.run_with(self.input.for_program()) {
+                Err(error) if !error.is_final() => {
+                    held.stage.set(Some(stage));
+                    return Ok(Cause::NotStarted(error));
+                }
+                started => started.map(|()| None)?,
+            },
+        };
         self.is_proven.set(true);
         let remembered = self.launch.remembered_folder(&self.choice.borrow());
         // Without it `--enter` does not find the program, and everything else works.
@@ -105,7 +115,7 @@ impl Supervisor<'_> {
             tracing::warn!(%error, "the program cannot be entered");
         }
         (self.tell)(Notice::Running { init: program.init() });
-        let cause = Watch::new(self, held, &mut stage).and_then(Watch::run);
+        let cause = Watch::new(self, held, &mut stage, managed).and_then(Watch::run);
         let program = &mut stage.program;
         self.aim_at(Target::Nobody);
         if let Ok(Cause::Itself(_) | Cause::Told(_)) = cause
@@ -115,7 +125,7 @@ impl Supervisor<'_> {
         }
         let has_ended = match cause {
             Ok(Cause::Itself(_)) => true,
-            Ok(Cause::Hung { .. }) => {
+            Ok(Cause::Hung { .. }) if self.service.is_none() => {
                 let killed = program.signal(Signal::SIGKILL as i32);
                 matches!(killed.and_then(|()| program.wait_for(DIES_WITHIN)), Ok(Some(_)))
             }
@@ -135,6 +145,7 @@ impl Supervisor<'_> {
         self.warn(Topic::Mounts, None);
         self.warn(Topic::NotKept, None);
         self.warn(Topic::OtherWriter, None);
+        self.warn(Topic::Volumes, None);
         self.warn(Topic::NestedData, None);
         self.warn(Topic::Unused, None);
         self.warn(Topic::Lockout, None);
@@ -164,8 +175,11 @@ impl Supervisor<'_> {
             &self.workdir(),
             self.supervision.hostname.as_deref(),
         )?;
-        let init = program.init();
-        let writers = Arc::new(Writers::new(move |thread| is_programs(init, thread)));
+        let (init, service) = (program.init(), self.service.clone());
+        let writers = Arc::new(Writers::new(move |thread| match &service {
+            Some(service) => service.has_thread(thread),
+            None => is_programs(init, thread),
+        }));
         Ok(Stage {
             _mounted: mount::serve(&held.directory, device, self.unused.usage(), Arc::clone(&writers))
                 .map_err(SupervisorError::Mount)?,
@@ -184,6 +198,12 @@ impl Supervisor<'_> {
     }
 
     fn beside(&self, program: &Program, script: &OsStr) -> Result<Command, String> {
+        // A manager's tools, such as `podman exec`, need the host's process ids.
+        if self.service.is_some() {
+            let mut shell = Command::new("sh");
+            shell.arg("-c").arg(script).current_dir("/");
+            return Ok(shell);
+        }
         let user = self.options.program.user.as_deref();
         shell_beside(program, user, &self.workdir(), script).map_err(|error| error.to_string())
     }
@@ -196,16 +216,28 @@ fn is_programs(init: u32, thread: u32) -> Option<bool> {
 }
 
 impl<'a> Watch<'a> {
-    fn new(host: &'a Supervisor<'a>, held: &'a Held, stage: &'a mut Stage) -> Result<Self, SupervisorError> {
+    fn new(
+        host: &'a Supervisor<'a>,
+        held: &'a Held,
+        stage: &'a mut Stage,
+        managed: Option<Run>,
+    ) -> Result<Self, SupervisorError> {
         let program = &mut stage.program;
         let health = Health::new(Instant::now(), host.supervision.ready_within);
         let check = host.supervision.check.as_ref();
         let results = check.map(|check| check.repeat(|script| host.beside(program, script)));
         let (init, mut learn_ports) = (program.init(), ports::learner(&held.directory));
+        let service = host.service.clone();
         let family = move || {
-            let family = processes::family(init);
+            let family = service
+                .as_ref()
+                .map_or_else(|| processes::family(init), |it| it.processes());
             learn_ports(&family);
-            family
+            // A container's engine names its volumes.
+            match service.as_ref().is_none_or(|it| it.is_unit()) {
+                true => family,
+                false => Vec::new(),
+            }
         };
         let (writers, accepted) = (Arc::clone(&stage.writers), host.supervision.not_kept.clone());
         Ok(Self {
@@ -219,6 +251,7 @@ impl<'a> Watch<'a> {
             unready: Some(String::new()),
             lockout: Lockout::watch(host.options.forwarding.as_ref())?,
             program,
+            managed,
             unready_at: Instant::now(),
             is_frozen: false,
             told_lease: None,
@@ -254,13 +287,25 @@ impl<'a> Watch<'a> {
             if let Some(cause) = self.mind_orders()? {
                 return Ok(cause);
             }
-            if let Some(ended) = self.program.wait_for(NOTICE)? {
+            if let Some(cause) = self.await_end()? {
                 // A service manager signals the program and its supervisor together.
                 let told = self.ending.map(|ending| ending.told);
                 let told = told.or_else(|| self.host.orders.wait(NOTICE));
-                return Ok(told.map_or(Cause::Itself(ended), Cause::Told));
+                return Ok(told.map_or(cause, Cause::Told));
             }
         }
+    }
+
+    /// Waits a moment for the program's end.
+    fn await_end(&mut self) -> Result<Option<Cause>, SupervisorError> {
+        let Some(managed) = &self.managed else {
+            return Ok(self.program.wait_for(NOTICE)?.map(Cause::Itself));
+        };
+        // It fails if the processes that hold the mount were killed.
+        self.program.wait_for(Duration::ZERO)?;
+        let not_started = |how| Cause::NotStarted(ProgramError::Manager(how));
+        let ended = managed.wait_for(NOTICE);
+        Ok(ended.map(|ended| ended.map_or_else(not_started, Cause::Itself)))
     }
 
     fn mind_directory(&mut self) -> Option<Cause> {
@@ -273,6 +318,8 @@ impl<'a> Watch<'a> {
         let outside = self.outside.findings();
         self.host.warn(Topic::NotKept, outside.not_kept);
         self.host.warn(Topic::OtherWriter, outside.other_writer);
+        self.host
+            .warn(Topic::Volumes, self.managed.as_ref().and_then(Run::warning));
         self.host
             .warn(Topic::NestedData, self.host.nested_data(self.held));
         self.host
@@ -321,12 +368,18 @@ impl<'a> Watch<'a> {
         // With each lease the init also looks for the signal handlers that a starting program sets.
         if self.told_lease.replace(until) != Some(until) || self.unready_at.elapsed() < ARRIVES_AFTER {
             self.program.lease(until)?;
+            self.managed.as_ref().map_or(Ok(()), |it| it.lease(until))?;
         }
         Ok(is_leased)
     }
 
     fn mind_checks(&mut self, is_leased: bool, status: &OwnedStatus) -> Option<Cause> {
         let (results, health) = self.checks.as_mut().filter(|_| self.ending.is_none())?;
+        // Until then, only something that the manager is about to stop could pass.
+        if self.managed.as_ref().is_some_and(|it| !it.has_started()) {
+            results.try_iter().for_each(drop);
+            return None;
+        }
         let (host, now) = (self.host, Instant::now());
         if !is_leased || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
             health.excuse(now);
@@ -366,8 +419,14 @@ impl<'a> Watch<'a> {
         let health = self.checks.as_ref().map(|(_, health)| health);
         let unchecked = health.filter(|health| !health.is_ready() || self.below.is_pending());
         let failure = unchecked.map(|health| health.failure().unwrap_or("it is being checked"));
-        self.unready = writer.or(failure.map(str::to_owned));
-        if self.unready.is_none() && health.is_some() {
+        let is_starting = |it: &Run| !it.has_started() || self.below.is_pending();
+        let starting = self
+            .managed
+            .as_ref()
+            .is_some_and(is_starting)
+            .then_some("its manager is starting it");
+        self.unready = writer.or(starting.or(failure).map(str::to_owned));
+        if self.unready.is_none() && (health.is_some() || self.managed.is_some()) {
             (self.host.tell)(Notice::Ready);
         }
         None
@@ -448,7 +507,7 @@ impl<'a> Watch<'a> {
         Ok(Some(Cause::Told(ending.told)))
     }
 
-    fn ask_to_end(&self, told: Told) -> Result<Ending, SupervisorError> {
+    fn ask_to_end(&mut self, told: Told) -> Result<Ending, SupervisorError> {
         let host = self.host;
         host.aim_at(Target::Nobody);
         if host.state.warns_of(Topic::LostPages) {
@@ -461,6 +520,7 @@ impl<'a> Watch<'a> {
             )
         });
         match &started {
+            None if let Some(managed) = &mut self.managed => managed.stop(),
             None => self.program.signal(host.options.stop_signal)?,
             Some(Err(how)) => host.signal_instead(self.program, how)?,
             Some(Ok(_)) => {}

@@ -1,0 +1,245 @@
+//! Keeps a directory's files away from its path, for a service that others can start, too.
+//!
+//! The files are in `DIR.outlive`, and `DIR` is *sealed*: it is empty and immutable. It can still
+//! be mounted over. So on a host that is not the owner, nothing can serve stale files from the path
+//! or write there, also after a reboot.
+//!
+//! The files move with one `rename`, and each step can be repeated after a crash.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+use rustix::io::Errno;
+
+use crate::chunks::LEAST_CHUNK_BYTES;
+use crate::error::RunError;
+use crate::files::names_in;
+use crate::marker::refuse_partial;
+use crate::replica::Replica;
+use crate::reserved::LOST_AND_FOUND;
+
+/// What the local copy's name adds to that of the directory.
+pub(crate) const EXTENSION: &str = "outlive";
+
+/// Where the files of `dir` are while it is sealed.
+pub fn path_of(dir: &Path) -> PathBuf {
+    dir.with_added_extension(EXTENSION)
+}
+
+/// Whether `dir` is sealed, and its files are in the local copy.
+pub fn is_sealed(dir: &Path) -> bool {
+    path_of(dir).is_dir() && File::open(dir).is_ok_and(|folder| is_immutable(&folder))
+}
+
+/// Moves the files of `dir` to the local copy, and seals `dir`, unless that is done already. If
+/// there are files to move, `stop` first ends the service that uses them.
+pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    let (copy, failed) = (path_of(dir), |error| RunError::at(dir, error));
+    // Another `run` may have the directory, or may have mounted over it.
+    let replica = Replica::open(dir, LEAST_CHUNK_BYTES)?;
+    let root = replica.root();
+    if is_immutable(root) && !has_files(dir).map_err(failed)? {
+        return Ok(make_like(&copy, root).map_err(|error| RunError::at(&copy, error))?);
+    }
+    // What would fail later is found before the service is stopped.
+    set_immutable(root, true)
+        .and_then(|()| set_immutable(root, false))
+        .map_err(failed)?;
+    if replica.is_mount_point().map_err(failed)? {
+        return Err(RunError::MountPoint {
+            dir: dir.to_owned(),
+            copy,
+        }
+        .into());
+    }
+    let moves = has_files(dir).map_err(failed)?;
+    if moves && has_files(&copy).map_err(failed)? {
+        return Err(RunError::TwoCopies {
+            dir: dir.to_owned(),
+            copy,
+        }
+        .into());
+    }
+    if moves {
+        stop()?;
+        replica.refuse_writers()?;
+    }
+    if moves || !copy.exists() {
+        fs::rename(dir, &copy).map_err(failed)?;
+        make_like(dir, root).map_err(failed)?;
+    }
+    let sealed = File::open(dir).and_then(|folder| {
+        set_immutable(&folder, true)?;
+        folder.sync_all()?;
+        sync_parent(dir)
+    });
+    sealed.map_err(failed)?;
+    // Another process may have been faster than the seal.
+    match has_files(dir).map_err(failed)? {
+        true => Err(RunError::TwoCopies {
+            dir: dir.to_owned(),
+            copy,
+        }
+        .into()),
+        false => Ok(()),
+    }
+}
+
+/// Makes `dir` an ordinary directory again, with the files of the local copy. Returns false if it
+/// is one already.
+pub fn unseal(dir: &Path) -> Result<bool, RunError> {
+    let (copy, failed) = (path_of(dir), |error| RunError::at(dir, error));
+    let mount_point = Replica::open(dir, LEAST_CHUNK_BYTES)?;
+    let was_sealed = is_immutable(mount_point.root());
+    if !copy.exists() {
+        if was_sealed {
+            set_immutable(mount_point.root(), false).map_err(failed)?;
+        }
+        return Ok(was_sealed);
+    }
+    let files = Replica::open(&copy, LEAST_CHUNK_BYTES)?;
+    refuse_partial(&copy)?;
+    if has_files(dir).map_err(failed)? {
+        return Err(RunError::TwoCopies {
+            dir: dir.to_owned(),
+            copy,
+        });
+    }
+    set_immutable(mount_point.root(), false).map_err(failed)?;
+    if files.is_mount_point().map_err(failed)? {
+        let advice = format!(
+            "the files are on a disk of their own: mount that at {} instead",
+            dir.display()
+        );
+        return Err(RunError::at(copy, io::Error::other(advice)));
+    }
+    fs::rename(&copy, dir)
+        .and_then(|()| sync_parent(dir))
+        .map_err(failed)?;
+    Ok(true)
+}
+
+fn has_files(dir: &Path) -> io::Result<bool> {
+    match File::open(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        folder => Ok(names_in(&folder?)?
+            .iter()
+            .any(|name| name != LOST_AND_FOUND.as_bytes())),
+    }
+}
+
+/// Creates a folder with the owner and mode of `model`, unless it exists.
+fn make_like(path: &Path, model: &File) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        made => {
+            let (folder, model) = (made.and_then(|()| File::open(path))?, model.metadata()?);
+            fchown(&folder, Some(model.uid()), Some(model.gid()))?;
+            folder.set_permissions(model.permissions())
+        }
+    }
+}
+
+fn is_immutable(folder: &File) -> bool {
+    ioctl_getflags(folder).is_ok_and(|flags| flags.contains(IFlags::IMMUTABLE))
+}
+
+fn set_immutable(folder: &File, is_immutable: bool) -> io::Result<()> {
+    let set = ioctl_getflags(folder).and_then(|mut flags| {
+        flags.set(IFlags::IMMUTABLE, is_immutable);
+        ioctl_setflags(folder, flags)
+    });
+    set.map_err(|errno| match errno {
+        Errno::NOTTY | Errno::OPNOTSUPP => io::Error::other(
+            "its file system has no immutable folders (`chattr +i`): choose a directory on ext4, XFS or Btrfs",
+        ),
+        errno => errno.into(),
+    })
+}
+
+fn sync_parent(dir: &Path) -> io::Result<()> {
+    File::open(dir.parent().unwrap_or(dir))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A directory with a file. It is unsealed at the end, so that it can be removed.
+    struct Folder(PathBuf, tempfile::TempDir);
+
+    impl Folder {
+        fn new() -> Option<Self> {
+            let parent = tempfile::tempdir().unwrap();
+            let dir = parent.path().join("db");
+            fs::create_dir(&dir).unwrap();
+            fs::write(dir.join("orders"), "paid").unwrap();
+            let root = File::open(&dir).unwrap();
+            match set_immutable(&root, true).and_then(|()| set_immutable(&root, false)) {
+                Ok(()) => return Some(Self(dir, parent)),
+                Err(error) => eprintln!("SKIPPED: it needs root and immutable folders: {error}"),
+            }
+            None
+        }
+
+        fn seal(&self) -> Result<(), RunError> {
+            seal(&self.0, || Ok(()))
+        }
+
+        fn assert_sealed(&self) {
+            assert!(is_sealed(&self.0) && !has_files(&self.0).unwrap());
+            assert!(fs::write(self.0.join("new"), "").is_err());
+            let moved = self.1.path().join("db.outlive/orders");
+            assert_eq!(fs::read_to_string(moved).unwrap(), "paid");
+        }
+    }
+
+    impl Drop for Folder {
+        fn drop(&mut self) {
+            drop(File::open(&self.0).and_then(|root| set_immutable(&root, false)));
+        }
+    }
+
+    #[test]
+    fn the_files_move_away_and_back_without_a_copy() {
+        let Some(folder) = Folder::new() else { return };
+        let inode = || folder.0.join("orders").metadata().unwrap().ino();
+        let before = inode();
+        for _ in 0..2 {
+            folder.seal().unwrap();
+            folder.assert_sealed();
+        }
+        assert!(unseal(&folder.0).unwrap() && !unseal(&folder.0).unwrap());
+        assert_eq!(inode(), before);
+        fs::write(folder.0.join("new"), "").unwrap();
+    }
+
+    #[test]
+    fn a_move_that_a_crash_has_interrupted_is_completed_and_later_files_are_not_lost() {
+        let Some(folder) = Folder::new() else { return };
+        fs::rename(&folder.0, path_of(&folder.0)).unwrap();
+        fs::create_dir(&folder.0).unwrap();
+        fs::write(folder.0.join("later"), "").unwrap();
+        assert!(matches!(folder.seal(), Err(RunError::TwoCopies { .. })));
+        assert!(matches!(unseal(&folder.0), Err(RunError::TwoCopies { .. })));
+        fs::remove_file(folder.0.join("later")).unwrap();
+        folder.seal().unwrap();
+        folder.assert_sealed();
+    }
+
+    #[test]
+    fn nothing_moves_while_the_service_runs_or_another_process_keeps_it() {
+        let Some(folder) = Folder::new() else { return };
+        assert!(seal(&folder.0, || Err(RunError::Behind)).is_err());
+        let kept = Replica::open(&folder.0, LEAST_CHUNK_BYTES).unwrap();
+        assert!(matches!(folder.seal(), Err(RunError::InUse { .. })));
+        assert!(folder.0.join("orders").exists());
+        drop(kept);
+        folder.seal().unwrap();
+        let _followed = Replica::open(&path_of(&folder.0), LEAST_CHUNK_BYTES).unwrap();
+        assert!(matches!(unseal(&folder.0), Err(RunError::InUse { .. })));
+    }
+}

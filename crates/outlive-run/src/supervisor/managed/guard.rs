@@ -1,0 +1,146 @@
+//! The guard: a process that freezes a managed service when its lease ends, and kills it when the
+//! supervisor is gone. So both also happen while the supervisor or the manager hangs.
+//!
+//! A guard holds a [`Turn`] until it has ended. Otherwise the guard of a killed supervisor could
+//! stop the service that the next supervisor has just started.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
+use std::thread;
+use std::time::Duration;
+
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use rustix::event::{PollFd, PollFlags, poll};
+use serde::{Deserialize, Serialize};
+
+use super::Managed;
+use super::cgroups::{self, Cgroup, Member};
+use super::command::Patience;
+use crate::program::{ALARM, Channel, Freezer};
+use crate::stage;
+
+const TURNS: &str = "/run/outlive/guards";
+/// Interval between two attempts to take the turn.
+const TURN_LOOK: Duration = Duration::from_millis(10);
+/// Members that a guard remembers. Only a container that is created anew adds one.
+const MOST_MEMBERS: usize = 1024;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Order {
+    /// This belongs to the service.
+    Add(Member),
+    /// Freeze the service at this time of the clock of leases, and let it run until then.
+    Lease(Duration),
+    /// The manager has stopped the service, so end without more.
+    Dismiss,
+}
+
+/// The right to start and stop a service on this host. It is a lock on a file.
+pub(super) struct Turn(File);
+
+impl Turn {
+    pub(super) fn of(managed: &Managed) -> io::Result<Self> {
+        fs::create_dir_all(TURNS)?;
+        let name = match managed {
+            Managed::Compose(file) => file.to_string_lossy().into_owned(),
+            _ => managed.to_string(),
+        };
+        let digest = xxhash_rust::xxh3::xxh3_64(name.as_bytes());
+        File::create(format!("{TURNS}/{digest:016x}")).map(Self)
+    }
+
+    /// Waits for the lock while that `is_wanted`, and returns whether it has it.
+    pub(super) fn take(&self, is_wanted: &dyn Fn() -> bool) -> io::Result<bool> {
+        while is_wanted() {
+            match self.0.try_lock() {
+                Ok(()) => return Ok(is_wanted()),
+                Err(TryLockError::WouldBlock) => thread::sleep(TURN_LOOK),
+                Err(TryLockError::Error(error)) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Starts a guard that shares this turn. It kills the service when the channel is closed.
+pub(super) fn start(managed: &Managed, turn: &Turn) -> io::Result<Channel> {
+    let (channel, theirs) = Channel::pair()?;
+    let mut command = stage::command(stage::GUARD);
+    command.arg(serde_json::to_string(managed)?).current_dir("/");
+    command.stdin(OwnedFd::from(theirs)).stdout(turn.0.try_clone()?);
+    let mut guard = command.stderr(Stdio::null()).process_group(0).spawn()?;
+    let sheltered = cgroups::shelter(guard.id());
+    let reaper = thread::Builder::new().name("run-reap".to_owned());
+    reaper.spawn(move || drop(guard.wait()))?;
+    sheltered.map(|()| channel)
+}
+
+/// Runs the guard, with the supervisor's channel as its standard input. Returns the exit code.
+pub(crate) fn run(arguments: &[OsString]) -> i32 {
+    let managed = arguments
+        .first()
+        .and_then(|it| serde_json::from_slice::<Managed>(it.as_encoded_bytes()).ok());
+    let (Some(managed), Ok(supervisor)) = (managed, Channel::from_input()) else {
+        eprintln!("outlive: this option is only for the command itself");
+        return 2;
+    };
+    let _ = rustix::thread::set_name(c"outlive-guard");
+    let members = RefCell::default();
+    // After an error, nothing would enforce the lease either.
+    if let Ok(Some(Order::Dismiss)) = enforce_lease(&supervisor, &members) {
+        return 0;
+    }
+    supervisor.close();
+    let members = Vec::from(members.into_inner());
+    // Until the manager has taken the order, it may start the service again.
+    let kill = || {
+        cgroups::of(&members).iter().for_each(Cgroup::kill);
+        true
+    };
+    kill();
+    let patience = Patience {
+        is_wanted: &kill,
+        ..Patience::QUESTION
+    };
+    // Without a member, the supervisor has started nothing, and may never have had the turn.
+    let has_failed = !members.is_empty() && managed.stop(patience).is_err();
+    kill();
+    i32::from(has_failed)
+}
+
+/// Returns the last order, or `None` when the supervisor is gone.
+fn enforce_lease(supervisor: &Channel, members: &RefCell<VecDeque<Member>>) -> io::Result<Option<Order>> {
+    SigSet::from_iter([ALARM, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
+    let alarms = SignalFd::with_flags(&ALARM.into(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
+    let mut freezer = Freezer::new(|is_frozen| {
+        let cgroups = cgroups::of(members.borrow_mut().make_contiguous());
+        cgroups.iter().for_each(|cgroup| cgroup.freeze(is_frozen));
+    })?;
+    loop {
+        let mut events =
+            [supervisor.as_fd(), alarms.as_fd()].map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN));
+        rustix::io::retry_on_intr(|| poll(&mut events, None))?;
+        if !events[0].revents().is_empty() {
+            match supervisor.receive()?.map(|(order, _)| order) {
+                Some(Order::Lease(until)) => freezer.renew(until)?,
+                Some(Order::Add(member)) => {
+                    let mut members = members.borrow_mut();
+                    members.retain(|it| *it != member);
+                    members.push_front(member);
+                    members.truncate(MOST_MEMBERS);
+                }
+                last => return Ok(last),
+            }
+        }
+        if alarms.read_signal()?.is_some() {
+            freezer.enforce()?;
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Programs that another manager starts: a unit of systemd, a container, or a Compose project.
+//!
+//! ```text
+//! supervisor ── start, stop ──► manager ──► the service's cgroups
+//!     └── lease ──► guard ── freeze, kill ────────┘
+//! ```
+//!
+//! The [manager](Managed) starts and stops the service, which so keeps its user, sandbox and
+//! limits. Safety never waits for the manager: the [guard] freezes and kills the service through
+//! its [cgroups]. They are found by their names each time, since a restart makes new ones.
+
+mod cgroups;
+mod command;
+mod containers;
+pub(crate) mod guard;
+mod idle;
+mod run;
+mod unit;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use outlive_directory::lock;
+use serde::{Deserialize, Serialize};
+
+pub use self::containers::Engine;
+pub(super) use self::idle::Idle;
+pub(super) use self::run::Run;
+
+use self::cgroups::{Cgroup, Member};
+use self::command::{Patience, call};
+use self::containers::Volume;
+use super::SupervisorError;
+
+/// A service that another manager starts and stops.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Managed {
+    /// The unit of systemd with this name.
+    Unit(String),
+    /// A container that exists already.
+    Container {
+        /// Its name.
+        name: String,
+        /// `None`: the engine that has a container of this name.
+        engine: Option<Engine>,
+    },
+    /// The project of Docker Compose in the file with this absolute path.
+    Compose(PathBuf),
+}
+
+/// What a manager says about its service.
+#[derive(Clone, Debug, Default)]
+struct Look {
+    /// All parts, also those that do not run now.
+    members: Vec<Member>,
+    /// The parts that must have processes now.
+    running: Vec<Member>,
+    /// The exit code of a part that has failed.
+    failure: Option<u8>,
+    volumes: Vec<Volume>,
+}
+
+impl Managed {
+    fn look(&self, patience: Patience<'_>) -> Result<Look, String> {
+        match self {
+            Self::Unit(name) => unit::look(name, patience),
+            Self::Container { name, .. } => self.engine()?.inspect(&[name], patience),
+            Self::Compose(file) => containers::look_at_project(file, patience),
+        }
+    }
+
+    /// Makes the service's parts, so that they are known before they run.
+    fn create(&self, patience: Patience<'_>) -> Result<(), String> {
+        match self {
+            Self::Unit(name) => {
+                // Starts on the empty mount point may have used up the unit's limit. The command
+                // fails for a unit that has never run.
+                drop(call(unit::systemctl("reset-failed", name), patience));
+                Ok(())
+            }
+            Self::Container { .. } => Ok(()),
+            Self::Compose(file) => call(containers::compose(file, &["up", "--no-start"]), patience).map(drop),
+        }
+    }
+
+    fn start(&self, patience: Patience<'_>) -> Result<(), String> {
+        let command = match self {
+            Self::Unit(name) => unit::systemctl("start", name),
+            Self::Container { name, .. } => self.engine()?.command("start", &[name]),
+            Self::Compose(file) => containers::compose(file, &["up", "--detach"]),
+        };
+        call(command, patience).map(drop)
+    }
+
+    fn stop(&self, patience: Patience<'_>) -> Result<(), String> {
+        let command = match self {
+            Self::Unit(name) => unit::systemctl("stop", name),
+            Self::Container { name, .. } => self.engine()?.command("stop", &[name]),
+            Self::Compose(file) => containers::compose(file, &["stop"]),
+        };
+        call(command, patience).map(drop)
+    }
+
+    fn engine(&self) -> Result<Engine, String> {
+        match self {
+            Self::Container { name, engine } => engine.map_or_else(|| Engine::with_container(name), Ok),
+            _ => Ok(Engine::Docker),
+        }
+    }
+}
+
+/// The same words on each host, and without a slash: they are the program's name in the region.
+impl fmt::Display for Managed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unit(name) => write!(f, "unit {}", name.trim_end_matches(".service")),
+            Self::Container { name, .. } => write!(f, "container {}", name.trim_start_matches('/')),
+            Self::Compose(file) => write!(
+                f,
+                "Compose file {}",
+                file.file_name().unwrap_or_default().display()
+            ),
+        }
+    }
+}
+
+/// A managed service on this host, whether or not it runs.
+pub(super) struct Service {
+    managed: Mutex<Managed>,
+    /// The mount point.
+    directory: PathBuf,
+    /// Paths in a container whose loss the operator has accepted.
+    not_kept: Vec<PathBuf>,
+    /// What the manager has said last.
+    known: Mutex<Look>,
+    /// Why this host could not start it, at the last [check](Self::check).
+    lack: Mutex<Option<String>>,
+}
+
+impl Service {
+    /// Fails if this host can never run a managed service, or not with this directory.
+    pub(super) fn new(
+        managed: &Managed,
+        directory: &Path,
+        not_kept: &[PathBuf],
+    ) -> Result<Self, SupervisorError> {
+        cgroups::require().map_err(SupervisorError::Managed)?;
+        if let Managed::Compose(file) = managed
+            && file
+                .canonicalize()
+                .as_ref()
+                .unwrap_or(file)
+                .starts_with(directory)
+        {
+            return Err(SupervisorError::Managed(format!(
+                "{} is inside --dir, which is empty on a backup host: keep the file outside, or give --dir the subfolder with the data",
+                file.display()
+            )));
+        }
+        let service = Self {
+            managed: Mutex::new(managed.clone()),
+            directory: directory.to_owned(),
+            not_kept: not_kept.to_vec(),
+            known: Mutex::default(),
+            lack: Mutex::default(),
+        };
+        service.check();
+        Ok(service)
+    }
+
+    /// Why this host cannot start the service, as far as is known.
+    pub(super) fn lack(&self) -> Option<String> {
+        lock(&self.lack).clone()
+    }
+
+    /// Stops the service in good order, before its directory is moved.
+    pub(super) fn stop(&self, limit: Duration) -> Result<(), String> {
+        match self.lack() {
+            Some(lack) => Err(lack),
+            None => self.managed().stop(Patience::of(limit)),
+        }
+    }
+
+    /// The processes in its cgroups.
+    pub(super) fn processes(&self) -> Vec<u32> {
+        self.cgroups().iter().flat_map(Cgroup::processes).collect()
+    }
+
+    /// Whether this thread is in one of its cgroups. `None` if `/proc` does not tell.
+    pub(super) fn has_thread(&self, thread: u32) -> Option<bool> {
+        let cgroup = cgroups::of_thread(thread)?;
+        let known = lock(&self.known);
+        Some(
+            cgroup
+                .ancestors()
+                .any(|it| known.members.iter().any(|member| member.has_cgroup(it))),
+        )
+    }
+
+    /// Whether its files have the same paths as on the host.
+    pub(super) fn is_unit(&self) -> bool {
+        matches!(*lock(&self.managed), Managed::Unit(_))
+    }
+
+    /// Asks the manager whether this host has all that a start needs.
+    fn check(&self) {
+        let checked = self.look(Patience::QUESTION).and_then(|_| match self.managed() {
+            Managed::Compose(file) => containers::find_images(&file),
+            _ => Ok(()),
+        });
+        *lock(&self.lack) = checked.err();
+    }
+
+    fn look(&self, patience: Patience<'_>) -> Result<Look, String> {
+        let mut managed = self.managed();
+        // Once it is known, a hung daemon of the other engine delays nothing.
+        let found = managed.engine()?;
+        if let Managed::Container { engine, .. } = &mut managed {
+            *engine = Some(found);
+        }
+        lock(&self.managed).clone_from(&managed);
+        let look = managed.look(patience)?;
+        lock(&self.known).clone_from(&look);
+        Ok(look)
+    }
+
+    fn managed(&self) -> Managed {
+        lock(&self.managed).clone()
+    }
+
+    fn cgroups(&self) -> Vec<Cgroup> {
+        let members = lock(&self.known).members.clone();
+        cgroups::of(&members)
+    }
+
+    fn has_processes(&self) -> bool {
+        self.cgroups().iter().any(Cgroup::is_populated)
+    }
+
+    fn kill(&self) {
+        self.cgroups().iter().for_each(Cgroup::kill);
+    }
+}

@@ -1,0 +1,70 @@
+//! What systemd says about a unit.
+
+use std::process::Command;
+
+use super::Look;
+use super::cgroups::Member;
+use super::command::{Patience, call};
+
+pub(super) fn systemctl(verb: &str, unit: &str) -> Command {
+    let mut command = Command::new("systemctl");
+    command.args([verb, "--", unit]);
+    command
+}
+
+pub(super) fn look(unit: &str, patience: Patience<'_>) -> Result<Look, String> {
+    parse(&call(systemctl("show", unit), patience)?)
+}
+
+fn parse(shown: &str) -> Result<Look, String> {
+    let value = |name: &str| {
+        let mut lines = shown.lines().filter_map(|line| line.split_once('='));
+        lines.find(|(key, _)| *key == name).map_or("", |(_, value)| value)
+    };
+    let (id, load) = (value("Id"), value("LoadState"));
+    if load != "loaded" {
+        return Err(format!(
+            "the unit {id} is {}: install or repair it",
+            load.replace('-', " ")
+        ));
+    }
+    // Debian's postgresql.service is such a unit, and only starts those of the clusters.
+    if !id.ends_with(".service") || value("Type") == "oneshot" {
+        return Err(format!(
+            "the unit {id} keeps no process that `run` could stop: name the service that does, such as postgresql@17-main.service"
+        ));
+    }
+    let member = Member::Unit(id.to_owned());
+    let state = value("ActiveState");
+    Ok(Look {
+        running: Vec::from_iter((!matches!(state, "inactive" | "failed")).then(|| member.clone())),
+        members: vec![member],
+        failure: (state == "failed").then(|| value("ExecMainStatus").parse().unwrap_or(1).max(1)),
+        volumes: Vec::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_must_exist_and_keep_a_process() {
+        let with = |lines: &str| {
+            parse(&format!(
+                "{lines}\nId=db.service\nLoadState=loaded\nActiveState=active"
+            ))
+        };
+        assert_eq!(with("").unwrap().running, [Member::Unit("db.service".to_owned())]);
+        let failed = with("ActiveState=failed\nExecMainStatus=7").unwrap();
+        assert!(failed.running.is_empty() && failed.failure == Some(7));
+        assert!(
+            with("LoadState=not-found")
+                .unwrap_err()
+                .contains("db.service is not found")
+        );
+        for other in ["Type=oneshot", "Id=db.socket"] {
+            assert!(with(other).unwrap_err().contains("keeps no process"));
+        }
+    }
+}
