@@ -18,7 +18,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Serve",
         &[
-            "serve", "host", "unit", "manager", "access", "login", "install", "upgrade",
+            "serve", "service", "host", "unit", "manager", "access", "login", "install", "upgrade",
         ],
     ),
     (

@@ -50,7 +50,7 @@ pub use mount::{Mounted, mount_options};
 pub use outlive_directory::{
     Backlog, BadRecord, Change, Entry, FileId, Follower, Kind, OwnedStatus, OwnerOptions, Permissions,
     RAW_FORMAT, RunError, SavedSnapshot, SnapshotParser, SnapshotPart, Time, Unpacker, changes,
-    continued_from, has_changes, local_copy, region, region_for,
+    continued_from, has_changes, local_copy, region, region_for, regions_for,
 };
 pub use owned::Owned;
 

@@ -284,10 +284,15 @@ impl Kv {
         )
     }
 
-    fn options(&self) -> KvOptions {
+    /// The region that this command creates if there is none.
+    pub(super) fn region(&self) -> RegionSpec {
         let region = RegionSpec::checkpoint(self.size).max_snapshot(self.max_snapshot.unwrap_or(0));
+        self.copies.of(region)
+    }
+
+    fn options(&self) -> KvOptions {
         let advertise = self.advertise.clone().unwrap_or_default();
-        let mut pair = PairConfig::new(&self.pair, advertise, Some(self.copies.of(region)));
+        let mut pair = PairConfig::new(&self.pair, advertise, Some(self.region()));
         pair.level = self.level.map(Level::from);
         pair.heartbeat = self.heartbeat;
         pair.suspect_after = self.suspect_after;

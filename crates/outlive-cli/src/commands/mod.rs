@@ -42,6 +42,7 @@ pub(crate) mod save;
 pub(crate) mod scrub;
 mod scrub_arguments;
 pub(crate) mod serve;
+pub(crate) mod service;
 pub(crate) mod status;
 pub(crate) mod switchover;
 pub(crate) mod takeover;

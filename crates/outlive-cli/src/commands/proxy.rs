@@ -101,6 +101,10 @@ struct Announcer<'a> {
 }
 
 impl Proxy {
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         if self.background.is_wanted() {
             return self.background.start();

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use outlive::{Error, Level};
+use outlive::{Error, Level, RegionSpec};
 use outlive_run::enter::{EnterOptions, Place, enter_in};
 use outlive_run::program::{ProgramOptions, may_mount};
 use outlive_run::restarts::RestartPolicy;
@@ -46,6 +46,9 @@ Examples:
   outlive run --name shop --enter -- tar c . > shop.tar      in the program's directory, for shells and tools
   outlive switchover shop                                    let the other host run it
   outlive stop shop                                          end it on all hosts";
+
+/// First size of the region for a directory whose size is not known.
+const UNMEASURED_BYTES: u64 = 64 << 20;
 
 /// The way out of a corrupt region.
 const ADOPT: &str = "the hosts' directories are still there: start the host that ran the program last with --adopt, and then the others";
@@ -253,6 +256,17 @@ for_service(!is_forbidden, error.into())
             Ok(Outcome::Finished | Outcome::Stopped) => Ok(()),
             Err(error) => Err(for_service(error.may_pass(), failure(error, &self.name))),
         }
+    }
+
+    /// The usual region for this command's directory, and one for units with less room.
+    pub(super) fn regions(&self) -> [RegionSpec; 2] {
+        let most = self.member.max_size.unwrap_or(u64::MAX);
+        let dir = self.dir.as_deref().filter(|_| self.size.is_none());
+        // A directory that is missing or in use cannot be measured, and its region grows.
+        let measured = dir.and_then(|dir| outlive_run::regions_for(dir, most).ok());
+        let size = self.size.unwrap_or(UNMEASURED_BYTES).min(most);
+        let regions = measured.unwrap_or_else(|| [size; 2].map(outlive_run::region));
+        regions.map(|region| self.copies.of(region))
     }
 
     /// A relay must not lead back to itself.
