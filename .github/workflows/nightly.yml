@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, upgrade, browser, vm, arm, torch]
+        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, systemd, upgrade, browser, vm, arm, torch]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -25,6 +25,7 @@ mod released;
 mod simulate;
 mod sources;
 mod step;
+mod systemd;
 mod test_runner;
 mod tiers;
 mod upgrade;

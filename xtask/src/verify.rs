@@ -69,6 +69,11 @@ const PARTS: &[Part] = &[
         run: |_| step::run_if_possible("job queues and locks", crate::queues::check),
     },
     Part {
+        name: "systemd",
+        about: "units, containers and Compose projects on three hosts, through power cuts and partitions",
+        run: |_| step::run_if_possible("hosts with systemd", crate::systemd::check),
+    },
+    Part {
         name: "upgrade",
         about: "to and from the previous release; OUTLIVE_PREVIOUS may name its built command",
         run: crate::upgrade::verify,

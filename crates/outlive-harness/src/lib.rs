@@ -5,12 +5,15 @@
 //!
 //! - [`ChildProcess`] starts a server, signals it, and ends it. [`serve`], [`unit()`], [`manager`]
 //!   and [`member`] are the arguments of Outlive's own servers, and [`Event`] is what they print.
+//! - `Machines` are three hosts with a real systemd, for `cargo verify --all systemd`.
 //! - [`DiskSpeed`] slows a unit's disk, and [`Silence`] measures how long clients got no reply.
 //! - [`in_turns`] measures several systems alike. A [`Row`] compares two [`Summary`]s, and
 //!   [`comparison`] prints the rows.
 
 mod disk_speed;
 mod event;
+#[cfg(target_os = "linux")]
+mod machines;
 mod medium;
 mod process;
 mod row;
@@ -20,6 +23,8 @@ mod silence;
 
 pub use disk_speed::DiskSpeed;
 pub use event::{Event, TakeoverFigures};
+#[cfg(target_os = "linux")]
+pub use machines::{HostEvent, Machines};
 pub use medium::find_mark;
 pub use process::{ChildProcess, bound_to_this_thread};
 pub use row::{Row, Target, Unit, comparison, table};

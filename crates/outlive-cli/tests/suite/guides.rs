@@ -6,6 +6,7 @@
 //! - `rust` blocks are excerpts of [`RUST_SOURCES`], which these tests compile and run.
 //! - `python` blocks of `python.md` and `heap.md` run in `python/tests/test_documentation.py`.
 //! - The blocks of `queues.md` are the settings of `testing/queues`, which compares them.
+//! - The `sh` blocks of `units.md` and `containers.md` run on the hosts of `tests/systemd`.
 //! - A `text` block directly below an `sh` or `python` block is compared with its [`output`].
 //! - Any other block follows a comment that begins with [`NOT_RUN`] and gives the reason.
 
@@ -130,7 +131,7 @@ fn bare(code: &str) -> String {
 
 fn is_checked(guide: &str, block: &Block) -> bool {
     match block.language.as_str() {
-        "sh" => FOLLOWED.contains(&guide),
+        "sh" => FOLLOWED.contains(&guide) || ["units.md", "containers.md"].contains(&guide),
         "rust" => RUST_SOURCES
             .iter()
             .any(|source| bare(source).contains(&bare(&block.code))),

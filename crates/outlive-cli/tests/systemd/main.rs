@@ -1,0 +1,13 @@
+//! Outlive's services on three hosts with a real systemd, Docker and Podman.
+//!
+//! `cargo verify --all systemd` prepares the hosts' Debian, and names it in `OUTLIVE_DEBIAN`.
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+mod boots;
+mod client;
+mod containers;
+mod faults;
+mod services;
+mod site;
+mod units;

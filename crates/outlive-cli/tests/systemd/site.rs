@@ -1,0 +1,164 @@
+//! A site of three hosts, and the guides that set it up.
+
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use outlive_harness::{HostEvent, Machines};
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// A state that does not come within this time never does.
+const PATIENCE: Duration = Duration::from_secs(150);
+
+/// Two sites would starve each other's leases.
+static ALONE: Mutex<()> = Mutex::new(());
+
+pub(crate) struct Site {
+    pub(crate) machines: Machines,
+    _folder: TempDir,
+    _alone: MutexGuard<'static, ()>,
+}
+
+impl Site {
+    /// `None` if no Debian was prepared, and then says so.
+    pub(crate) fn new() -> Option<Self> {
+        let Some(debian) = env::var_os("OUTLIVE_DEBIAN") else {
+            eprintln!("SKIPPED: `cargo verify --all systemd` prepares its hosts");
+            return None;
+        };
+        let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+        let (folder, outlive) = (tempfile::tempdir().unwrap(), env!("CARGO_BIN_EXE_outlive"));
+        let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging");
+        let machines = Machines::start(debian.as_ref(), outlive.as_ref(), &packaging, folder.path());
+        let site = Self {
+            machines: machines.unwrap(),
+            _folder: folder,
+            _alone,
+        };
+        let mut tokens = Vec::<String>::new();
+        for (host, script) in steps("units.md", "Set up the site") {
+            let script = script.replace("TOKEN", &tokens.pop().unwrap_or_default());
+            let said = site.on(host, &script);
+            tokens.extend(
+                said.lines()
+                    .filter_map(|line| Some(line.strip_prefix("  --join ")?.to_owned())),
+            );
+        }
+        site.await_ok();
+        Some(site)
+    }
+
+    /// Runs the commands of a guide's section, and returns their output.
+    pub(crate) fn follow(&self, guide: &str, section: &str) -> String {
+        let steps = steps(guide, section).into_iter();
+        steps.map(|(host, script)| self.on(host, &script)).collect()
+    }
+
+    pub(crate) fn on(&self, host: char, script: &str) -> String {
+        self.try_on(host, script)
+            .unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Each script runs as after the `export` that `outlive service enable serve` advises.
+    pub(crate) fn try_on(&self, host: char, script: &str) -> Result<String, String> {
+        let script = format!("export OUTLIVE_CONTEXT=/var/lib/outlive/context.json\n{script}");
+        self.machines
+            .run(host, &script)
+            .map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn apply(&self, event: HostEvent, hosts: &[char]) {
+        self.machines.apply(event, hosts).unwrap();
+    }
+
+    pub(crate) fn status(&self) -> String {
+        self.try_on('c', "outlive status").unwrap_or_else(|error| error)
+    }
+
+    pub(crate) fn await_ok(&self) {
+        eventually("the status is ok", || self.status().starts_with("ok"));
+    }
+
+    pub(crate) fn await_status(&self, words: &str) {
+        eventually(words, || self.status().contains(words));
+    }
+
+    /// Waits until one host runs the program and another one follows it. Returns the first.
+    pub(crate) fn await_pair(&self) -> char {
+        let mut owner = None;
+        eventually("the pair is whole", || {
+            let status = self
+                .try_on('c', "outlive status --check --json")
+                .unwrap_or_default();
+            let status: Value = serde_json::from_str(&status).unwrap_or_default();
+            let host_of = |role: &str| {
+                let members = status["pairs"][0]["members"].as_array()?;
+                let member = members.iter().find(|member| member["role"] == role)?;
+                member["address"].as_str()?.chars().next()
+            };
+            owner = host_of("backup").and(host_of("primary"));
+            owner.is_some()
+        });
+        owner.unwrap()
+    }
+
+    fn log(&self, host: char) -> String {
+        let log = "journalctl --no-pager --lines 60 --unit 'outlive-run@*' --unit 'outlive-kv@*'";
+        self.try_on(host, log).unwrap_or_else(|error| error)
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            eprintln!("{}\n{}\n{}", self.status(), self.log('a'), self.log('b'));
+        }
+    }
+}
+
+pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "waited in vain for: {what}");
+        thread::sleep(Duration::from_millis(500));
+    }
+}
+
+/// The shell blocks of a guide's section, once for each host that their first line names.
+fn steps(guide: &str, section: &str) -> Vec<(char, String)> {
+    let guides = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides");
+    let page = fs::read_to_string(guides.join(guide)).unwrap();
+    let text = page
+        .split("\n## ")
+        .find(|part| part.lines().next() == Some(section));
+    let mut steps = Vec::new();
+    for block in text.expect(section).split("```sh\n").skip(1) {
+        let script = block.split("```").next().unwrap();
+        let hosts = script.lines().next().and_then(|line| line.strip_prefix("# On "));
+        let hosts = hosts.expect("a block names its hosts").split(" and ");
+        steps.extend(hosts.map(|host| (host.parse().unwrap(), script.to_owned())));
+    }
+    assert!(!steps.is_empty(), "{section} has no commands");
+    steps
+}
+
+#[test]
+fn each_section_with_commands_is_followed_by_a_test() {
+    let tests = [
+        include_str!("site.rs"),
+        include_str!("units.rs"),
+        include_str!("containers.rs"),
+    ]
+    .concat();
+    for page in [
+        include_str!("../../../../docs/guides/units.md"),
+        include_str!("../../../../docs/guides/containers.md"),
+    ] {
+        for section in page.split("\n## ").filter(|it| it.contains("```sh")) {
+            let heading = section.lines().next().unwrap();
+            assert!(tests.contains(&format!("{heading:?}")), "{heading}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Debian's own units under `outlive run --unit`, as in `docs/guides/units.md`.
+
+use crate::client::Counter;
+use crate::faults::Protected;
+use crate::site::{Site, eventually};
+
+const GUIDE: &str = "units.md";
+
+#[test]
+fn debians_redis_survives_all_faults_and_can_be_taken_out_again() {
+    let Some(site) = Site::new() else { return };
+    // As its package leaves it.
+    site.on('b', "systemctl enable --now redis-server");
+    site.on(
+        'a',
+        "systemctl enable --now redis-server; redis-cli set earlier kept",
+    );
+    site.follow(GUIDE, "Protect Redis");
+    site.await_pair();
+    let said = site.follow(GUIDE, "Try a switchover");
+    assert!(said.ends_with("paid\n"), "{said}");
+    assert_eq!(
+        site.on('b', "REDISCLI_AUTH=secret redis-cli get earlier"),
+        "kept\n"
+    );
+    let redis = Protected {
+        name: "cache",
+        directory: "/var/lib/redis",
+        counter: Counter::Redis(6379),
+        restart: "systemctl kill --signal=KILL redis-server; systemctl restart redis-server",
+        daemon: None,
+    };
+    redis.survives_all_faults(&site);
+    if site.await_pair() == 'b' {
+        site.on('c', "outlive switchover cache");
+    }
+    let said = site.follow(GUIDE, "Undo it");
+    assert!(said.ends_with("paid\n"), "{said}");
+}
+
+#[test]
+fn debians_postgresql_survives_all_faults() {
+    let Some(site) = Site::new() else { return };
+    for host in ['a', 'b'] {
+        let open = "cd /etc/postgresql/17/main; echo \"listen_addresses = '*'\" >> postgresql.conf
+            echo host all all 10.77.0.254/32 trust >> pg_hba.conf; systemctl enable --now postgresql";
+        site.on(host, open);
+    }
+    site.on(
+        'a',
+        "runuser -u postgres -- psql -c 'create table counter as select 0 as n'",
+    );
+    site.follow(GUIDE, "Protect PostgreSQL");
+    let postgres = Protected {
+        name: "db",
+        directory: "/var/lib/postgresql/17/main",
+        counter: Counter::Postgres,
+        restart: "systemctl kill --signal=KILL postgresql@17-main; systemctl restart postgresql@17-main",
+        daemon: None,
+    };
+    postgres.survives_all_faults(&site);
+}
+
+#[test]
+fn a_backup_host_warns_of_a_missing_unit_and_lets_nothing_else_start_it() {
+    let Some(site) = Site::new() else { return };
+    let run = "systemd-run --quiet --unit protection --setenv OUTLIVE_CONTEXT \
+        outlive run --name idle --dir /srv/idle --size 32MiB --unit idle";
+    let install = r"printf '[Service]\nExecStart=/bin/sleep 1000\n' > /etc/systemd/system/idle.service; systemctl daemon-reload";
+    let refusal = site.try_on('a', "outlive run --name idle --dir /srv/idle --unit postgresql");
+    assert!(refusal.unwrap_err().contains("keeps no process"));
+    site.on('a', &format!("{install}; {run}"));
+    eventually("it runs", || site.try_on('a', "systemctl is-active idle").is_ok());
+    site.on('b', run);
+    site.await_status("the unit idle.service is not found");
+    site.on('b', install);
+    site.await_pair();
+    site.on('b', "systemctl start idle");
+    eventually("it is killed", || {
+        site.try_on('b', "systemctl is-active idle").is_err()
+    });
+    site.on('a', "systemctl stop idle");
+    eventually("it runs again", || {
+        site.try_on('a', "systemctl is-active idle").is_ok()
+    });
+
+    site.on('b', "systemctl stop protection");
+    let refusal = site.try_on('b', "outlive run --name idle --dir /srv/idle -- true");
+    assert!(refusal.unwrap_err().contains("--put-back"));
+}

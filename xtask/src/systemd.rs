@@ -1,0 +1,25 @@
+//! `cargo verify --all systemd`: units, containers and Compose projects go through power cuts and
+//! partitions on three hosts. The tests are in `crates/outlive-cli/tests/systemd`.
+
+use std::env;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::step::{Failure, Verdict, cargo, root, shown};
+
+/// Names the hosts' Debian to the tests, which are skipped without it.
+const DEBIAN: &str = "OUTLIVE_DEBIAN";
+
+pub(crate) fn check() -> Result<Verdict, Failure> {
+    let debian = env::var_os(DEBIAN).map_or_else(|| root().join("target/machines-debian"), PathBuf::from);
+    let script = root().join("crates/outlive-harness/src/machines/debian.sh");
+    match shown(Command::new(script).arg(&debian)) {
+        Err(failure) if failure.is_impossible_here() => {
+            return Ok(Verdict::Skipped("this machine cannot run the hosts".to_owned()));
+        }
+        made => made?,
+    }
+    let mut tests = cargo(&["test", "--locked", "--package=outlive-cli", "--test=systemd"]);
+    shown(tests.args(["--", "--test-threads=1"]).env(DEBIAN, debian))?;
+    Ok(Verdict::Holds)
+}
