@@ -5,8 +5,8 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ pub(crate) struct Clients {
     acknowledged: AtomicU64,
     /// The writes that `a` and `b` have acknowledged.
     writes: [AtomicU64; 2],
+    /// Held by the writer of `a` or `b` during a write.
+    writing: [Mutex<()>; 2],
     stale: Mutex<Vec<String>>,
     is_over: AtomicBool,
 }
@@ -68,6 +70,12 @@ impl Clients {
         self.assert_fresh();
     }
 
+    /// Lets this host get only reads while the result is held. A write that waits for its commit
+    /// would silence Redis, even if nothing froze it.
+    pub(crate) fn only_read(&self, host: char) -> MutexGuard<'_, ()> {
+        self.writing[usize::from(host == 'b')].lock().unwrap()
+    }
+
     fn assert_fresh(&self) {
         let first = self.stale.lock().unwrap().first().cloned();
         assert_eq!(first, None);
@@ -75,6 +83,7 @@ impl Clients {
 
     fn keep_asking(&self, counter: Counter, host: char, step: u64) {
         while !self.is_over.load(SeqCst) {
+            let writing = (step > 0).then(|| self.writing[usize::from(host == 'b')].lock());
             let least = self.acknowledged.load(SeqCst) + step;
             if let Ok(count) = counter.add(host, step) {
                 if count < least {
@@ -84,6 +93,7 @@ impl Clients {
                 self.acknowledged.fetch_max(count * step, SeqCst);
                 self.writes[usize::from(host == 'b')].fetch_add(step, SeqCst);
             }
+            drop(writing);
             thread::sleep(Duration::from_millis(100));
         }
     }

@@ -54,6 +54,7 @@ impl Protected<'_> {
             step("restart by the manager, and a hung run", &|owner, backup| {
                 site.on(owner, self.restart);
                 clients.await_writes(owner);
+                let _reads = clients.only_read(owner);
                 signal(owner, "main", "STOP");
                 clients.await_writes(backup);
                 signal(owner, "main", "CONT");
@@ -68,6 +69,7 @@ impl Protected<'_> {
                 "partition, in which the manager starts the service again",
                 &|owner, backup| {
                     signal_daemon(owner, "STOP");
+                    let _reads = clients.only_read(owner);
                     site.apply(Isolate, &[owner]);
                     clients.await_writes(backup);
                     signal_daemon(owner, "CONT");
