@@ -164,7 +164,9 @@ fn a_growth_makes_each_step_persistent_before_the_next() {
     let (_session, primary) = owner(&server);
     device.media().forget();
     primary.resize(2 << 20).expect("grown");
-    let events = events(&device);
+    let mut events = events(&device);
+    // The owner renews its lineage after each new connection, and no call waits for that.
+    events.pop_if(|last| *last == LINEAGE);
     let control = 88;
     assert!(events.ends_with(&[0, control, 0, control, 0]), "{events:?}");
 }
