@@ -12,6 +12,8 @@ permissions:
 env:
   CARGO_INCREMENTAL: "0"
   RUSTUP_TOOLCHAIN: "1.95"
+  # Ubuntu's apt knows no mirror of Debian. Without this variable of the repository, `vm` and `queues` fail.
+  OUTLIVE_VM_MIRROR: ${{ vars.DEBIAN_MIRROR }}
 
 jobs:
   long:
@@ -27,9 +29,10 @@ jobs:
           # The part `upgrade` builds earlier releases.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring debootstrap python3-venv redis-server
       - if: matrix.part == 'arm'
         run: |
           rustup target add aarch64-unknown-linux-gnu
-          sudo apt-get update && sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
+          sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
       # Without root, the tests of `outlive run` and of network faults would be skipped.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo verify --all ${{ matrix.part }}

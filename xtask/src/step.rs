@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::process::{Command, ExitStatus};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,8 @@ pub(crate) const IMPOSSIBLE: u8 = 3;
 
 /// One line for each step that has ended, for [`print_times`].
 static FINISHED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+/// How many steps have run and passed.
+static PASSED: AtomicUsize = AtomicUsize::new(0);
 
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +80,7 @@ pub(crate) fn run_if_possible(
     println!("\n=== {heading} ===");
     let started = Instant::now();
     let result = step();
+    PASSED.fetch_add(matches!(result, Ok(Verdict::Holds)).into(), Ordering::Relaxed);
     let verdict = match &result {
         Ok(Verdict::Holds) => "ok".to_owned(),
         Ok(Verdict::Skipped(why)) => format!("SKIPPED ({why})"),
@@ -87,6 +91,19 @@ pub(crate) fn run_if_possible(
     let mut finished = FINISHED.lock().unwrap_or_else(PoisonError::into_inner);
     finished.push(format!("{took:>12}  {heading}: {verdict}"));
     result.map(drop)
+}
+
+/// Runs some steps, and fails if all of them are skipped.
+pub(crate) fn require_any(steps: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    let before = PASSED.load(Ordering::Relaxed);
+    steps()?;
+    match PASSED.load(Ordering::Relaxed) > before {
+        true => Ok(()),
+        false => Err(Failure::check(
+            "all of it was skipped",
+            "provide what its steps lack, as listed above",
+        )),
+    }
 }
 
 /// Prints the duration and the verdict of every step so far.

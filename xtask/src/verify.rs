@@ -112,7 +112,13 @@ pub(crate) fn command(arguments: &[&str]) -> ExitCode {
             Vec::from_iter(changed(revision, &mut summary).err().map(|it| ("changed", it)))
         }
         (None, Ok(parts)) => {
-            let run = |part: &Part| Some((part.name, (part.run)(&mut summary).err()?));
+            let run = |part: &Part| {
+                let result = match arguments.contains(&part.name) {
+                    true => step::require_any(|| (part.run)(&mut summary)),
+                    false => (part.run)(&mut summary),
+                };
+                Some((part.name, result.err()?))
+            };
             parts.into_iter().filter_map(run).collect()
         }
         (None, Err(wrong)) => {
@@ -159,7 +165,7 @@ fn help() -> String {
 Usage: cargo verify                 run the quick tier, as CI does
        cargo verify --changed [REV] check only the crates that differ from REV (default: HEAD)
        cargo verify --all           run all parts
-       cargo verify --all PART...   run only these parts
+       cargo verify --all PART...   run only these parts, each of which fails if it is skipped
 
 Parts:
 {}
@@ -311,6 +317,14 @@ mod tests {
         let workflow = include_str!("../../.github/workflows/nightly.yml");
         let long = names(&["--all"]).unwrap()[1..].join(", ");
         assert!(workflow.contains(&format!("part: [{long}]")), "{long}");
+    }
+
+    #[test]
+    fn steps_that_are_all_skipped_fail_if_one_is_required() {
+        let skip = || step::run_if_possible("skipped", || Ok(step::Verdict::Skipped("no root".into())));
+        let failure = step::require_any(skip).unwrap_err();
+        assert!(failure.to_string().contains("all of it was skipped"));
+        step::require_any(|| skip().and_then(|()| step::run("passed", || Ok(())))).unwrap();
     }
 
     #[test]
