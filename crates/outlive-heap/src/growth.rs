@@ -74,7 +74,8 @@ impl Grower {
         }
         // A smaller plan would give the rest of the prepared space to the journal.
         let planned = least.max(self.extension.finish().unwrap_or(0));
-        while let Some(plan) = Plan::new(recorder, planned, self.extension.longest_step())
+        let longest_step = self.extension.longest_step(view.shape.size);
+        while let Some(plan) = Plan::new(recorder, planned, longest_step)
             && let Err(obstacle) = plan.carry_out(recorder)
         {
             let is_outage = matches!(obstacle, Obstacle::Failed(outlive::Error::Unreachable { .. }));
@@ -88,7 +89,7 @@ impl Grower {
         let size = self.limit.min((room - HEADER_BYTES) / GRAIN_BYTES * GRAIN_BYTES);
         view.extend(&mut recorder.image(), size, &self.options)
             .map_err(|error| error.to_string())?;
-        self.extension.note_growth();
+        self.extension.is_in_use = true;
         tracing::info!(heap = recorder.rescue.name, size, "the heap has grown");
         Ok(())
     }
@@ -98,7 +99,7 @@ impl Grower {
         if !self.options.has_first_defaults
             && let Some(size) = self.extension.due(view, rise, self.limit)
         {
-            self.extension.begin(&lock(owner).recorder, size);
+            self.extension.begin(&lock(owner).recorder, view, size);
         }
     }
 
@@ -153,11 +154,11 @@ impl Plan {
     pub(crate) fn new(
         Recorder { primary, rescue, .. }: &Recorder,
         heap_bytes: usize,
-        longest_step: u64,
+        longest_step: usize,
     ) -> Option<Self> {
         (!region::has_room(primary, heap_bytes)).then(|| Self {
             heap_bytes,
-            longest_step,
+            longest_step: longest_step as u64,
             extender: primary.extender(),
             rescue: rescue.clone(),
         })

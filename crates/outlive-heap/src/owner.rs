@@ -185,7 +185,7 @@ fn look_ahead(weak: &Weak<Mutex<Owner>>) -> Option<()> {
         let owner = weak.upgrade()?;
         let Owner { recorder, board, .. } = &*lock(&owner);
         (
-            Plan::new(recorder, board.next_size()?, u64::MAX)?,
+            Plan::new(recorder, board.next_size()?, usize::MAX)?,
             Arc::clone(board),
         )
     };

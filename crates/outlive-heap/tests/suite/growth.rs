@@ -210,7 +210,7 @@ fn a_filling_heap_has_its_space_before_it_needs_it() {
 }
 
 #[test]
-fn a_heap_within_its_size_reserves_nothing_and_leaves_it_with_a_short_step() {
+fn a_heap_within_its_size_reserves_nothing_and_leaves_it_in_short_steps() {
     let (server, mut options) = (Server::in_memory("160MiB"), options("a"));
     let session = server.session();
     let region_mib = || session.describe("h").unwrap().size >> 20;
@@ -225,10 +225,12 @@ fn a_heap_within_its_size_reserves_nothing_and_leaves_it_with_a_short_step() {
     };
     assert_eq!((add_mib(15), region_mib()), (16, 40));
     // A growth waits for the space that is being prepared, so none was.
-    assert_eq!((add_mib(1), region_mib()), (24, 60));
-    assert_eq!(add_mib(6), 24);
-    eventually(|| region_mib() == 120);
-    assert_eq!((add_mib(2), region_mib()), (48, 120));
+    assert_eq!(add_mib(1), 18);
+    // Each next step is short enough to be prepared while the program fills this one.
+    for (fill_mib, size_mib, prepared_mib) in [(1, 18, 52), (3, 21, 63)] {
+        assert_eq!(add_mib(fill_mib), size_mib);
+        eventually(|| region_mib() == prepared_mib);
+    }
 }
 
 #[test]
