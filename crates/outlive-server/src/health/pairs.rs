@@ -122,7 +122,7 @@ pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
 fn uncompared(pair: &PairView) -> impl Iterator<Item = String> {
     in_state(pair, MemberState::Backup).filter_map(|backup| {
         let text = if backup.has(Condition::NotCompared) {
-            "its state is not compared with the primary's, so a difference that no reply shows would go unnoticed. That is usual during an upgrade, above 1 MiB, and with snapshots such as pickles unless the service has a `comparable_state`"
+            "its state is not compared with the primary's, so a difference that no reply shows would go unnoticed. That is usual during an upgrade, above 1 MiB, and with snapshots that are pickles or hold a time or a host's name unless the service has a `comparable_state`"
         } else if backup.has(Condition::OrderDiffers) {
             "its state has the primary's values in another order, which is not compared because sets have none. Sort the sets in its snapshots to rule out a fault"
         } else {
