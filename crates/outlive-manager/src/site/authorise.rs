@@ -145,13 +145,18 @@ impl Units {
         {
             return Err(may_hold(&unit, name));
         }
-        if self.named(name).is_some() || !self.claimed().insert(name.to_owned()) {
+        if !self.claimed().insert(name.to_owned()) {
             return Err(crate::catalog::exists(name));
         }
-        Ok(Claim {
+        let claim = Claim {
             units: self,
             name: name.to_owned(),
-        })
+        };
+        // Only now, because the last claim may have given a region this name just before it ended.
+        match self.named(name) {
+            Some(_) => Err(crate::catalog::exists(name)),
+            None => Ok(claim),
+        }
     }
 
     fn check(&self, facts: &KnownFacts, caller: &Caller, want: &Want<'_>) -> Result<(), ControlError> {
