@@ -162,10 +162,13 @@ impl Pipe {
                         break;
                     };
                     let len = usize::try_from(piece.end - piece.start).expect("64 bits");
-                    if buffer.len() < len {
-                        buffer = vec![0; len];
+                    if buffer
+                        .try_reserve_exact(len.saturating_sub(buffer.len()))
+                        .is_err()
+                    {
+                        return Ok(Err(link.read_error(ReadError::Memory { bytes: len as u64 })));
                     }
-                    buffer.truncate(len);
+                    buffer.resize(len, 0);
                     if let Err(error) =
                         reader.read_ranges(link, snapshot, &mut [(piece.start, &mut buffer[..])])
                     {
