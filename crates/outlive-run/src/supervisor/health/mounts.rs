@@ -102,19 +102,21 @@ fn read_of(process: &str, directory: &Path) -> Option<Vec<Mount>> {
 
 /// The mounts of a `mountinfo` table that are on the way to the directory, or inside it.
 fn touching(directory: &Path, table: &str) -> Vec<Mount> {
-    let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
     let mounts = table.lines().filter_map(|line| {
         let mut fields = line.split(' ');
-        let (number, at) = (fields.next()?, fields.nth(3)?);
-        let at = escapes
-            .iter()
-            .filter(|_| at.contains('\\'))
-            .fold(at.to_owned(), |at, (from, to)| at.replace(from, to));
-        Some((number.to_owned(), PathBuf::from(at)))
+        Some((fields.next()?.to_owned(), unescaped(fields.nth(3)?)))
     });
     mounts
         .filter(|(_, at)| at.starts_with(directory) || directory.starts_with(at))
         .collect()
+}
+
+/// The path that a field of a `mountinfo` table stands for.
+pub(in crate::supervisor) fn unescaped(field: &str) -> PathBuf {
+    let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
+    let used = escapes.iter().filter(|_| field.contains('\\'));
+    used.fold(field.to_owned(), |at, (from, to)| at.replace(from, to))
+        .into()
 }
 
 #[cfg(test)]

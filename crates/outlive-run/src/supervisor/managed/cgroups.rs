@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::kept_mount::{self, KeptMount};
+
 const ROOT: &str = "/sys/fs/cgroup";
 /// The cgroup of all guards. It is outside that of the supervisor, whose processes a service
 /// manager kills together.
@@ -86,6 +88,16 @@ pub(super) fn of(members: &[Member]) -> Vec<Cgroup> {
     let mut all = tree(Path::new(""));
     all.retain(|it| members.iter().any(|member| member.has_cgroup(&it.0)));
     all
+}
+
+/// The cgroups of the containers that have one of these mounts. Their engine is not asked.
+pub(super) fn with_any(mounts: &[KeptMount]) -> impl Iterator<Item = Cgroup> {
+    let all = mounts.first().map(|_| tree(Path::new(""))).unwrap_or_default();
+    all.into_iter().filter(|it| {
+        // Only the engine's own processes enter it from outside, and they are younger.
+        let eldest = container_in(&it.0).and_then(|_| it.processes().first().copied());
+        eldest.is_some_and(|process| kept_mount::has_any(process, mounts))
+    })
 }
 
 /// The cgroups with processes of these members and of any container. While the result stays the

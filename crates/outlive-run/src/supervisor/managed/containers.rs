@@ -157,8 +157,12 @@ fn parse(text: &str) -> Result<Look, String> {
             (_, 0) => {}
             (_, code) => look.failure = Some(u8::try_from(code).unwrap_or(u8::MAX)),
         }
-        let mounts = container.mounts.into_iter().flatten();
-        let writable = mounts.filter(|it| it.is_writable && it.source.is_absolute());
+        let mounts = container.mounts.unwrap_or_default();
+        look.destinations
+            .extend(mounts.iter().map(|it| it.destination.clone()));
+        let writable = mounts
+            .into_iter()
+            .filter(|it| it.is_writable && it.source.is_absolute());
         look.volumes.extend(writable.map(|mount| Volume {
             container: container.name.trim_start_matches('/').to_owned(),
             source: mount.source,

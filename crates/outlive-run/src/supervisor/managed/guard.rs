@@ -5,41 +5,65 @@
 //! stop the service that the next supervisor has just started.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
-use std::process::Stdio;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{Mode, OFlags, open};
 use serde::{Deserialize, Serialize};
 
 use super::Managed;
 use super::cgroups::{self, Cgroup, Member};
 use super::command::Patience;
+use super::kept_mount::KeptMount;
 use crate::program::{ALARM, Channel, Freezer};
 use crate::stage;
 
 const TURNS: &str = "/run/outlive/guards";
 /// Interval between two attempts to take the turn.
 const TURN_LOOK: Duration = Duration::from_millis(10);
-/// Members that a guard remembers. Only a container that is created anew adds one.
+/// Members, and mounts, that a guard remembers. Only a container that is created anew adds one.
 const MOST_MEMBERS: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
     /// This belongs to the service.
     Add(Member),
+    /// So does each container with this mount.
+    AddMount(KeptMount),
     /// Freeze the service at this time of the clock of leases, and let it run until then.
     Lease(Duration),
     /// The manager has stopped the service, so end without more.
     Dismiss,
+}
+
+/// What belongs to the service, the newest first.
+#[derive(Default)]
+struct Parts {
+    members: Vec<Member>,
+    mounts: Vec<KeptMount>,
+}
+
+impl Parts {
+    /// The members come first, because a search by mounts reads a table of each container.
+    fn for_each_cgroup(&self, act: impl Fn(&Cgroup)) {
+        cgroups::of(&self.members).iter().for_each(&act);
+        cgroups::with_any(&self.mounts).for_each(|it| act(&it));
+    }
+}
+
+fn remember<T: PartialEq>(known: &mut Vec<T>, new: T) {
+    known.retain(|it| *it != new);
+    known.insert(0, new);
+    known.truncate(MOST_MEMBERS);
 }
 
 /// The right to start and stop a service on this host. It is a lock on a file.
@@ -70,12 +94,14 @@ impl Turn {
 }
 
 /// Starts a guard that shares this turn. It kills the service when the channel is closed.
-pub(super) fn start(managed: &Managed, turn: &Turn) -> io::Result<Channel> {
+pub(super) fn start(managed: &Managed, turn: &Turn, directory: &Path) -> io::Result<Channel> {
+    // While the guard holds the mount, no other one can get the number of its device.
+    let mount = open(directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let (channel, theirs) = Channel::pair()?;
     let mut command = stage::command(stage::GUARD);
     command.arg(serde_json::to_string(managed)?).current_dir("/");
     command.stdin(OwnedFd::from(theirs)).stdout(turn.0.try_clone()?);
-    let mut guard = command.stderr(Stdio::null()).process_group(0).spawn()?;
+    let mut guard = command.stderr(mount).process_group(0).spawn()?;
     let sheltered = cgroups::shelter(guard.id());
     let reaper = thread::Builder::new().name("run-reap".to_owned());
     reaper.spawn(move || drop(guard.wait()))?;
@@ -92,16 +118,16 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         return 2;
     };
     let _ = rustix::thread::set_name(c"outlive-guard");
-    let members = RefCell::default();
+    let parts = RefCell::<Parts>::default();
     // After an error, nothing would enforce the lease either.
-    if let Ok(Some(Order::Dismiss)) = enforce_lease(&supervisor, &members) {
+    if let Ok(Some(Order::Dismiss)) = enforce_lease(&supervisor, &parts) {
         return 0;
     }
     supervisor.close();
-    let members = Vec::from(members.into_inner());
+    let parts = parts.into_inner();
     // Until the manager has taken the order, it may start the service again.
     let kill = || {
-        cgroups::of(&members).iter().for_each(Cgroup::kill);
+        parts.for_each_cgroup(Cgroup::kill);
         true
     };
     kill();
@@ -110,19 +136,16 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         ..Patience::QUESTION
     };
     // Without a member, the supervisor has started nothing, and may never have had the turn.
-    let has_failed = !members.is_empty() && managed.stop(patience).is_err();
+    let has_failed = !parts.members.is_empty() && managed.stop(patience).is_err();
     kill();
     i32::from(has_failed)
 }
 
 /// Returns the last order, or `None` when the supervisor is gone.
-fn enforce_lease(supervisor: &Channel, members: &RefCell<VecDeque<Member>>) -> io::Result<Option<Order>> {
+fn enforce_lease(supervisor: &Channel, parts: &RefCell<Parts>) -> io::Result<Option<Order>> {
     SigSet::from_iter([ALARM, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
     let alarms = SignalFd::with_flags(&ALARM.into(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
-    let mut freezer = Freezer::new(|is_frozen| {
-        let cgroups = cgroups::of(members.borrow_mut().make_contiguous());
-        cgroups.iter().for_each(|cgroup| cgroup.freeze(is_frozen));
-    })?;
+    let mut freezer = Freezer::new(|is_frozen| parts.borrow().for_each_cgroup(|it| it.freeze(is_frozen)))?;
     loop {
         let mut events =
             [supervisor.as_fd(), alarms.as_fd()].map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN));
@@ -130,12 +153,8 @@ fn enforce_lease(supervisor: &Channel, members: &RefCell<VecDeque<Member>>) -> i
         if !events[0].revents().is_empty() {
             match supervisor.receive()?.map(|(order, _)| order) {
                 Some(Order::Lease(until)) => freezer.renew(until)?,
-                Some(Order::Add(member)) => {
-                    let mut members = members.borrow_mut();
-                    members.retain(|it| *it != member);
-                    members.push_front(member);
-                    members.truncate(MOST_MEMBERS);
-                }
+                Some(Order::Add(member)) => remember(&mut parts.borrow_mut().members, member),
+                Some(Order::AddMount(mount)) => remember(&mut parts.borrow_mut().mounts, mount),
                 last => return Ok(last),
             }
         }

@@ -14,6 +14,7 @@ mod command;
 mod containers;
 pub(crate) mod guard;
 mod idle;
+mod kept_mount;
 mod run;
 mod unit;
 
@@ -60,7 +61,10 @@ struct Look {
     running: Vec<Member>,
     /// The exit code of a part that has failed.
     failure: Option<u8>,
+    /// The writable ones.
     volumes: Vec<Volume>,
+    /// The paths at which its containers have a folder or file of the host.
+    destinations: Vec<PathBuf>,
 }
 
 impl Managed {

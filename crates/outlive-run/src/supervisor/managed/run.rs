@@ -11,9 +11,11 @@ use outlive_directory::lock;
 
 use super::command::Patience;
 use super::guard::{self, Order, Turn};
+use super::kept_mount::KeptMount;
 use super::{Look, Service, cgroups, containers};
 use crate::program::{Channel, Ended, ProgramError};
 use crate::supervisor::SupervisorError;
+use crate::supervisor::health::outside::device_of;
 use crate::supervisor::threads::spawn;
 
 /// Interval between two looks at the cgroups.
@@ -36,6 +38,8 @@ pub(in crate::supervisor) struct Run {
 struct Shared {
     service: Arc<Service>,
     guard: Channel,
+    /// That of the directory's mount.
+    device: Option<u64>,
     has_started: AtomicBool,
     is_stopping: AtomicBool,
     /// The manager has stopped the service, and no process is left.
@@ -56,7 +60,8 @@ impl Run {
         let turn = Turn::of(&managed).map_err(ProgramError::Stage)?;
         let shared = Arc::new(Shared {
             service: Arc::clone(service),
-            guard: guard::start(&managed, &turn).map_err(ProgramError::Stage)?,
+            guard: guard::start(&managed, &turn, &service.directory).map_err(ProgramError::Stage)?,
+            device: device_of(&service.directory),
             has_started: false.into(),
             is_stopping: false.into(),
             has_stopped: false.into(),
@@ -198,8 +203,12 @@ impl Shared {
             is_wanted: &|| self.is_alive(),
             ..Patience::QUESTION
         })?;
-        for member in &look.members {
-            let told = self.guard.send(&Order::Add(member.clone()));
+        let mounts = look.destinations.iter().filter_map(|at| {
+            let (device, destination) = (self.device?, at.clone());
+            Some(Order::AddMount(KeptMount { device, destination }))
+        });
+        for order in look.members.iter().cloned().map(Order::Add).chain(mounts) {
+            let told = self.guard.send(&order);
             told.map_err(|error| format!("the service's guard has ended: {error}"))?;
         }
         if !service.is_unit() && !look.running.is_empty() {

@@ -40,7 +40,7 @@ fn parse(shown: &str) -> Result<Look, String> {
         running: Vec::from_iter((!matches!(state, "inactive" | "failed")).then(|| member.clone())),
         members: vec![member],
         failure: (state == "failed").then(|| value("ExecMainStatus").parse().unwrap_or(1).max(1)),
-        volumes: Vec::new(),
+        ..Look::default()
     })
 }
 
