@@ -3,14 +3,17 @@
 //! A mirror that is being resynced gets every new write, so its seals and its floor record name
 //! more than it has. This record makes the exceptions, and any owner can continue from it.
 
-use crate::checksum::Checksum;
-use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::codec::{DecodeError, Decoder};
 use crate::geometry::CONTROL_OFFSETS;
+use crate::record::Format;
 use crate::view::VIEW_OFFSETS;
 use crate::{Ranges, RegionId};
 
-const MAGIC: [u8; 8] = *b"OutlvGAP";
-const VERSION: u16 = 1;
+const FORMAT: Format = Format {
+    magic: *b"OutlvGAP",
+    version: 1,
+    seed: GAPS_OFFSET,
+};
 /// Offset in the region's data: in the sector after the first view, which each member has to
 /// itself.
 pub const GAPS_OFFSET: u64 = VIEW_OFFSETS[0] + 512;
@@ -35,24 +38,18 @@ impl GapRecord {
     /// Encodes and seals the record, for [`GAPS_OFFSET`].
     pub fn encode(&self, region: RegionId) -> Vec<u8> {
         let ranges = self.ranges.coarsened(MAX_RANGES);
-        let mut encoder = Encoder::new();
-        encoder.bytes(&MAGIC).u16(VERSION);
-        encoder.u64(self.generation).u64(self.incarnation);
-        encoder.count(ranges.iter().count());
-        for range in ranges.iter() {
-            encoder.u64(range.start).u64(range.end);
-        }
-        let mut bytes = encoder.finish();
-        bytes.extend(crc(region, &bytes).to_le_bytes());
-        bytes
+        FORMAT.seal(region, |encoder| {
+            encoder.u64(self.generation).u64(self.incarnation);
+            encoder.count(ranges.iter().count());
+            for range in ranges.iter() {
+                encoder.u64(range.start).u64(range.end);
+            }
+        })
     }
 
     /// Decodes a record; `None` if it does not verify (never written, torn, or of a later version).
     pub fn decode(region: RegionId, bytes: &[u8]) -> Option<Self> {
-        let mut decoder = Decoder::new(bytes.strip_prefix(&MAGIC)?.strip_prefix(&VERSION.to_le_bytes())?);
-        let record = Self::fields(&mut decoder).ok()?;
-        let covered = &bytes[..bytes.len() - decoder.left()];
-        (decoder.u32("the checksum") == Ok(crc(region, covered))).then_some(record)
+        FORMAT.unseal(region, bytes, Self::fields)
     }
 
     fn fields(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
@@ -64,10 +61,6 @@ impl GapRecord {
                 .collect::<Result<_, DecodeError>>()?,
         })
     }
-}
-
-fn crc(region: RegionId, bytes: &[u8]) -> u32 {
-    Checksum::seeded(region, 0, GAPS_OFFSET).with(bytes).value()
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ pub mod pin;
 pub mod position;
 mod ranges;
 pub mod reader;
+mod record;
 pub mod recovery;
 pub mod region;
 mod renewal;

@@ -7,14 +7,20 @@
 use std::ops::Range;
 
 use super::{Epoch, Lineage, MAX_EPOCHS};
-use crate::checksum::Checksum;
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::geometry::{HEARTBEAT_OFFSET, SEALS_OFFSET};
+use crate::record::Format;
 use crate::{RegionId, RegionWrite};
 
-const RECORD_MAGIC: [u8; 8] = *b"OutlvLIN";
-const ORIGINAL_MAGIC: [u8; 8] = *b"OutlvORG";
-const VERSION: u16 = 1;
+const RECORD: Format = Format {
+    magic: *b"OutlvLIN",
+    version: 1,
+    seed: HEARTBEAT_OFFSET,
+};
+const ORIGINAL: Format = Format {
+    magic: *b"OutlvORG",
+    ..RECORD
+};
 /// Whole sectors are written, so that one write cannot tear another.
 const SECTOR_BYTES: usize = 512;
 const RECORD_BYTES: usize = 3 * SECTOR_BYTES;
@@ -61,7 +67,7 @@ impl Records {
     pub fn decode(region: RegionId, bytes: &[u8]) -> Self {
         Self([0, 1].map(|index| {
             let fields = |decoder: &mut Decoder<'_>| Record::decode(index, decoder);
-            unseal(region, RECORD_MAGIC, bytes.get(index * RECORD_BYTES..)?, fields)
+            RECORD.unseal(region, bytes.get(index * RECORD_BYTES..)?, fields)
         }))
     }
 
@@ -146,7 +152,7 @@ impl Record {
         let flags = flag(self.is_persistent, IS_PERSISTENT)
             | flag(self.past.is_partial, IS_PARTIAL)
             | flag(self.writes_back, WRITES_BACK);
-        let bytes = seal(region, RECORD_MAGIC, |encoder| {
+        let bytes = in_sectors(&RECORD, region, |encoder| {
             encoder.u8(flags).u64(self.found.0).u64(self.found.1);
             self.epoch.encode(encoder);
             encoder.count(self.past.epochs.len());
@@ -185,11 +191,11 @@ impl Original {
     /// The write that stores it in the region `copy`.
     pub fn write(&self, copy: RegionId) -> RegionWrite {
         let fields = |encoder: &mut Encoder| self.end.encode(encoder.bytes(&self.region.0));
-        (Self::OFFSET, seal(copy, ORIGINAL_MAGIC, fields))
+        (Self::OFFSET, in_sectors(&ORIGINAL, copy, fields))
     }
 
     pub(crate) fn decode(copy: RegionId, bytes: &[u8]) -> Option<Self> {
-        unseal(copy, ORIGINAL_MAGIC, bytes, |decoder| {
+        ORIGINAL.unseal(copy, bytes, |decoder| {
             Ok(Self {
                 region: RegionId(decoder.array("the region")?),
                 end: Epoch::decode(decoder)?,
@@ -217,29 +223,9 @@ impl Epoch {
     }
 }
 
-/// Magic, version, fields and checksum, in whole sectors.
-fn seal(region: RegionId, magic: [u8; 8], fields: impl FnOnce(&mut Encoder)) -> Vec<u8> {
-    let mut encoder = Encoder::new();
-    fields(encoder.bytes(&magic).u16(VERSION));
-    let mut bytes = encoder.finish();
-    bytes.extend(crc(region, &bytes).to_le_bytes());
+/// A sealed record, filled up to whole sectors.
+fn in_sectors(format: &Format, region: RegionId, fields: impl FnOnce(&mut Encoder)) -> Vec<u8> {
+    let mut bytes = format.seal(region, fields);
     bytes.resize(bytes.len().next_multiple_of(SECTOR_BYTES), 0);
     bytes
-}
-
-/// `None` if the bytes were never written, are damaged, or have a later version.
-fn unseal<T>(
-    region: RegionId,
-    magic: [u8; 8],
-    bytes: &[u8],
-    fields: impl FnOnce(&mut Decoder<'_>) -> Result<T, DecodeError>,
-) -> Option<T> {
-    let mut decoder = Decoder::new(bytes.strip_prefix(&magic)?.strip_prefix(&VERSION.to_le_bytes())?);
-    let value = fields(&mut decoder).ok()?;
-    let covered = &bytes[..bytes.len() - decoder.left()];
-    (decoder.u32("the checksum") == Ok(crc(region, covered))).then_some(value)
-}
-
-fn crc(region: RegionId, bytes: &[u8]) -> u32 {
-    Checksum::seeded(region, 0, HEARTBEAT_OFFSET).with(bytes).value()
 }
