@@ -54,6 +54,8 @@ pub(crate) struct Verbs<const CACHES: bool = false> {
 
 pub(crate) fn address() -> Option<IpAddr> {
     let named = std::env::var(ADDRESS).ok()?;
+    // A connection that times out logs what it was waiting for. Only the first call succeeds.
+    drop(tracing_subscriber::fmt().with_test_writer().try_init());
     Some(named.parse().expect("an IP address"))
 }
 
