@@ -320,6 +320,14 @@ impl Backup {
             {
                 self.ask_manager(generation, open, retry_for)
             }
+            Err(mut error) => {
+                if let Error::Unreachable { reason, .. } = &mut error
+                    && self.options.stand_by.is_some()
+                {
+                    reason.push_str(&why_not_at_unit(tried_at_unit.and_then(std::result::Result::err)));
+                }
+                Err(error)
+            }
             asked => asked,
         }
     }
@@ -429,6 +437,15 @@ fn announce(
     if let Some(from) = predecessor.filter(|it| it.is_reported) {
         let control = session.control();
         control.report_takeover(region, from, label(owner), certificate);
+    }
+}
+
+/// Why a takeover that was prepared to do without the manager has needed it.
+fn why_not_at_unit(failure: Option<LinkError>) -> String {
+    match failure {
+        Some(LinkError::Lost(cause)) => format!("; without it, the takeover has failed: {cause}"),
+        Some(LinkError::Refused(cause)) => format!("; without it, the takeover was refused: {cause}"),
+        None => "; this backup has no ticket for a takeover without it".to_owned(),
     }
 }
 
