@@ -1,5 +1,5 @@
 #!/bin/bash
-# testing/queues/install.sh [python] [node] [ruby]: installs the libraries of these languages, or of
+# testing/queues/install.sh [python] [arq] [node] [ruby]: installs these groups of libraries, or
 # all, into target/queues, unless they are there. It needs no root.
 # Exit codes: 0 installed, 3 they cannot be had here (the last line says why), others: it failed.
 here=$(dirname "$(realpath "$0")")
@@ -10,9 +10,11 @@ source "$here/../vm/packages.sh"
 install_python() {
     python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' && python3 -m venv . ||
         impossible "no Python 3.11 or newer with the module venv"
-    bin/python -m pip install --quiet --disable-pip-version-check -r "$here/requirements.txt" ||
+    bin/python -m pip install --quiet --disable-pip-version-check -r "$here/${1:-requirements.txt}" ||
         impossible "pip cannot install the libraries"
 }
+
+install_arq() { install_python requirements-arq.txt; }
 
 install_node() {
     cp "$here"/package{,-lock}.json .
@@ -42,13 +44,14 @@ END
     ln -s system/usr/share/rubygems-integration/all/gems/sidekiq-*/bin/sidekiq .
 }
 
-[ $# -gt 0 ] || set -- python node ruby
+[ $# -gt 0 ] || set -- python arq node ruby
 for language in "$@"; do
     case $language in
         python) wanted=$(cat "$here/requirements.txt") ;;
+        arq) wanted=$(cat "$here/requirements-arq.txt") ;;
         node) wanted=$(cat "$here/package-lock.json") ;;
         ruby) wanted=$(declare -f install_ruby) ;;
-        *) echo "usage: $0 [python] [node] [ruby]" >&2 && exit 2 ;;
+        *) echo "usage: $0 [python] [arq] [node] [ruby]" >&2 && exit 2 ;;
     esac
     folder=$tools/$language
     [ "$(cat "$folder/installed" 2> /dev/null)" != "$wanted" ] || continue

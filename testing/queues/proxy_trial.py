@@ -19,16 +19,22 @@ LISTENING = re.compile(r"listening on (\S+), metrics http://(\S+)/metrics")
 DEPARTED = re.compile(r'commands=(\d+) why="The client closed its connection')
 
 
+def start_proxy(outlive: Path, processes: Processes) -> tuple[str, str]:
+    """Return the proxy's address for clients, and that of its metrics."""
+    processes.start("proxy", outlive, *PROXY.split())
+    log = processes.log("proxy")
+    processes.wait("the proxy", lambda: not LISTENING.search(log.read_text()))
+    address, metrics = LISTENING.findall(log.read_text())[0]
+    return address, metrics
+
+
 class ProxyTrial(Trial):
     """No client may notice a takeover, and nothing is excused."""
 
     def __init__(self, outlive: Path, processes: Processes) -> None:
         """Start the pair, the proxy and the clients."""
         super().__init__(Pair(outlive, processes, SUSPECT_AFTER), processes)
-        processes.start("proxy", outlive, *PROXY.split())
-        log = processes.log("proxy")
-        processes.wait("the proxy", lambda: not LISTENING.search(log.read_text()))
-        address, self._metrics = LISTENING.findall(log.read_text())[0]
+        address, self._metrics = start_proxy(outlive, processes)
         libraries.start_with_defaults(processes, f"redis://{address}")
         self.await_progress()
         self._logs = {name: Tail(processes.log(name)) for name in (*CLIENTS, "counter")}

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import libraries
+from arq_trial import ArqTrial
 from processes import Processes
 from proxy_trial import ProxyTrial
 from sentinel_trial import SentinelTrial
@@ -23,6 +24,7 @@ from trial import Trial
 ROUTES: dict[str, Callable[[Path, Processes], Trial]] = {
     "proxy": ProxyTrial,
     "sentinel": SentinelTrial,
+    "arq": ArqTrial,
 }
 
 
