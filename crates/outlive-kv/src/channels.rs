@@ -26,17 +26,23 @@ pub(crate) struct Channels(Arc<Mutex<Table>>);
 #[derive(Debug, Default)]
 struct Table {
     /// The subscribers of each name, for each [`Kind`].
-    names: [HashMap<Bytes, Subscribers>; 2],
+    names: [HashMap<Bytes, Subscribers>; 3],
     early: Early,
 }
 
 /// By the client's id. Copy-on-write, because a publication keeps them until its commit.
 type Subscribers = Arc<BTreeMap<u64, Arc<Mailbox>>>;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Kind {
     Channel,
     Pattern,
+    /// A channel of `SPUBLISH`. A pair is one shard, so only its names are separate.
+    Shard,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 }
 
 /// The sending end of one subscriber's queue.
@@ -63,6 +69,8 @@ pub(crate) enum Mail {
 
 #[derive(Debug)]
 pub(crate) struct Message {
+    /// That of its channel, so not a pattern.
+    pub kind: Kind,
     pub channel: Bytes,
     pub text: Bytes,
     /// Whether a client published it, and not the sentinel.
@@ -103,14 +111,12 @@ impl Channels {
 
     /// Finds the subscribers of a message, but sends nothing yet.
     pub(crate) fn address(&self, message: Message) -> Publication {
-        let Table {
-            names: [channels, patterns],
-            early,
-        } = &mut *self.lock();
-        let direct = channels.get(&message.channel).map(|all| (None, all.clone()));
-        let matching = patterns
+        let Table { names, early } = &mut *self.lock();
+        let direct = names[message.kind as usize].get(&message.channel);
+        let direct = direct.map(|all| (None, all.clone()));
+        let matching = names[Kind::Pattern as usize]
             .iter()
-            .filter(|(pattern, _)| glob::matches(pattern, &message.channel))
+            .filter(|(pattern, _)| message.matches(pattern))
             .map(|(pattern, all)| (Some(pattern.clone()), all.clone()));
         Publication {
             to: direct.into_iter().chain(matching).collect(),
@@ -137,15 +143,15 @@ impl Channels {
     }
 
     /// The channels that have a subscriber and match the pattern.
-    pub(crate) fn matching(&self, pattern: &[u8]) -> Vec<Bytes> {
-        let [channels, _] = &self.lock().names;
+    pub(crate) fn matching(&self, kind: Kind, pattern: &[u8]) -> Vec<Bytes> {
+        let channels = &self.lock().names[kind as usize];
         let names = channels.keys().filter(|name| glob::matches(pattern, name));
         names.cloned().collect()
     }
 
     /// Number of subscribers of a channel, without those of patterns.
-    pub(crate) fn subscribers(&self, channel: &[u8]) -> usize {
-        let [channels, _] = &self.lock().names;
+    pub(crate) fn subscribers(&self, kind: Kind, channel: &[u8]) -> usize {
+        let channels = &self.lock().names[kind as usize];
         channels.get(channel).map_or(0, |all| all.len())
     }
 
@@ -184,6 +190,10 @@ impl Publication {
 }
 
 impl Message {
+    fn matches(&self, pattern: &[u8]) -> bool {
+        self.kind == Kind::Channel && glob::matches(pattern, &self.channel)
+    }
+
     fn bytes(&self) -> usize {
         self.channel.len() + self.text.len() + MESSAGE_BYTES
     }

@@ -14,6 +14,7 @@ use crate::sessions;
 use crate::step::Step;
 use crate::store::{Entry, Store, View};
 use crate::value::Kind;
+use crate::watches;
 
 mod algebra;
 mod bitfield;
@@ -34,14 +35,14 @@ mod server;
 mod sets;
 mod sort;
 pub(crate) mod streams;
-mod strings;
+pub(crate) mod strings;
 pub(crate) mod subcommand;
 mod zalgebra;
 mod zrange;
 mod zsets;
 
 pub(crate) use call::{Call, DATABASES, address};
-pub(crate) use packed::PackedKeys;
+pub(crate) use packed::{PackedKeys, each_named_key};
 
 /// A command's arguments, without its name.
 pub(crate) type Args<'a> = &'a [&'a [u8]];
@@ -160,12 +161,13 @@ const FAMILIES: &[&[Command]] = &[
     compat::COMMANDS,
 ];
 
-/// The forms of a transaction, and the command that begins to watch its keys.
+/// The forms of a transaction, and the commands that begin to watch its keys.
 const TRANSACTIONS: &[Command] = &[
     Command::new("outlive.exec", -2, NO_KEYS, Handler::Transaction),
     Command::new("outlive.guarded", -2, NO_KEYS, Handler::Guarded).internal(),
     Command::new("outlive.replied", -2, NO_KEYS, Handler::Replied).internal(),
     Command::new("outlive.watch", -3, NO_KEYS, Handler::Watch).internal(),
+    Command::new(watches::RENEW, 3, NO_KEYS, Handler::Watch).internal(),
 ];
 
 const SESSIONS: &[Command] = &[

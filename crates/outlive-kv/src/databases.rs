@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use outlive_pair::Weight;
 
+use crate::changes::Changes;
 use crate::commands::blocking::with_key;
 use crate::commands::{Call, DATABASES, Handler, Manner, Outcome};
 use crate::compat::stamps;
@@ -12,19 +13,20 @@ use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::memory::in_slabs;
 use crate::number::count;
-use crate::reply::Reply;
+use crate::reply::{Reply, Room};
 use crate::sessions::{Sessions, Tag, pack, unpack};
 use crate::stats::Stats;
-use crate::store::{Entry, Store};
+use crate::store::{Entry, Store, View};
 use crate::transaction::Transaction;
-use crate::watches::{Name, Watches};
+use crate::watches::{Basis, Name, RENEW, Renewal, Watches};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Databases {
     pub stores: [Store; DATABASES],
     pub sessions: Sessions,
-    /// It is told of each change, but is no part of the state.
+    /// These two are told of each change, but are no part of the state.
     pub watches: Watches,
+    pub changes: Changes,
     pub stats: Arc<Stats>,
 }
 
@@ -32,6 +34,7 @@ impl Databases {
     /// Removes some expired keys, so each member must call it exactly once for a journal entry.
     pub(crate) fn advance(&mut self, now_ms: u64) {
         self.stores.iter_mut().for_each(|store| store.advance(now_ms));
+        self.changes.begin_entry(now_ms);
     }
 
     /// Carries out a call at the stores' time. The watch of a guarded one must have passed.
@@ -42,29 +45,37 @@ impl Databases {
         outcome
     }
 
-    /// As [`apply`](Self::apply), for a whole journal entry. Returns the encoded reply.
-    pub(crate) fn apply_entry(&mut self, call: Call<'_>) -> Result<Vec<u8>, CommandError> {
-        match call.command.handler {
-            Handler::Once => self.apply_once(&call),
-            Handler::Replied => self.apply(call).map(|_| call.args()[0].to_vec()),
-            _ => Ok(self.apply(call)?.to_vec()),
+    /// As [`apply`](Self::apply), for a whole journal entry, or for the command behind its tag.
+    /// Returns the encoded reply.
+    pub(crate) fn apply_entry(&mut self, tag: Option<Tag>, call: Call<'_>) -> Vec<u8> {
+        let outcome = match call.command.handler {
+            Handler::Once => self.apply_once(&call).map(Reply::Encoded),
+            Handler::Replied => (self.apply(call)).map(|_| Reply::Encoded(call.args()[0].to_vec())),
+            _ => self.apply(call),
+        };
+        match tag {
+            Some(tag) => self.keep(&tag, &call, outcome),
+            None => outcome.unwrap_or_else(Reply::from).into_vec(),
         }
     }
 
-    /// Carries out a tagged command, and keeps its reply.
     fn apply_once(&mut self, whole: &Call<'_>) -> Result<Vec<u8>, CommandError> {
         let (tag, call) = Tag::split(whole)?;
         let Some(call) = call else {
             self.sessions.keep(&tag, None);
             return Ok(Vec::new());
         };
-        let reply = match tag.adds_key {
-            true => self.apply(call).map(|reply| with_key(&call, reply).to_vec()),
-            false => self.apply_entry(call),
+        Ok(self.apply_entry(Some(tag), call))
+    }
+
+    /// Lets a session keep the reply that its client gets for this outcome, and returns that.
+    pub(crate) fn keep(&mut self, tag: &Tag, call: &Call<'_>, outcome: Outcome) -> Vec<u8> {
+        let reply = match outcome {
+            Ok(reply) if tag.adds_key => with_key(call, reply).into_vec(),
+            other => other.unwrap_or_else(Reply::from).into_vec(),
         };
-        let reply = reply.unwrap_or_else(|error| Reply::from(error).to_vec());
-        self.sessions.keep(&tag, Some(&reply));
-        Ok(reply)
+        self.sessions.keep(tag, Some(&reply));
+        reply
     }
 
     /// Publishes the stores' memory and expired keys. A backup could not be asked for them.
@@ -82,10 +93,15 @@ impl Databases {
     fn change(&mut self, call: Call<'_>) -> Outcome {
         let (name, args) = (call.command.name, call.args());
         match call.command.handler {
-            Handler::Write(write) | Handler::Shrink(write) => self.stats.run(name, 1, || {
-                in_slabs(|| write(&mut self.stores[call.database], args))
-            }),
-            Handler::ShrinkAll(write) => self.stats.run(name, 1, || write(&mut self.stores, args)),
+            Handler::Write(write) | Handler::Shrink(write) => {
+                self.changes.note(&call);
+                let store = &mut self.stores[call.database];
+                self.stats.run(name, 1, || in_slabs(|| write(store, args)))
+            }
+            Handler::ShrinkAll(write) => {
+                self.changes.note(&call);
+                self.stats.run(name, 1, || write(&mut self.stores, args))
+            }
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
             }
@@ -101,7 +117,8 @@ impl Databases {
     /// Answers a call that [weighs](Self::weigh) nothing.
     pub(crate) fn read(&self, call: Call<'_>, now_ms: u64) -> Outcome {
         let (name, args) = (call.command.name, call.args());
-        let view = self.stores[call.database].view_at(now_ms).seeded(call.seed);
+        let mut view = self.stores[call.database].view_at(now_ms).seeded(call.seed);
+        view.room = call.room;
         match call.command.handler {
             Handler::Read(read) => self
                 .stats
@@ -119,14 +136,29 @@ impl Databases {
             Handler::Transaction | Handler::Guarded => Ok(each(self.calls_of(&call, now_ms)?, |call| {
                 self.read(call, now_ms)
             })),
-            Handler::Watch => {
-                let (watcher, keys) = args.split_first().ok_or(CommandError::Syntax)?;
-                let names = keys.iter().map(|key| Name::new(call.database, key));
-                let deadlines = keys.iter().filter_map(|key| view.entry(key)?.deadline_ms);
-                self.watches.add(count(watcher)? as u64, names, deadlines.min());
-                Ok(Reply::OK)
-            }
+            Handler::Watch => self.watch(view, &call).map(|()| Reply::OK),
         }
+    }
+
+    fn watch(&self, view: View<'_>, call: &Call<'_>) -> Result<(), CommandError> {
+        let (watcher, keys) = call.args().split_first().ok_or(CommandError::Syntax)?;
+        let watcher = count(watcher)? as u64;
+        if call.command.name == RENEW {
+            let Renewal { names, basis } = unpack(keys[0])?;
+            let holds = names.iter().all(|name| name.database < DATABASES)
+                && basis.since.is_some_and(|since| self.changes.spare(&names, since));
+            self.watches
+                .add(watcher, names.into_iter().filter(|_| holds), basis);
+            if !holds {
+                self.watches.spoil(watcher);
+            }
+        } else {
+            let names = keys.iter().map(|key| Name::new(call.database, key));
+            let deadlines = keys.iter().filter_map(|key| view.entry(key)?.deadline_ms);
+            let (since, expires_ms) = (self.changes.position(), deadlines.min());
+            self.watches.add(watcher, names, Basis { since, expires_ms });
+        }
+        Ok(())
     }
 
     /// The reply to a write that finds nothing, which is that of an empty store.
@@ -275,7 +307,15 @@ pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<
         if room == 0 && matches!(handler, Handler::Read(_)) {
             return Err(CommandError::ReplyTooLarge);
         }
-        let reply = carry_out(call)?;
+        let call = Call {
+            room: Room::Bytes(room),
+            ..call
+        };
+        let reply = carry_out(call).inspect_err(|error| {
+            if *error == CommandError::ReplyTooLarge {
+                room = 0;
+            }
+        })?;
         let size = reply.size();
         // What a command has removed from the store is nowhere else.
         let removes = match call.command.manner {

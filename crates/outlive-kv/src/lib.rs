@@ -100,6 +100,7 @@
 //!
 //! Every buffer and queue is bounded by a constant in the file that has it.
 
+mod changes;
 mod channels;
 pub mod client;
 mod commands;

@@ -39,7 +39,7 @@ pub(crate) struct Attach {
     pub session: SessionId,
     /// Counts the links of this client.
     pub link: u32,
-    /// Whether the pair has opened the session.
+    /// Whether the proxy has heard that the pair has opened the session.
     pub has_session: bool,
     /// The position of the link's first byte.
     pub first: u64,
@@ -51,7 +51,8 @@ pub(crate) struct Attach {
     pub sent: u64,
     /// The position at which the stream ends, if the client has closed its sending half.
     pub end: Option<u64>,
-    /// The client has watched keys over an earlier link, so its transaction must abort.
+    /// The client has watched keys over an earlier link, so its transaction must abort unless
+    /// the restoring commands renew that watch.
     pub is_watching: bool,
     /// The last link led to another primary.
     pub has_moved: bool,
@@ -109,12 +110,21 @@ pub(crate) struct Mark {
     pub is_settled: bool,
     /// The client watches keys after this command.
     pub is_watching: bool,
+    /// The member has sent a subscriber all messages of its time as primary.
+    pub is_last: bool,
     pub notes: Vec<Note>,
+}
+
+impl Mark {
+    /// Whether the client's connection ends here.
+    pub(crate) fn ends(&self) -> bool {
+        self.notes.contains(&Note::End)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Note {
-    /// These commands restore the connection's password, protocol, database and names.
+    /// These commands restore the connection's password, protocol, database, names and watch.
     Settings(Vec<u8>),
     /// The command that renews a subscription.
     Subscribed(Vec<u8>),
@@ -140,24 +150,24 @@ pub(crate) struct Frame {
     pub notes_bytes: u32,
     pub is_settled: bool,
     pub is_watching: bool,
+    pub is_last: bool,
 }
 
 impl Frame {
     pub(crate) const HEADER_BYTES: usize = 21;
 
-    /// Writes a whole frame.
-    pub(crate) fn write(mark: &Mark, reply: &[u8], to: &mut impl BufMut) {
+    /// Writes all of a frame except its reply.
+    pub(crate) fn begin(mark: &Mark, reply_bytes: usize, to: &mut impl BufMut) {
         let notes = if mark.notes.is_empty() {
             Vec::new()
         } else {
             pack(&mark.notes)
         };
         to.put_u64_le(mark.position);
-        to.put_u64_le(reply.len() as u64);
+        to.put_u64_le(reply_bytes as u64);
         to.put_u32_le(u32::try_from(notes.len()).expect("subscriptions are bounded"));
-        to.put_u8(u8::from(mark.is_settled) | u8::from(mark.is_watching) << 1);
+        to.put_u8(u8::from(mark.is_settled) | u8::from(mark.is_watching) << 1 | u8::from(mark.is_last) << 2);
         to.put_slice(&notes);
-        to.put_slice(reply);
     }
 
     /// `None` unless the whole frame has arrived.
@@ -171,6 +181,7 @@ impl Frame {
             notes_bytes,
             is_settled: flags & 1 != 0,
             is_watching: flags & 2 != 0,
+            is_last: flags & 4 != 0,
         })
     }
 }
@@ -209,10 +220,12 @@ mod tests {
             position: 7,
             is_settled: true,
             is_watching: true,
+            is_last: false,
             notes: vec![Note::Ask],
         };
         let mut bytes = Vec::new();
-        Frame::write(&mark, b"+OK\r\n", &mut bytes);
+        Frame::begin(&mark, 5, &mut bytes);
+        bytes.extend(b"+OK\r\n");
         assert_eq!(
             bytes,
             b"\x07\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x02\0\0\0\x03\x01\x06+OK\r\n"

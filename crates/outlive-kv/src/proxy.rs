@@ -12,8 +12,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use rustls::ClientConfig;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,9 +22,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::leader::Finding;
+use self::tape::Tape;
 use crate::Tls;
+use crate::link::{Attach, Chunk, Claim};
 use crate::presence::Presence;
 use crate::server::{ACCEPT_PAUSE, KEEPALIVE, STOP_GRACE, TOO_MANY_CLIENTS, open_tls};
+use crate::sessions::unpack;
+use crate::watches::Renewal;
 
 mod client;
 mod dial;
@@ -194,5 +199,27 @@ impl Proxy {
                 Err(error) => tracing::debug!(%error, "no handshake"),
             }
         })
+    }
+}
+
+/// Decodes these bytes as each thing that comes over a link, for the fuzzer.
+pub fn decode_link(bytes: &[u8]) {
+    drop((
+        unpack::<Attach>(bytes),
+        unpack::<Renewal>(bytes),
+        Chunk::peek(bytes),
+    ));
+    drop(Claim::parse(&String::from_utf8_lossy(bytes)));
+    let (mut tape, mut sent, now) = (Tape::new([0; 8]), BytesMut::new(), Instant::now());
+    tape.bytes.extend_from_slice(&b"INCR n\r\n".repeat(32));
+    tape.attach("", 1, now, &mut sent);
+    tape.send(&mut sent);
+    if tape
+        .receive(&mut bytes.into(), &mut BytesMut::new(), || now)
+        .is_ok()
+    {
+        tape.attach("", 2, now, &mut sent);
+        tape.send(&mut sent);
+        tape.accept();
     }
 }

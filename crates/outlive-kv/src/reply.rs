@@ -3,9 +3,12 @@
 use bytes::Bytes;
 
 use crate::error::CommandError;
+use crate::number::integer;
 
+mod long;
 mod shape;
 
+pub(crate) use long::{LONG_BYTES, Room};
 pub(crate) use shape::Shape;
 
 /// Bytes counted for each item of an array, beside its strings.
@@ -43,6 +46,8 @@ pub(crate) enum Reply {
     Map(Vec<Reply>),
     /// `~2`.
     Set(Vec<Reply>),
+    /// Any reply that is encoded already. No script gets this.
+    Encoded(Vec<u8>),
 }
 
 impl Reply {
@@ -90,6 +95,7 @@ impl Reply {
             Self::Array(items) | Self::Map(items) | Self::Set(items) => {
                 items.iter().map(|item| item.size() + ITEM_BYTES).sum()
             }
+            Self::Encoded(bytes) => bytes.len(),
             _ => 0,
         }
     }
@@ -99,6 +105,14 @@ impl Reply {
         let mut out = Vec::with_capacity(self.size() + ITEM_BYTES);
         self.write(&mut out);
         out
+    }
+
+    /// As [`to_vec`](Self::to_vec), without a copy of a long reply.
+    pub(crate) fn into_vec(self) -> Vec<u8> {
+        match self {
+            Self::Encoded(bytes) => bytes,
+            reply => reply.to_vec(),
+        }
     }
 
     /// Appends the encoded reply.
@@ -122,7 +136,40 @@ impl Reply {
             }
             Self::Map(items) => aggregate(out, b'%', items.len() / 2, items),
             Self::Set(items) => aggregate(out, b'~', items.len(), items),
+            Self::Encoded(bytes) => out.extend_from_slice(bytes),
         }
+    }
+}
+
+/// The first line of an encoded value.
+pub(crate) struct Head {
+    pub sign: u8,
+    /// The length of a string or a collection, which is negative for a null.
+    pub number: Option<i64>,
+    /// The bytes of this line, with its end.
+    pub bytes: usize,
+}
+
+impl Head {
+    pub(crate) fn of(value: &[u8]) -> Option<Self> {
+        let end = value.windows(2).position(|pair| pair == b"\r\n")?;
+        Some(Self {
+            sign: value[0],
+            number: integer(value.get(1..end)?).ok(),
+            bytes: end + 2,
+        })
+    }
+
+    /// The bytes of a string that follow this line, and the number of values that follow those.
+    pub(crate) fn rest(&self) -> Option<(usize, usize)> {
+        let count = || usize::try_from(self.number?).ok();
+        Some(match self.sign {
+            b'$' | b'*' if self.number? < 0 => (0, 0),
+            b'$' | b'=' => (count()?.checked_add(2)?, 0),
+            b'*' | b'~' => (0, count()?),
+            b'%' => (0, count()?.checked_mul(2)?),
+            _ => (0, 0),
+        })
     }
 }
 

@@ -30,6 +30,7 @@ mod events;
 mod expiry;
 mod failure;
 mod info;
+mod inquiries;
 mod link;
 mod local;
 mod moves;

@@ -3,9 +3,11 @@
 
 use std::io::BufRead;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
+use crate::changes::Changes;
 use crate::commands::{Args, Call, Handler};
 use crate::compat::versions::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
@@ -15,7 +17,7 @@ use crate::memory::in_slabs;
 use crate::reply::Reply;
 use crate::request::{encode, words};
 use crate::series;
-use crate::sessions::{Change, SUPERSEDED, SessionId, Tag, unpack};
+use crate::sessions::{Change, SUPERSEDED, SessionId, Tag, WORTH_RELEASING_BYTES, unpack};
 use crate::snapshot::{self, Snapshot};
 use crate::stats::Stats;
 use crate::step::{CONSUMERS_ROOM_BYTES, FULL, Local, Step};
@@ -56,29 +58,29 @@ impl Kv {
         let Ok(whole) = Call::resolve(&words) else {
             return Some(Led::new(self.query(request, turn.at), Journalled::Read));
         };
-        let (version, changes) = (journal_version(&words, Some(&whole)), can_change(&whole));
+        let version = journal_version(&words, Some(&whole));
         if let Err(refusal) = check_level(version, turn.format_level)
-            && (changes || turn.is_numbered)
+            && (turn.is_numbered || can_change(&whole))
         {
             return Some(self.refuse(whole, refusal, turn));
         }
         let (tag, call) = match whole.command.handler {
             Handler::Sessions => return Some(self.change_sessions(whole, turn)),
             Handler::Once => match Tag::split(&whole) {
-                Ok((tag, Some(call))) if self.local.holders.holds(&tag.session, tag.link) => {
+                Ok((tag, Some(call))) if self.local.holders.admit(&tag, &self.databases.sessions) => {
                     (Some(tag), call)
                 }
                 _ => return Some(Led::new(SUPERSEDED.to_vec(), Journalled::Nothing)),
             },
             _ => (None, whole),
         };
-        // Backups must learn such a reply from the journal, even if the request changes nothing.
         let is_guarded = matches!(call.command.handler, Handler::Guarded);
+        // Backups must learn such a reply from the journal, even if the request changes nothing.
         let is_remembered = tag.is_some() && !turn.is_full || turn.is_numbered && is_guarded;
-        if !is_remembered && !tag.map_or(changes, |_| can_change(&call)) {
-            let reply = self.databases.read(call, turn.at.unix_ms);
+        if !is_remembered && !can_change(&call) {
+            let outcome = self.databases.read(call, turn.at.unix_ms);
             return Some(Led::new(
-                reply.unwrap_or_else(Reply::from).to_vec(),
+                outcome.unwrap_or_else(Reply::from).into_vec(),
                 Journalled::Read,
             ));
         }
@@ -87,21 +89,21 @@ impl Kv {
             return None;
         }
         let head = &words[..words.len() - call.words.len()];
-        let instead = match is_guarded && !self.databases.passes_watch(&call, turn.at.unix_ms) {
-            true if !is_remembered => return Some(Led::new(Reply::NilArray.to_vec(), Journalled::Nothing)),
-            true => Some([head, &ABORTED].concat()),
-            false if is_step => {
-                return Some(
-                    Step::new(&mut self.databases, &self.local, turn)
-                        .tagged(tag)
-                        .lead(call),
-                );
+        let mut led = if is_guarded && !self.databases.passes_watch(&call, turn.at.unix_ms) {
+            if !is_remembered {
+                return Some(Led::new(Reply::NilArray.to_vec(), Journalled::Nothing));
             }
-            false => is_guarded.then(|| [head, &[b"outlive.exec", b"0"], &call.args()[1..]].concat()),
-        };
-        let mut led = match &instead {
-            Some(entry) => self.lead_with(entry, turn),
-            None => Led::new(self.apply_entry(Ok(whole), turn.at), Journalled::Request),
+            self.lead_with(&[head, &ABORTED].concat(), turn)
+        } else if is_step {
+            let step = Step::new(&mut self.databases, &self.local, turn);
+            return Some(step.tagged(tag).lead(call));
+        } else if is_guarded {
+            self.lead_with(
+                &[head, &[b"outlive.exec", b"0"], &call.args()[1..]].concat(),
+                turn,
+            )
+        } else {
+            Led::new(self.apply_entry(tag, Ok(call), turn.at), Journalled::Request)
         };
         led.journal_version = Some(version);
         Some(led)
@@ -109,24 +111,30 @@ impl Kv {
 
     /// Carries out and journals this entry in place of a request.
     fn lead_with(&mut self, entry: Args<'_>, turn: Turn) -> Led {
-        let reply = self.apply_entry(Call::resolve(entry), turn.at);
+        let reply = self.apply_entry(None, Call::resolve(entry), turn.at);
         Led::new(reply, Journalled::Instead(encode(entry).into()))
     }
 
     /// Changes the sessions of proxies. The opening of one also ends those that are abandoned.
     fn change_sessions(&mut self, call: Call<'_>, turn: Turn) -> Led {
-        let refusal = |error: CommandError| Led::new(Reply::from(error).to_vec(), Journalled::Nothing);
-        // Clients that come and go must leave a full pair's journal to the deletions.
-        if turn.is_full && turn.room_bytes < CONSUMERS_ROOM_BYTES {
-            return refusal(FULL);
-        }
+        let without_entry = |reply: Reply| Led::new(reply.to_vec(), Journalled::Nothing);
         let mut change = match unpack(call.args()[0]) {
             Ok(change) => change,
-            Err(error) => return refusal(error),
+            Err(error) => return without_entry(error.into()),
         };
-        if let Change::Open { abandoned, .. } = &mut change {
-            let limit = turn.room_bytes.saturating_sub(Encoded::HEAD_BYTES) / (2 * size_of::<SessionId>());
-            *abandoned = (self.local.holders).abandoned(&self.databases.sessions, turn.at.unix_ms, limit);
+        let frees = self.databases.sessions.freed_by(&change) >= WORTH_RELEASING_BYTES;
+        match &mut change {
+            Change::Acknowledge(..) if !frees => return without_entry(Reply::OK),
+            // Clients that come and go must leave a full pair's journal to the deletions.
+            _ if !frees && turn.is_full && turn.room_bytes < CONSUMERS_ROOM_BYTES => {
+                return without_entry(FULL.into());
+            }
+            Change::Open { abandoned, .. } => {
+                let room = turn.room_bytes.saturating_sub(Encoded::HEAD_BYTES);
+                let (sessions, limit) = (&self.databases.sessions, room / (2 * size_of::<SessionId>()));
+                *abandoned = self.local.holders.abandoned(sessions, turn.at.unix_ms, limit);
+            }
+            _ => {}
         }
         let [name, change] = change.words();
         self.lead_with(&[&name, &change], turn)
@@ -143,10 +151,10 @@ impl Kv {
         step.lead(call)
     }
 
-    /// Carries out a journal entry.
-    fn apply_entry(&mut self, call: Result<Call<'_>, CommandError>, at: Moment) -> Vec<u8> {
+    /// Carries out a journal entry. Its tag, if it has one, may be split off already.
+    fn apply_entry(&mut self, tag: Option<Tag>, call: Result<Call<'_>, CommandError>, at: Moment) -> Vec<u8> {
         self.databases.advance(at.unix_ms);
-        let reply = call.and_then(|call| self.databases.apply_entry(call));
+        let reply = call.map(|call| self.databases.apply_entry(tag, call));
         self.databases.update_stats();
         reply.unwrap_or_else(|error| Reply::from(error).to_vec())
     }
@@ -196,6 +204,7 @@ impl Service for Kv {
     }
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        self.local.format_level.store(turn.format_level, Relaxed);
         let mut led = self.carry_out(request, turn)?;
         if matches!(led.journalled, Journalled::Read | Journalled::Nothing) && !led.rolls_back {
             let unix_ms = self.databases.observed_ms();
@@ -205,7 +214,7 @@ impl Service for Kv {
     }
 
     fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
-        Ok(self.apply_entry(Call::resolve(&words(request).unwrap_or_default()), at))
+        Ok(self.apply_entry(None, Call::resolve(&words(request).unwrap_or_default()), at))
     }
 
     fn step_down(&mut self) {
@@ -243,7 +252,7 @@ impl Service for Kv {
     /// that exceeds a bound keeps its writes.
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
         if self.is_read_only(request) {
-            return self.apply_entry(Call::resolve(&words(request).unwrap_or_default()), at);
+            return self.apply_entry(None, Call::resolve(&words(request).unwrap_or_default()), at);
         }
         let led = self
             .lead(request, Turn::new(at))
@@ -262,7 +271,7 @@ impl Service for Kv {
             return replies;
         }
         let reply = words(request).and_then(|words| self.databases.read(Call::resolve(&words)?, at.unix_ms));
-        reply.unwrap_or_else(Reply::from).to_vec()
+        reply.unwrap_or_else(Reply::from).into_vec()
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -287,6 +296,8 @@ impl Service for Kv {
 
     fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
         (self.databases.stores, self.databases.sessions) = in_slabs(|| snapshot::read(snapshot, bytes))?;
+        let times = self.databases.stores.iter().map(|store| store.now_ms());
+        self.databases.changes = Changes::after(times.fold(0, u64::max));
         self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())

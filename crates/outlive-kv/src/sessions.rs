@@ -45,6 +45,10 @@ pub(crate) const SUPERSEDED: &[u8] = b"-SUPERSEDED\r\n";
 /// ran.
 const MAX_SESSION_BYTES: usize = 64 << 20;
 
+/// Replies that their proxy has are dropped by an entry of their own if they take this much. Smaller
+/// ones stay until the client's next write.
+pub(crate) const WORTH_RELEASING_BYTES: usize = 128;
+
 /// Identifies a client of a proxy, which draws it at random.
 pub(crate) type SessionId = [u8; 8];
 
@@ -118,6 +122,18 @@ impl Sessions {
     /// `None` if there is no such session.
     pub(crate) fn kept(&self, session: &SessionId) -> Option<&Replies> {
         self.table.get(session).map(|session| &session.replies)
+    }
+
+    /// The bytes of the replies that this change would drop.
+    pub(crate) fn freed_by(&self, change: &Change) -> usize {
+        let (session, position) = match change {
+            Change::Acknowledge(session, position) => (session, *position),
+            Change::Close(session) => (session, u64::MAX),
+            _ => return 0,
+        };
+        let kept = self.kept(session).into_iter().flat_map(|it| &it.unacknowledged);
+        let dropped = kept.take_while(|(at, _)| *at <= position);
+        dropped.flat_map(|(_, reply)| reply).map(Bytes::len).sum()
     }
 
     /// Records that a command has run, and drops the replies that its tag acknowledges.

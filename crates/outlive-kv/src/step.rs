@@ -6,14 +6,15 @@
 //! of them, as it does in a backup. A step without an entry in the journal leaves every byte alone.
 
 use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::Channels;
-use crate::commands::blocking::with_key;
 use crate::commands::{Args, Call, Handler, Manner, Outcome, address};
-use crate::compat::versions::{NEWEST, VERSION_OF_STEPS, check_level};
+use crate::compat::versions::{LEVEL_OF_RENEWALS, NEWEST, VERSION_OF_STEPS, check_level};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
@@ -45,9 +46,17 @@ pub(crate) struct Local {
     pub channels: Channels,
     pub waiters: Waiters,
     pub holders: Holders,
+    /// The site's format level at the last request, or 0.
+    pub format_level: Arc<AtomicU32>,
 }
 
 impl Local {
+    /// Whether every member that can take over knows what a link may rely on since 0.4.0: renewed
+    /// watches, and sessions of which their proxy has not heard.
+    pub(crate) fn has_no_older_successor(&self) -> bool {
+        self.format_level.load(Relaxed) >= LEVEL_OF_RENEWALS
+    }
+
     /// Whether the call is more than a backup could repeat.
     pub(crate) fn needs_step(&self, call: &Call<'_>) -> bool {
         match call.command.handler {
@@ -142,7 +151,7 @@ impl<'a> Step<'a> {
 
     /// Carries out a request, and then serves the clients that have waited for its keys.
     pub(crate) fn lead(mut self, call: Call<'_>) -> Led {
-        let mut reply = self.run(call).unwrap_or_else(Reply::from).to_vec();
+        let mut reply = self.run(call).unwrap_or_else(Reply::from).into_vec();
         let is_numbered = self.turn.is_numbered;
         if !self.is_aborted()
             && (!is_numbered || self.charge(reply.len()).is_ok())
@@ -293,11 +302,7 @@ impl<'a> Step<'a> {
         }
         let outcome = self.databases.apply(call);
         if let Some(tag) = self.waiter {
-            let reply = match outcome.clone() {
-                Ok(reply) if tag.adds_key => with_key(&call, reply),
-                other => other.unwrap_or_else(Reply::from),
-            };
-            self.databases.sessions.keep(&tag, Some(&reply.to_vec()));
+            self.databases.keep(&tag, &call, outcome.clone());
         }
         outcome
     }

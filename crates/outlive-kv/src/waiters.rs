@@ -211,7 +211,7 @@ impl Waiter {
     /// Carries out what serves the client, unless it has gone or its proxy has connected anew.
     fn take(&self, step: &mut Step<'_>, plain: Ending) -> Option<Outcome> {
         let tag = self.command.tag;
-        let is_current = tag.is_none_or(|tag| step.local.holders.holds(&tag.session, tag.link));
+        let is_current = tag.is_none_or(|tag| step.admits(&tag));
         (is_current && !self.presence.has_gone()).then(|| plain?.run(step, self.database, tag))
     }
 }

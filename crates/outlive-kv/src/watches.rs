@@ -4,14 +4,37 @@
 //! value is read for that, so `WATCH` and `EXEC` cost the same for any size of value.
 //!
 //! This table is not part of the replicated state. A client's connection ends with the member's
-//! time as primary, and its watches with it.
+//! time as primary, and its watches with it. A proxy brings the next primary a [`Renewal`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use serde::{Deserialize, Serialize};
+
+use crate::changes::Position;
+
+/// `outlive.rewatch WATCHER RENEWAL` is the request that continues a watch.
+pub(crate) const RENEW: &str = "outlive.rewatch";
+
+/// What another primary needs to continue a watch.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    pub names: Vec<Name>,
+    pub basis: Basis,
+}
+
+/// What is known of a watch's keys.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Basis {
+    /// They had not changed after this write.
+    pub since: Option<Position>,
+    /// When the first of them expires, which is a change that no request makes.
+    pub expires_ms: Option<u64>,
+}
+
 /// A key in its database.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Name {
     pub database: usize,
     pub key: Box<[u8]>,
@@ -49,8 +72,7 @@ struct Table {
 struct Watcher {
     keys: Vec<Name>,
     has_changed: bool,
-    /// When the first of the keys expires, which is a change that no request makes.
-    expires_ms: Option<u64>,
+    basis: Basis,
 }
 
 /// The keys that one connection watches. They are forgotten when this is dropped.
@@ -74,19 +96,22 @@ impl Watches {
         }
     }
 
-    /// Adds keys to what a connection watches. The first of them expires at `expires_ms`. Ignored
-    /// if the connection has ended.
-    pub(crate) fn add(&self, id: u64, names: impl Iterator<Item = Name>, expires_ms: Option<u64>) {
+    /// Adds keys to what a connection watches. Ignored if the connection has ended.
+    pub(crate) fn add(&self, id: u64, names: impl Iterator<Item = Name>, basis: Basis) {
         let mut table = self.lock();
         let Table {
             watchers,
             keys: index,
             ..
         } = &mut *table;
-        let Some(watcher) = watchers.get_mut(&id).filter(|watcher| !watcher.has_changed) else {
+        let Some(watcher) = watchers.get_mut(&id) else {
             return;
         };
-        watcher.expires_ms = watcher.expires_ms.into_iter().chain(expires_ms).min();
+        watcher.basis.expires_ms = watcher.basis.expires_ms.into_iter().chain(basis.expires_ms).min();
+        if watcher.has_changed {
+            return;
+        }
+        watcher.basis.since = basis.since;
         for name in names {
             let known = index.entry(name.clone()).or_default();
             if !known.contains(&id) {
@@ -95,6 +120,13 @@ impl Watches {
             }
         }
         self.0.keys.store(index.len(), Ordering::Relaxed);
+    }
+
+    /// Notes that one of a connection's keys may have changed.
+    pub(crate) fn spoil(&self, id: u64) {
+        if let Some(watcher) = self.lock().watchers.get_mut(&id) {
+            watcher.has_changed = true;
+        }
     }
 
     /// Whether no key is watched.
@@ -136,7 +168,11 @@ impl Watches {
     /// Ends a connection's watch. Returns whether all its keys are unchanged at this time.
     pub(crate) fn finish(&self, id: u64, now_ms: u64) -> bool {
         self.remove(id).is_some_and(|watcher| {
-            !watcher.has_changed && watcher.expires_ms.is_none_or(|expires_ms| expires_ms > now_ms)
+            !watcher.has_changed
+                && watcher
+                    .basis
+                    .expires_ms
+                    .is_none_or(|expires_ms| expires_ms > now_ms)
         })
     }
 
@@ -167,6 +203,10 @@ impl Watch {
         self.id
     }
 
+    pub(crate) fn basis(&self) -> Option<Basis> {
+        Some(self.watches.lock().watchers.get(&self.id)?.basis)
+    }
+
     /// Whether one of the keys has changed since it was added.
     pub(crate) fn has_changed(&self) -> bool {
         let table = self.watches.lock();
@@ -193,8 +233,8 @@ mod tests {
         let watches = Watches::default();
         let (one, other) = (watches.open(), watches.open());
         assert!(watches.is_idle());
-        watches.add(one.id(), ["a", "b", "a"].map(name).into_iter(), None);
-        watches.add(other.id(), [name("b")].into_iter(), None);
+        watches.add(one.id(), ["a", "b", "a"].map(name).into_iter(), Basis::default());
+        watches.add(other.id(), [name("b")].into_iter(), Basis::default());
         assert_eq!(
             watches.watched_among(["a", "c"].map(name).into_iter()),
             [name("a")]
@@ -203,7 +243,7 @@ mod tests {
         assert_eq!((one.has_changed(), other.has_changed()), (true, false));
         let id = one.id();
         drop(one);
-        watches.add(id, [name("late")].into_iter(), None);
+        watches.add(id, [name("late")].into_iter(), Basis::default());
         assert_eq!(watches.all(), [name("b")]);
         drop(other);
         assert!(watches.is_idle() && watches.lock().watchers.is_empty());

@@ -60,6 +60,7 @@ pub const TARGETS: &[Target] = &[
     targets::resp_requests::TARGET,
     targets::resp_replies::TARGET,
     targets::kv_commands::TARGET,
+    targets::kv_link::TARGET,
     targets::kv_snapshot::TARGET,
     targets::certificates::TARGET,
     targets::settings::TARGET,

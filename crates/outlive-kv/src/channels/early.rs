@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{Kind, Mailbox, Message};
-use crate::glob;
 
 /// For how long after its first message a primary keeps further ones.
 const KEPT_FOR: Duration = Duration::from_secs(5);
@@ -79,9 +78,11 @@ impl Early {
 impl Renewed {
     fn offer(&self, message: &Arc<Message>) {
         match self.kind {
-            Kind::Channel if self.name == message.channel => self.mailbox.deliver(message, None),
-            Kind::Pattern if glob::matches(&self.name, &message.channel) => {
-                self.mailbox.deliver(message, Some(self.name.clone()));
+            Kind::Pattern if message.matches(&self.name) => {
+                self.mailbox.deliver(message, Some(self.name.clone()))
+            }
+            kind if kind == message.kind && self.name == message.channel => {
+                self.mailbox.deliver(message, None)
             }
             _ => {}
         }
@@ -99,6 +100,7 @@ mod tests {
         let channels = Channels::default();
         let address = |text: &'static str| {
             channels.address(Message {
+                kind: Kind::Channel,
                 channel: "news".into(),
                 text: text.into(),
                 is_data: true,

@@ -62,7 +62,7 @@ pub(super) fn sintercard(view: View<'_>, args: Args<'_>) -> Outcome {
 
 fn members(view: View<'_>, keys: Args<'_>, how: Combine) -> Outcome {
     let found = how(&read(view, keys)?);
-    Ok(Reply::bulks(found.iter().map(|(member, ())| member)))
+    view.room.bulks(found.iter().map(|(member, ())| member))
 }
 
 fn put(store: &mut Store, args: Args<'_>, how: Combine) -> Outcome {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::{Args, Command, Handler, Manner, is_word};
 use crate::error::CommandError;
 use crate::number::count;
+use crate::reply::Room;
 
 /// Number of databases, as in Redis by default.
 pub(crate) const DATABASES: usize = 16;
@@ -30,10 +31,11 @@ pub(crate) struct Call<'a> {
     pub database: usize,
     pub seed: Option<u64>,
     pub resp3: bool,
+    pub room: Room,
 }
 
 impl<'a> Call<'a> {
-    /// A call that a step makes. The number of its words must be checked.
+    /// A call that a script makes. The number of its words must be checked.
     pub(crate) fn new(command: &'static Command, database: usize, words: Args<'a>) -> Self {
         Self {
             command,
@@ -41,6 +43,7 @@ impl<'a> Call<'a> {
             database,
             seed: command.seed(),
             resp3: false,
+            room: Room::ForScript,
         }
     }
 
@@ -84,6 +87,7 @@ impl<'a> Call<'a> {
             database,
             seed,
             resp3,
+            room: Room::ANY,
         })
     }
 

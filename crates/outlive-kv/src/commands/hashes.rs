@@ -108,7 +108,7 @@ fn hmget(view: View<'_>, args: Args<'_>) -> Outcome {
     let values = args[1..]
         .iter()
         .map(|field| Reply::maybe(hash.and_then(|hash| hash.get(field))));
-    Ok(Reply::Array(values.collect()))
+    view.room.array(values)
 }
 
 fn fields<'a, const N: usize>(
@@ -117,9 +117,8 @@ fn fields<'a, const N: usize>(
     part: fn(Item<'a>, Item<'a>) -> [Item<'a>; N],
 ) -> Outcome {
     let entries = read_fields(view, args)?.into_iter().flat_map(Table::iter);
-    Ok(Reply::bulks(
-        entries.flat_map(|(field, value)| part(field, value)),
-    ))
+    view.room
+        .bulks(entries.flat_map(|(field, value)| part(field, value)))
 }
 
 fn read_fields<'a>(view: View<'a>, args: Args<'_>) -> Result<Option<&'a Table<Blob>>, CommandError> {

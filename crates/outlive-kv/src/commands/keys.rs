@@ -191,9 +191,6 @@ fn randomkey(view: View<'_>, _: Args<'_>) -> Outcome {
 }
 
 fn keys(view: View<'_>, args: Args<'_>) -> Outcome {
-    Ok(Reply::bulks(
-        view.iter()
-            .map(|(key, _)| key)
-            .filter(|key| glob::matches(args[0], key)),
-    ))
+    let keys = view.iter().map(|(key, _)| key);
+    view.room.bulks(keys.filter(|key| glob::matches(args[0], key)))
 }

@@ -189,7 +189,7 @@ fn lrange(view: View<'_>, args: Args<'_>) -> Outcome {
     let Some(List(list)) = view.read(args[0])? else {
         return Ok(Reply::Array(vec![]));
     };
-    Ok(Reply::bulks(list.range(index_range(start, stop, list.len()))))
+    view.room.bulks(list.range(index_range(start, stop, list.len())))
 }
 
 fn lindex(view: View<'_>, args: Args<'_>) -> Outcome {

@@ -4,7 +4,7 @@
 //! each key: a byte that counts the bytes which it shares with the start of the previous key, the
 //! length of its rest as a varint, and that rest.
 
-use super::{Args, Command, NO_KEYS, Outcome, shrink};
+use super::{Args, Call, Command, NO_KEYS, Outcome, shrink};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::store::Store;
@@ -45,6 +45,15 @@ impl PackedKeys {
 
     pub(crate) fn words(&self) -> [&[u8]; 2] {
         [NAME.as_bytes(), &self.bytes]
+    }
+}
+
+/// Visits the keys of any command, also if they are packed.
+pub(crate) fn each_named_key(call: &Call<'_>, visit: impl FnMut(&[u8])) {
+    match call.command.name {
+        // A malformed list changes nothing.
+        NAME => drop(each_key(call.args()[0], visit)),
+        _ => call.keys().for_each(visit),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `PUBLISH` and `PUBSUB`. Subscriptions belong to connections: see `server/subscribe.rs`.
+//! `PUBLISH`, `SPUBLISH` and `PUBSUB`. Subscriptions belong to connections: see `server/subscribe.rs`.
 
 use bytes::Bytes;
 
@@ -9,7 +9,12 @@ use crate::reply::Reply;
 use crate::step::Step;
 
 pub(super) const COMMANDS: &[Command] = &[
-    step("publish", 3, NO_KEYS, publish),
+    step("publish", 3, NO_KEYS, |step, call| {
+        publish(step, call, Kind::Channel)
+    }),
+    step("spublish", 3, NO_KEYS, |step, call| {
+        publish(step, call, Kind::Shard)
+    }),
     step("pubsub", -2, NO_KEYS, pubsub).that(Manner::Inspects),
 ];
 
@@ -17,11 +22,14 @@ const SUBCOMMANDS: Subcommands = &[
     ("channels", -2, "CHANNELS [pattern]"),
     ("numsub", -2, "NUMSUB [channel ...]"),
     ("numpat", 2, "NUMPAT"),
+    ("shardchannels", -2, "SHARDCHANNELS [pattern]"),
+    ("shardnumsub", -2, "SHARDNUMSUB [shardchannel ...]"),
     ("help", 2, "HELP"),
 ];
 
-fn publish(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
+fn publish(step: &mut Step<'_>, call: Call<'_>, kind: Kind) -> Outcome {
     let publication = step.local.channels.address(Message {
+        kind,
         channel: Bytes::copy_from_slice(call.args()[0]),
         text: Bytes::copy_from_slice(call.args()[1]),
         is_data: true,
@@ -34,15 +42,14 @@ fn publish(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
 
 fn pubsub(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let channels = &step.local.channels;
-    match (
-        subcommand::find("PUBSUB", SUBCOMMANDS, call.args())?,
-        &call.args()[1..],
-    ) {
-        ("channels", []) => Ok(Reply::bulks(channels.matching(b"*"))),
-        ("channels", [pattern]) => Ok(Reply::bulks(channels.matching(pattern))),
+    let name = subcommand::find("PUBSUB", SUBCOMMANDS, call.args())?;
+    let (kind, name) = (name.strip_prefix("shard")).map_or((Kind::Channel, name), |rest| (Kind::Shard, rest));
+    match (name, &call.args()[1..]) {
+        ("channels", []) => Ok(Reply::bulks(channels.matching(kind, b"*"))),
+        ("channels", [pattern]) => Ok(Reply::bulks(channels.matching(kind, pattern))),
         ("channels", _) => Err(subcommand::syntax("PUBSUB", call.args())),
         ("numsub", names) => {
-            let counted = |name: &&[u8]| [Reply::bulk(name), Reply::count(channels.subscribers(name))];
+            let counted = |name: &&[u8]| [Reply::bulk(name), Reply::count(channels.subscribers(kind, name))];
             Ok(Reply::Array(names.iter().flat_map(counted).collect()))
         }
         ("numpat", []) => Ok(Reply::count(channels.count(Kind::Pattern))),

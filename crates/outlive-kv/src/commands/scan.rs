@@ -59,11 +59,9 @@ fn cursor(text: &[u8]) -> Result<usize, CommandError> {
         .ok_or(CommandError::InvalidCursor)
 }
 
-fn step<T: AsRef<[u8]>>(next: usize, found: impl IntoIterator<Item = T>) -> Outcome {
-    Ok(Reply::Array(vec![
-        Reply::bulk(next.to_string()),
-        Reply::bulks(found),
-    ]))
+fn step<T: AsRef<[u8]>>(view: View<'_>, next: usize, found: impl IntoIterator<Item = T>) -> Outcome {
+    view.room
+        .array([Reply::bulk(next.to_string()), view.room.bulks(found)?])
 }
 
 pub(super) fn scan(view: View<'_>, args: Args<'_>) -> Outcome {
@@ -74,13 +72,13 @@ pub(super) fn scan(view: View<'_>, args: Args<'_>) -> Outcome {
         let has_type = |name| is_word(name, entry.value.type_name());
         options.matches(key) && options.type_name.is_none_or(has_type)
     });
-    step(next, found.map(|(key, _)| key))
+    step(view, next, found.map(|(key, _)| key))
 }
 
 pub(super) fn hscan(view: View<'_>, args: Args<'_>) -> Outcome {
     let cursor = cursor(args[1])?;
     let hash = view.read(args[0])?.map(|Hash(fields)| fields);
-    scan_table(hash, cursor, args, |field, value| {
+    scan_table(view, hash, cursor, args, |field, value| {
         [field.to_vec(), value.to_vec()]
     })
 }
@@ -88,18 +86,19 @@ pub(super) fn hscan(view: View<'_>, args: Args<'_>) -> Outcome {
 pub(super) fn sscan(view: View<'_>, args: Args<'_>) -> Outcome {
     let cursor = cursor(args[1])?;
     let set = view.read(args[0])?.map(|Set(members)| members);
-    scan_table(set, cursor, args, |member, ()| [member.to_vec()])
+    scan_table(view, set, cursor, args, |member, ()| [member.to_vec()])
 }
 
 pub(super) fn zscan(view: View<'_>, args: Args<'_>) -> Outcome {
     let cursor = cursor(args[1])?;
     let scores = view.read::<ZSet>(args[0])?.map(ZSet::scores);
-    scan_table(scores, cursor, args, |member, score| {
+    scan_table(view, scores, cursor, args, |member, score| {
         [member.to_vec(), float_text(score).into_bytes()]
     })
 }
 
 fn scan_table<'a, V: Packable, const N: usize>(
+    view: View<'_>,
     table: Option<&'a Table<V>>,
     cursor: usize,
     args: Args<'_>,
@@ -107,7 +106,7 @@ fn scan_table<'a, V: Packable, const N: usize>(
 ) -> Outcome {
     // As in Redis, the options do not matter if there is no such key.
     let Some(table) = table else {
-        return step(0, [b""; 0]);
+        return step(view, 0, [b""; 0]);
     };
     let options = Options::parse(&args[2..])?;
     if options.type_name.is_some() {
@@ -120,5 +119,5 @@ fn scan_table<'a, V: Packable, const N: usize>(
     };
     let found = places.rev().filter_map(|place| table.get_index(place));
     let found = found.filter(|(item, _)| options.matches(item));
-    step(next, found.flat_map(|(item, value)| show(&item, value)))
+    step(view, next, found.flat_map(|(item, value)| show(&item, value)))
 }

@@ -79,7 +79,7 @@ fn spop(store: &mut Store, args: Args<'_>) -> Outcome {
 
 fn smembers(view: View<'_>, args: Args<'_>) -> Outcome {
     let members = read_members(view, args)?.into_iter().flat_map(Table::iter);
-    Ok(Reply::bulks(members.map(|(member, ())| member)))
+    view.room.bulks(members.map(|(member, ())| member))
 }
 
 fn read_members<'a>(view: View<'a>, args: Args<'_>) -> Result<Option<&'a Table<()>>, CommandError> {

@@ -36,9 +36,7 @@ pub(super) const COMMANDS: &[Command] = &[
     write("incrbyfloat", 3, ONE_KEY, incrbyfloat),
     write("mset", -3, EVERY_SECOND, mset),
     write("msetnx", -3, EVERY_SECOND, msetnx),
-    read("get", 2, ONE_KEY, |view, args| {
-        Ok(text(view.read::<Text>(args[0])?))
-    }),
+    read("get", 2, ONE_KEY, |view, args| whole(view, view.read(args[0])?)),
     read("mget", -2, ALL_KEYS, mget),
     read("strlen", 2, ONE_KEY, |view, args| {
         Ok(Reply::count(view.read::<Text>(args[0])?.map_or(0, Text::len)))
@@ -248,10 +246,16 @@ fn text(text: Option<&Text>) -> Reply {
     text.map_or(Reply::Nil, |text| Reply::Bulk(text.bytes()))
 }
 
+/// As [`text`], for a read.
+pub(crate) fn whole(view: View<'_>, value: Option<&Text>) -> Outcome {
+    let long = value.map_or(Ok(None), |it| view.room.long_bulk(it.len(), it.parts()))?;
+    Ok(long.unwrap_or_else(|| text(value)))
+}
+
 /// A key of another type counts as missing, unlike in `GET`.
 fn mget(view: View<'_>, args: Args<'_>) -> Outcome {
-    let value = |key: &&[u8]| text(view.read::<Text>(key).ok().flatten());
-    Ok(Reply::Array(args.iter().map(value).collect()))
+    let value = |key: &&[u8]| whole(view, view.read(key).ok().flatten());
+    view.room.try_array(args.iter().map(value))
 }
 
 fn getrange(view: View<'_>, args: Args<'_>) -> Outcome {
@@ -266,5 +270,12 @@ fn getrange(view: View<'_>, args: Args<'_>) -> Outcome {
     } else {
         stop
     };
-    Ok(Reply::Bulk(text.slice(index_range(start, stop, text.len()))))
+    let (range, mut at) = (index_range(start, stop, text.len()), 0);
+    let within = text.parts().map(|part| {
+        let [start, end] = [range.start, range.end].map(|it| it.saturating_sub(at).min(part.len()));
+        at += part.len();
+        &part[start..end]
+    });
+    let long = view.room.long_bulk(range.len(), within)?;
+    Ok(long.unwrap_or_else(|| Reply::Bulk(text.slice(range))))
 }

@@ -33,7 +33,7 @@ fn sources(args: Args<'_>) -> Vec<&[u8]> {
 
 fn show(view: View<'_>, args: Args<'_>, (name, combine): Operation) -> Outcome {
     let query = Query::parse(view, args, name, "")?;
-    Ok(zrange::show(combine(&query).iter(), query.with_scores))
+    zrange::show(view, combine(&query).iter(), query.with_scores)
 }
 
 fn put(store: &mut Store, args: Args<'_>, (name, combine): Operation) -> Outcome {

@@ -154,17 +154,21 @@ impl RangeOptions {
 }
 
 /// A reply with these members, each followed by its score if the client wants that.
-pub(super) fn show<'a>(found: impl Iterator<Item = Scored<'a>>, with_scores: bool) -> Reply {
+pub(super) fn show<'a>(
+    view: View<'_>,
+    found: impl Iterator<Item = Scored<'a>>,
+    with_scores: bool,
+) -> Outcome {
     let shown = found.flat_map(|(member, score)| {
         let score = with_scores.then(|| Reply::bulk(float_text(score)));
         std::iter::once(Reply::bulk(member)).chain(score)
     });
-    Reply::Array(shown.collect())
+    view.room.array(shown)
 }
 
 fn range(view: View<'_>, args: Args<'_>, named: Option<(By, bool)>) -> Outcome {
     let options = RangeOptions::parse(&args[3..], named, true)?;
-    Ok(show(select(view, args, &options)?, options.with_scores))
+    show(view, select(view, args, &options)?, options.with_scores)
 }
 
 fn select<'a>(view: View<'a>, args: Args<'a>, options: &RangeOptions) -> Result<Selection<'a>, CommandError> {

@@ -38,6 +38,9 @@ pub(crate) const VERSION_OF_STEPS: u8 = 3;
 /// The version of all other commands. The pair uses version 4 for sets that hold no requests.
 pub(crate) const NEWEST: u8 = 5;
 
+/// From this format level on, no member of 0.3.0 can take over.
+pub(crate) const LEVEL_OF_RENEWALS: u32 = 4;
+
 /// Checks that a site at this format level may journal that version.
 ///
 /// # Errors

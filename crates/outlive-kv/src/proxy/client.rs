@@ -25,6 +25,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// A link that has lasted this long was no failed attempt, even if the member had nothing to say.
 const SOUND_AFTER: Duration = Duration::from_secs(1);
+/// A former primary that sends a subscriber nothing for this long counts as silent.
+const LAST_MESSAGES_WITHIN: Duration = Duration::from_millis(300);
 /// Most errors of one kind for a client's pipeline. Its further commands see only the connection's
 /// end.
 const MAX_ERRORS: usize = 10_000;
@@ -207,10 +209,14 @@ impl Search<'_> {
             }
             stop
         });
-        tokio::select! {
+        let stop = tokio::select! {
             biased;
             stop = pump => Some(stop),
             stop = moved => stop,
+        };
+        match stop {
+            Some(Stop::Lost) => Some(drain(client, link).await),
+            stop => stop,
         }
     }
 
@@ -246,4 +252,29 @@ impl Search<'_> {
         }
         tracing::warn!(target: events::TARGET, commands = failed, why, "the proxy gave up on a client");
     }
+}
+
+/// Takes the messages that a subscriber's last link still has. If its backlog is lost, its
+/// connection ends, as it would without a proxy.
+async fn drain(client: &mut Client, link: &mut Link) -> Stop {
+    while client.tape.awaits_messages() {
+        match timeout(
+            LAST_MESSAGES_WITHIN,
+            poll_fn(|context| client.poll_drain(context, link)),
+        )
+        .await
+        {
+            Ok(Ok(())) => {}
+            Ok(Err(Stop::Lost)) | Err(_) => break,
+            Ok(Err(stop)) => return stop,
+        }
+    }
+    if !(client.tape.awaits_messages() && link.has_backlog) {
+        return Stop::Lost;
+    }
+    tracing::warn!(
+        target: events::TARGET,
+        "a subscriber is disconnected, because the messages that it had not read yet were lost with the primary"
+    );
+    Stop::Ended
 }

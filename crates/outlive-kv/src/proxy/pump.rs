@@ -23,6 +23,9 @@ const MAX_UNREAD_BYTES: usize = 1 << 20;
 /// The same in a transaction. Libraries send all of it before they read, and a member lets 8
 /// million `QUEUED` replies wait.
 const MAX_UNREAD_QUEUED_BYTES: usize = 80 << 20;
+/// The same while a former primary sends its last messages: a subscriber's whole backlog there, and
+/// what the sockets hold.
+const MAX_DRAINED_BYTES: usize = 64 << 20;
 /// Longest reply to `OUTLIVE ATTACH`.
 const MAX_GREETING_BYTES: usize = 4 << 10;
 /// A client that takes no reply for this long is disconnected, if its commands fill the tape or its
@@ -49,6 +52,8 @@ pub(super) struct Link {
     pub has_served: bool,
     /// The commands that it gets for the second time, until they are counted.
     pub repeated: usize,
+    /// The client reads so slowly that the member may hold more for it.
+    pub has_backlog: bool,
 }
 
 /// Bytes on their way into a socket.
@@ -114,11 +119,13 @@ impl Client {
                 match read(context, &mut link.stream, &mut link.input) {
                     Poll::Ready(Ok(1..)) => has_moved = true,
                     Poll::Ready(_) => return Poll::Ready(Stop::Lost),
-                    Poll::Pending => {}
+                    Poll::Pending => link.has_backlog &= !link.input.is_empty(),
                 }
                 if let Err(stop) = self.receive(link) {
                     return Poll::Ready(stop);
                 }
+            } else {
+                link.has_backlog = true;
             }
             if !(self.write(context) | has_moved) {
                 return self
@@ -126,6 +133,22 @@ impl Client {
                     .map(|()| Stop::Ended);
             }
         }
+    }
+
+    /// Takes the next bytes of a former primary, however slowly the client reads.
+    pub(super) fn poll_drain(
+        &mut self,
+        context: &mut Context<'_>,
+        link: &mut Link,
+    ) -> Poll<Result<(), Stop>> {
+        while self.write(context) {}
+        if self.replies.bytes.len() >= MAX_DRAINED_BYTES {
+            return Poll::Ready(Err(Stop::Lost));
+        }
+        read(context, &mut link.stream, &mut link.input).map(|read| match read {
+            Ok(1..) => self.receive(link),
+            _ => Err(Stop::Lost),
+        })
     }
 
     /// Sends the last replies.
@@ -208,6 +231,7 @@ impl Link {
             is_accepted: false,
             has_served: false,
             repeated: 0,
+            has_backlog: false,
         }
     }
 }

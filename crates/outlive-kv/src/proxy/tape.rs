@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::{Buf, BytesMut};
 
 use crate::link::{Attach, Chunk, Frame, Note, ORIGIN, VERSION, WINDOW_BYTES, Wait};
+use crate::reply::LONG_BYTES;
 use crate::request::{Framer, encode};
 use crate::sessions::{SessionId, pack, unpack};
 
@@ -55,6 +56,8 @@ struct Link {
     receipts: u32,
     /// The member has been told that the client has gone.
     knows_end: bool,
+    /// The member has said that it has no further message.
+    is_complete: bool,
 }
 
 /// The commands without a reply.
@@ -106,6 +109,11 @@ impl Tape {
     /// Whether the client has been served before, and expects nothing now.
     pub(super) fn is_idle(&self) -> bool {
         self.generation.is_some() && self.is_answered() && self.subscriptions.is_empty()
+    }
+
+    /// Whether the latest link may still owe a subscriber messages.
+    pub(super) fn awaits_messages(&self) -> bool {
+        !self.subscriptions.is_empty() && !self.link.is_complete && !self.has_gone
     }
 
     /// Whether no member has seen any command of the client.
@@ -244,8 +252,16 @@ impl Tape {
                 self.drop_until(frame.position);
             }
             notes.into_iter().for_each(|note| self.note(note, &now));
-            output.extend_from_slice(&input[notes_bytes..notes_bytes + reply_bytes]);
-            input.advance(notes_bytes + reply_bytes);
+            self.link.is_complete |= frame.is_last;
+            input.advance(notes_bytes);
+            if reply_bytes > LONG_BYTES && output.is_empty() {
+                // The rest moves instead, so that the reply's memory is freed with it.
+                *output = input.split_to(reply_bytes);
+                *input = BytesMut::from(&input[..]);
+            } else {
+                output.extend_from_slice(&input[..reply_bytes]);
+                input.advance(reply_bytes);
+            }
         }
         Ok(input.len() < before)
     }
@@ -332,12 +348,12 @@ mod tests {
             Mark {
                 position,
                 is_settled,
-                is_watching: false,
                 notes,
+                ..Mark::default()
             },
             BytesMut::new(),
         );
-        Frame::write(&mark, b"", &mut input);
+        Frame::begin(&mark, 0, &mut input);
         tape.receive(&mut input, &mut BytesMut::new(), || now)
     }
 

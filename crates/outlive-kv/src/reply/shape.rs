@@ -55,6 +55,7 @@ impl Shape {
             }
             (b"XREAD" | b"XREADGROUP", _) => Self::PairsAsMap,
             (b"SUBSCRIBE" | b"PSUBSCRIBE" | b"UNSUBSCRIBE" | b"PUNSUBSCRIBE", _) => Self::Push,
+            (b"SSUBSCRIBE" | b"SUNSUBSCRIBE", _) => Self::Push,
             (b"SMEMBERS" | b"SPOP" | b"SINTER" | b"SUNION" | b"SDIFF", _) => Self::Set,
             (b"HRANDFIELD", _) if has(3, b"WITHVALUES") => Self::Pairs(&Self::Plain),
             (b"ZSCORE" | b"ZINCRBY", _) => Self::Double,

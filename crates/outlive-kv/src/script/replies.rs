@@ -32,6 +32,7 @@ pub(super) fn to_lua(call: &Native<'_>, reply: Reply) -> Result<Value> {
             }
             Ok(Value::Table(table))
         }
+        Reply::Encoded(_) => unreachable!("a script's calls have `Room::ForScript`"),
         Reply::Map(items) => entries(call, "map", items.into_iter()),
         Reply::Set(items) => entries(
             call,

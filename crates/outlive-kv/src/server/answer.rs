@@ -9,7 +9,7 @@ use super::transaction::Exec;
 use crate::commands::blocking::Blocking;
 use crate::link::Attach;
 use crate::reply::Reply;
-use crate::watches::Watch;
+use crate::watches::{Renewal, Watch};
 
 /// What the connection has to do for a command.
 pub(super) enum Answer {
@@ -36,6 +36,8 @@ pub(super) enum Answer {
     Exec(Exec),
     /// Watch these keys from now on.
     Watch(Vec<Bytes>),
+    /// Continue the watch that the client has begun over an earlier link.
+    RenewWatch(Box<Renewal>),
     /// Open a client session and bind this connection to it.
     OpenSession,
     /// Report these sections of this member's status.

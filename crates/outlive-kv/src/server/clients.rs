@@ -46,7 +46,7 @@ pub(super) struct Activity {
     pub(super) command: Option<&'static str>,
     pub(super) database: usize,
     pub(super) resp3: bool,
-    pub(super) subscribed: [usize; 2],
+    pub(super) subscribed: [usize; 3],
     pub(super) queued: Option<usize>,
 }
 
@@ -176,16 +176,16 @@ impl Connected {
             Filter::Except(spared) => id != spared,
             Filter::Address(text) => self.address.to_string().as_bytes() == text,
             Filter::LocalAddress(text) => self.local_address.to_string().as_bytes() == text,
-            Filter::IsSubscriber(wanted) => (self.handle.activity().subscribed != [0, 0]) == wanted,
+            Filter::IsSubscriber(wanted) => (self.handle.activity().subscribed != [0; 3]) == wanted,
             Filter::Replication => false,
         })
     }
 
     fn describe(&self, id: u64, is_blocked: bool, text: &mut String) {
         let activity = *self.handle.activity();
-        let [channels, patterns] = activity.subscribed;
+        let [channels, patterns, shards] = activity.subscribed;
         let flags = [
-            (channels + patterns > 0, 'P'),
+            (channels + patterns + shards > 0, 'P'),
             (activity.queued.is_some(), 'x'),
             (is_blocked, 'b'),
         ];
@@ -197,7 +197,7 @@ impl Connected {
         let _ = writeln!(
             text,
             "id={id} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} \
-             multi={} cmd={} user=default resp={} lib-name={} lib-ver={}",
+             multi={} cmd={} user=default resp={} lib-name={} lib-ver={} ssub={shards}",
             self.address,
             self.local_address,
             lossy(&self.name),

@@ -221,7 +221,7 @@ impl Reader {
                 }
             }
             if self.is_leaving {
-                return self.forward(None, &mut buffer).await;
+                return self.forward_last(&mut buffer).await;
             }
             if self.is_stream_complete() {
                 return self.note(vec![Note::End]).await;

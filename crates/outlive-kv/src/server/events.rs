@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::moves::Move;
 use super::role::split_address;
-use crate::channels::Message;
+use crate::channels::{Kind, Message};
 use crate::glob;
 
 const SWITCH: &[u8] = b"+switch-master";
@@ -35,6 +35,7 @@ pub(super) fn switch(pair: &str, moved: &Move) -> Message {
         format!("{host} {port}")
     });
     Message {
+        kind: Kind::Channel,
         channel: Bytes::from_static(SWITCH),
         text: format!("{pair} {from} {to}").into(),
         is_data: false,

@@ -9,14 +9,16 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
-use outlive_pair::Request;
+use outlive_pair::{Member, Request};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::sync::Notify;
 
 use super::shared::Shared;
 use super::tls::Input;
-use crate::link::{Chunk, Mark, Note};
-use crate::sessions::{Change, SessionId};
+use crate::link::{Chunk, Note};
+use crate::reply::Head;
+use crate::request::encode;
+use crate::sessions::{Change, KEPT, Replies, SessionId, unpack};
 
 /// Most bytes per read.
 const READ_BYTES: usize = 16 << 10;
@@ -26,12 +28,13 @@ const READ_BYTES: usize = 16 << 10;
 pub(super) struct Link {
     /// The client's session, and the number of this link.
     pub(super) id: OnceLock<(SessionId, u32)>,
-    pub(super) has_session: AtomicBool,
+    /// The proxy knows of the session once it has the reply at this position. 0: there is none.
+    pub(super) session_known_at: AtomicU64,
     /// The position up to which the stream has been read.
     pub(super) received: AtomicU64,
     /// The proxy has the replies up to this position.
     pub(super) answered: AtomicU64,
-    /// The writing side has sent many kept replies up to this position, or else this is 0. The next
+    /// The writing side has asked for a receipt of this position, or else this is 0. The next
     /// write waits until they are acknowledged.
     pub(super) bulky_until: AtomicU64,
     /// The number of receipts that were asked for, and that the proxy has sent.
@@ -45,11 +48,17 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Asks for a receipt of this reply, before the session keeps much more.
-    pub(super) fn ask_about(&self, mark: &mut Mark) {
-        self.bulky_until.store(mark.position, Relaxed);
+    /// Asks for a receipt of the replies up to this position, so that the session can drop them.
+    pub(super) fn ask_about(&self, position: u64) -> Note {
+        self.bulky_until.store(position, Relaxed);
         self.asked.fetch_add(1, Relaxed);
-        mark.notes.insert(0, Note::Ask);
+        Note::Ask
+    }
+
+    /// Whether there is a session of which the proxy may not have heard. If that were closed, a
+    /// later link would take its writes for new ones.
+    pub(super) fn has_unknown_session(&self) -> bool {
+        self.session_known_at.load(Relaxed) > self.answered.load(Relaxed)
     }
 
     /// Keeps the proxy from resuming a client that this member disconnects without a last word.
@@ -67,13 +76,38 @@ impl Link {
         };
         if shared.local.holders.release(session, *link)
             && self.is_ended.load(Relaxed)
-            && self.has_session.load(Relaxed)
+            && self.session_known_at.load(Relaxed) > 0
+            && !self.has_unknown_session()
         {
-            // If this fails, the session is abandoned later.
-            let close = Request::plain(Change::Close(*session).request());
-            drop(shared.member.send(close).await);
+            close(&shared.member, *session).await;
         }
     }
+}
+
+/// Reads a session's replies. The outer `None` is a failure.
+pub(super) async fn read_session(member: &Member, session: &SessionId) -> Option<Option<Replies>> {
+    let request = Request::plain(encode(&[KEPT.as_bytes(), session]));
+    let reply = member.call(request).await.ok()?;
+    let head = Head::of(&reply).filter(|head| head.sign == b'$')?;
+    unpack(&reply[head.bytes..]).ok()
+}
+
+/// Closes the session of an expelled client, if [`Link::leave`] could not and the proxy's next
+/// attempt shows that it may go.
+pub(super) async fn close_expelled(member: Member, session: SessionId, is_known: bool) {
+    let kept = read_session(&member, &session).await.flatten();
+    if kept.is_some_and(|kept| is_known || kept.unacknowledged.is_empty()) {
+        close(&member, session).await;
+    }
+}
+
+/// If this fails, the session is abandoned later.
+async fn close(member: &Member, session: SessionId) {
+    drop(
+        member
+            .send(Request::plain(Change::Close(session).request()))
+            .await,
+    );
 }
 
 /// Reads the client's stream out of the proxy's chunks.

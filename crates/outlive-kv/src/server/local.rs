@@ -38,6 +38,8 @@ pub(super) const LOCAL_COMMANDS: &[LocalCommand] = &[
     local("psubscribe", -2, subscribe::psubscribe),
     local("unsubscribe", -1, subscribe::unsubscribe),
     local("punsubscribe", -1, subscribe::punsubscribe),
+    local("ssubscribe", -2, subscribe::ssubscribe),
+    local("sunsubscribe", -1, subscribe::sunsubscribe),
     local("client", -2, client::client),
     local("command", -1, list_commands),
     local("config", -2, config),

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use super::answer::Answer;
+use super::inquiries::is_inquiry;
 use super::peer::{Face, Peer};
 use super::shared::Shared;
 use super::transaction::Transaction;
@@ -26,14 +27,16 @@ pub(super) fn queue(
         peer.transaction.refuse(None);
         return Ok(Answer::refusal(&peer.standing, error));
     }
-    let call = match Call::resolve(words) {
-        Ok(call) if call.command.is_ordinary() => Ok(call),
+    let command = match Call::resolve(words) {
+        Ok(call) if call.command.is_ordinary() => Ok(Some(call.command)),
         Err(error) if !is_local => Err(error),
+        _ if is_inquiry(words) => Ok(None),
         _ => Err(CommandError::NotInTransaction),
     };
-    let command = call.inspect_err(|_| peer.transaction.refuse(None))?.command;
-    let address = command.address(peer.database, peer.resp3);
-    if peer.transaction.push(command, &address, words, peer.resp3) > shared.max_request_bytes {
+    let command = command.inspect_err(|_| peer.transaction.refuse(None))?;
+    let address = command.map(|it| it.address(peer.database, peer.resp3));
+    if (peer.transaction).push(command.zip(address.as_deref()), words, peer.resp3) > shared.max_request_bytes
+    {
         let limit_bytes = shared.member.max_request_bytes();
         let error = CommandError::TransactionTooLarge { limit_bytes };
         peer.transaction.refuse(Some(error.to_string()));

@@ -22,6 +22,7 @@ use crate::error::CommandError;
 use crate::number::integer;
 use crate::reply::Reply;
 use crate::request;
+use crate::sessions::unpack;
 use crate::watches::Watch;
 
 pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
@@ -56,6 +57,7 @@ pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Resul
         }
         (b"primary", [known]) => Ok(Answer::Claim(integer(known)?.cast_unsigned())),
         (b"attach", rest) => Ok(proxies::attach(shared, peer, rest)),
+        (b"watch", [renewal]) if peer.is_proxied => Ok(Answer::RenewWatch(unpack(renewal)?)),
         (b"status", []) => {
             let fields = info::status(shared).into_iter();
             Ok(Answer::Now(Reply::bulks(

@@ -71,10 +71,10 @@ impl Peer {
         }
     }
 
-    /// The numbers of its channels and of its patterns.
-    pub(super) fn subscribed(&self) -> [usize; 2] {
+    /// The number of its subscriptions of each [`Kind`].
+    pub(super) fn subscribed(&self) -> [usize; 3] {
         let subscriptions = self.subscriptions.as_ref();
-        [Kind::Channel, Kind::Pattern].map(|kind| subscriptions.map_or(0, |it| it.of(kind).len()))
+        Kind::ALL.map(|kind| subscriptions.map_or(0, |it| it.of(kind).len()))
     }
 
     /// Whether the current command gets no reply. Call it once for each command.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use outlive_pair::{Role, RoleView};
 
 use super::answer::Answer;
+use super::link::close_expelled;
 use super::peer::{Face, Peer};
 use super::shared::Shared;
 use crate::commands::{Args, is_word};
@@ -68,6 +69,11 @@ fn check(shared: &Shared, peer: &Peer, args: Args<'_>) -> Result<Attach, Command
         ));
     }
     if attach.link > 0 && shared.local.holders.is_expelled(&attach.session) {
+        tokio::spawn(close_expelled(
+            shared.member.clone(),
+            attach.session,
+            attach.has_session,
+        ));
         return refuse(format!("{EXPELLED} This member has disconnected the client."));
     }
     // Positions are added and subtracted without further checks.

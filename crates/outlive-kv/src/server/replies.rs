@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
+use std::time::Duration;
 use std::{io, mem};
 
 use bytes::BytesMut;
@@ -12,11 +13,13 @@ use outlive_pair::CallError;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
+use super::inquiries::{self, Inserts};
 use super::link::Link;
 use super::resp3::Shape;
 use super::tls::Output;
 use super::{Shared, failure};
 use crate::link::{Frame, Mark, Note};
+use crate::sessions::WORTH_RELEASING_BYTES;
 use crate::stats::Stats;
 
 /// Replies are sent once this many bytes are buffered, or earlier if the next reply is not ready.
@@ -24,20 +27,28 @@ pub(super) const WRITE_BYTES: usize = 64 << 10;
 
 /// A proxy is asked for a receipt after this many bytes of kept replies, which bounds its session.
 const BULKY_BYTES: usize = 1 << 20;
+/// It is also asked when its client has been idle for this long, so that the session can drop the
+/// last replies. A client that writes again sooner saves the journal that entry.
+const RELEASE_AFTER: Duration = Duration::from_millis(100);
+/// From this size on, they are dropped without that wait.
+const RELEASE_AT_ONCE_BYTES: usize = 64 << 10;
 
 /// A place in the queue of replies.
 pub(super) struct Due {
     pub(super) owed: Owed,
     /// `None` in RESP2.
     pub(super) shape: Option<Shape>,
+    /// What the connection adds to the reply to `EXEC`.
+    pub(super) inserts: Inserts,
     /// The command for which an error counts.
     pub(super) command: Option<&'static str>,
     /// The reply is awaited, but not sent.
     pub(super) is_muted: bool,
     /// What the proxy learns with it, if the connection is a link.
     pub(super) mark: Option<Mark>,
-    /// The session of the proxy's client may keep it.
-    pub(super) is_kept: bool,
+    /// The session of the proxy's client may keep it, and then drops the replies up to this
+    /// position.
+    pub(super) kept: Option<u64>,
 }
 
 /// A reply that the client is still to receive.
@@ -87,10 +98,11 @@ impl From<Owed> for Due {
         Self {
             owed,
             shape: None,
+            inserts: Vec::new(),
             command: None,
             is_muted: false,
             mark: None,
-            is_kept: false,
+            kept: None,
         }
     }
 }
@@ -98,14 +110,51 @@ impl From<Owed> for Due {
 impl Due {
     /// Notes for a proxy that belong to no reply.
     pub(super) fn notes(notes: Vec<Note>) -> Self {
-        let mark = Some(Mark {
-            notes,
-            ..Mark::default()
-        });
-        Self {
-            mark,
-            ..Owed::Now(Vec::new()).into()
+        let mut due = Self::from(Owed::Now(Vec::new()));
+        due.mark.get_or_insert_default().notes = notes;
+        due
+    }
+
+    /// Tells a proxy that its subscriber has all messages of this primary.
+    pub(super) fn last() -> Self {
+        let mut due = Self::from(Owed::Now(Vec::new()));
+        due.mark.get_or_insert_default().is_last = true;
+        due
+    }
+}
+
+/// The replies that a link's session keeps, since its proxy was last asked for a receipt.
+#[derive(Default)]
+struct Unreleased {
+    bytes: usize,
+    /// The position of the last one.
+    position: u64,
+}
+
+impl Unreleased {
+    fn add(&mut self, position: u64, acknowledged: u64, reply: &[u8]) {
+        if acknowledged >= self.position {
+            self.bytes = 0;
         }
+        (self.bytes, self.position) = (self.bytes + reply.len() + Frame::HEADER_BYTES, position);
+    }
+
+    fn ask(&mut self, link: &Link) -> Note {
+        self.bytes = 0;
+        link.ask_about(self.position)
+    }
+
+    /// The next place of the queue, or a request for a receipt if the client stays idle.
+    async fn next(&mut self, owed: &mut mpsc::Receiver<Due>, link: &Link) -> Option<Due> {
+        if self.bytes < WORTH_RELEASING_BYTES || !owed.is_empty() {
+            return owed.recv().await;
+        }
+        if self.bytes < RELEASE_AT_ONCE_BYTES
+            && let Ok(next) = tokio::time::timeout(RELEASE_AFTER, owed.recv()).await
+        {
+            return next;
+        }
+        Some(Due::notes(vec![self.ask(link)]))
     }
 }
 
@@ -144,8 +193,8 @@ async fn send_all(
     refusal: impl Fn() -> Vec<u8>,
 ) -> io::Result<bool> {
     let mut gathered = BytesMut::new();
-    let (mut is_ending, mut unanswered, mut kept_bytes) = (false, 0, 0);
-    while let Some(next) = owed.recv().await {
+    let (mut is_ending, mut unanswered, mut unreleased) = (false, 0, Unreleased::default());
+    while let Some(mut next) = unreleased.next(&mut owed, link).await {
         let (commands, reply) = match next.owed {
             Owed::Now(bytes) => (1, Ok(bytes)),
             Owed::Refused(commands) => (commands, Err(Unanswered::Refused)),
@@ -172,33 +221,35 @@ async fn send_all(
             if reply.starts_with(b"-") {
                 stats.add_errors(next.command, &reply);
             }
+            let reply = match next.inserts.is_empty() {
+                true => reply,
+                false => inquiries::insert(&next.inserts, &reply).unwrap_or(reply),
+            };
+            if let (Some(mark), Some(acknowledged)) = (&mut next.mark, next.kept) {
+                unreleased.add(mark.position, acknowledged, &reply);
+                if unreleased.bytes >= BULKY_BYTES {
+                    mark.notes.insert(0, unreleased.ask(link));
+                }
+            }
             let reply = match next.shape {
                 _ if next.is_muted => Vec::new(),
                 Some(shape) => shape.apply(reply),
                 None => reply,
             };
             (0..mem::take(&mut unanswered)).for_each(|_| gathered.extend_from_slice(&refusal()));
-            if let Some(mut mark) = next.mark {
-                kept_bytes += if next.is_kept {
-                    reply.len() + Frame::HEADER_BYTES
-                } else {
-                    0
-                };
-                if kept_bytes >= BULKY_BYTES {
-                    kept_bytes = 0;
-                    link.ask_about(&mut mark);
-                }
-                Frame::write(&mark, &reply, &mut gathered);
-                if mark.notes.contains(&Note::End) {
-                    link.is_ended.store(true, Relaxed);
-                    return send(output, &mut gathered, stats).await.map(|()| false);
-                }
-            } else if gathered.is_empty() && owed.is_empty() {
-                // A single reply needs no copy.
+            if let Some(mark) = &next.mark {
+                Frame::begin(mark, reply.len(), &mut gathered);
+            }
+            // A single reply needs no copy, and a long one must not get any.
+            if gathered.is_empty() && owed.is_empty() || reply.len() >= WRITE_BYTES {
+                send(output, &mut gathered, stats).await?;
                 send_bytes(output, &reply, stats).await?;
-                continue;
             } else {
                 gathered.extend_from_slice(&reply);
+            }
+            if next.mark.is_some_and(|mark| mark.ends()) {
+                link.is_ended.store(true, Relaxed);
+                return send(output, &mut gathered, stats).await.map(|()| false);
             }
         } else {
             unanswered += if next.is_muted { 0 } else { commands };
@@ -222,10 +273,6 @@ async fn send(
         return Ok(());
     }
     send_bytes(output, gathered, stats).await?;
-    // Do not keep the memory of a single large reply for the rest of the connection.
-    if gathered.capacity() > 4 * WRITE_BYTES {
-        *gathered = BytesMut::new();
-    }
     gathered.clear();
     Ok(())
 }

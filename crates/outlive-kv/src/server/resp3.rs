@@ -4,74 +4,114 @@
 //! replies just before sending. The command determines the RESP3 types. Those that a script has
 //! returned already pass unchanged.
 
-use bytes::BufMut;
+use std::io::Write;
 
 pub(super) use crate::reply::Shape;
+use crate::reply::{Head, LONG_BYTES};
 
 impl Shape {
-    /// Converts RESP2 replies to RESP3. Bytes that are not valid replies are returned unchanged.
+    /// Converts RESP2 replies to RESP3. A few bytes that are no replies are returned unchanged.
     pub(super) fn apply(&self, resp2: Vec<u8>) -> Vec<u8> {
-        let mut out = Vec::with_capacity(resp2.len() + 16);
-        let mut rest = &resp2[..];
-        while !rest.is_empty() {
-            match self.convert(rest, &mut out) {
-                Some(after) => rest = after,
-                None => return resp2,
+        let mut converter = Converter {
+            out: Vec::with_capacity(resp2.len().min(LONG_BYTES) + 16),
+            bytes: resp2,
+            read: 0,
+            written: 0,
+        };
+        while converter.read < converter.bytes.len() {
+            if converter.convert(self).is_none() {
+                return converter.bytes;
             }
         }
-        out
+        converter.finish()
     }
+}
 
-    /// Converts one value and returns the remaining input.
-    fn convert<'a>(&self, input: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
-        let end = input.windows(2).position(|pair| pair == b"\r\n")?;
-        let (line, rest) = (input.get(1..end)?, &input[end + 2..]);
-        let length = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
-        match input.first()? {
-            b'$' | b'*' if length()? < 0 => out.put_slice(b"_\r\n"),
-            b'$' | b'=' => {
-                let length = usize::try_from(length()?).ok()?;
-                let text = rest.get(..length)?;
-                let rest = rest.get(length + 2..)?;
-                if *self == Self::Double {
-                    out.put_u8(b',');
-                    out.put_slice(text);
-                    out.put_slice(b"\r\n");
-                } else {
-                    out.put_slice(&input[..input.len() - rest.len()]);
-                }
-                return Some(rest);
+/// Converts a long reply in its own memory.
+struct Converter {
+    bytes: Vec<u8>,
+    read: usize,
+    /// The result begins with so many of `bytes`, and goes on in `out`.
+    written: usize,
+    out: Vec<u8>,
+}
+
+impl Converter {
+    /// Converts the next value.
+    fn convert(&mut self, shape: &Shape) -> Option<()> {
+        let head = Head::of(&self.bytes[self.read..])?;
+        let (text_bytes, values) = head.rest()?;
+        match head.sign {
+            b'$' | b'*' if head.number? < 0 => self.replace(head.bytes, b"_\r\n"),
+            b'$' | b'=' if *shape == Shape::Double => {
+                self.replace(head.bytes, b",");
+                self.keep(text_bytes)?;
             }
-            b'*' => return self.convert_items(usize::try_from(length()?).ok()?, rest, out),
-            sign @ (b'%' | b'~') => {
-                out.put_slice(&input[..end + 2]);
-                let count = length()?.checked_mul(if *sign == b'%' { 2 } else { 1 })?;
-                return (0..count).try_fold(rest, |rest, _| Self::Plain.convert(rest, out));
+            b'*' => {
+                self.read += head.bytes;
+                self.convert_items(shape, values)?;
             }
-            _ => out.put_slice(&input[..end + 2]),
+            _ => {
+                self.keep(head.bytes.checked_add(text_bytes)?)?;
+                (0..values).try_for_each(|_| self.convert(&Shape::Plain))?;
+            }
         }
-        Some(rest)
+        Some(())
     }
 
-    fn convert_items<'a>(&self, count: usize, mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
-        let (sign, shown) = match self {
-            Self::Map(_) => ('%', count / 2),
-            Self::PairsAsMap => ('%', count),
-            Self::Set => ('~', count),
-            Self::Push => ('>', count),
-            Self::Pairs(_) => ('*', count / 2),
+    fn convert_items(&mut self, shape: &Shape, count: usize) -> Option<()> {
+        const PAIR: &[u8] = b"*2\r\n";
+        let (sign, shown) = match shape {
+            Shape::Map(_) => ('%', count / 2),
+            Shape::PairsAsMap => ('%', count),
+            Shape::Set => ('~', count),
+            Shape::Push => ('>', count),
+            Shape::Pairs(_) => ('*', count / 2),
             _ => ('*', count),
         };
-        out.put_slice(format!("{sign}{shown}\r\n").as_bytes());
+        write!(self.out, "{sign}{shown}\r\n").ok()?;
         for at in 0..count {
-            match self {
-                Self::Pairs(_) if at % 2 == 0 => out.put_slice(b"*2\r\n"),
-                Self::PairsAsMap => rest = Self::Plain.convert(rest.strip_prefix(b"*2\r\n")?, out)?,
+            match shape {
+                Shape::Pairs(_) if at % 2 == 0 => self.replace(0, PAIR),
+                Shape::PairsAsMap => {
+                    self.read += self.bytes[self.read..].starts_with(PAIR).then_some(PAIR.len())?;
+                    self.convert(&Shape::Plain)?;
+                }
                 _ => {}
             }
-            rest = self.item(at, count).convert(rest, out)?;
+            self.convert(shape.item(at, count))?;
         }
-        Some(rest)
+        Some(())
+    }
+
+    fn replace(&mut self, bytes: usize, by: &[u8]) {
+        self.read += bytes;
+        self.out.extend_from_slice(by);
+    }
+
+    fn keep(&mut self, mut bytes: usize) -> Option<()> {
+        while bytes > 0 {
+            let piece = self.bytes[self.read..].get(..bytes.min(LONG_BYTES))?;
+            self.out.extend_from_slice(piece);
+            (self.read, bytes) = (self.read + piece.len(), bytes - piece.len());
+            let moved = self.out.len().min(self.read - self.written);
+            if moved >= LONG_BYTES {
+                self.bytes[self.written..][..moved].copy_from_slice(&self.out[..moved]);
+                self.out.drain(..moved);
+                self.written += moved;
+            }
+        }
+        Some(())
+    }
+
+    fn finish(mut self) -> Vec<u8> {
+        if self.written == 0 {
+            return self.out;
+        }
+        self.bytes.truncate(self.written);
+        self.bytes.reserve_exact(self.out.len());
+        self.bytes.append(&mut self.out);
+        self.bytes
     }
 }
 
@@ -135,6 +175,18 @@ mod tests {
                 String::from_utf8_lossy(&both).replace("\r\n", " "),
                 format!("*2 {expected}{expected}")
             );
+        }
+    }
+
+    #[test]
+    fn a_long_reply_is_converted_in_place_whether_it_grows_or_shrinks() {
+        let long = "x".repeat(3 * LONG_BYTES);
+        for command in ["HRANDFIELD h 9 WITHVALUES", "ZRANGE z 0 -1 WITHSCORES"] {
+            let shape = Shape::of(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            let short = (0..200_000).map(|n| n.to_string());
+            let reply = Reply::bulks([long.clone(), "1".into()].into_iter().chain(short));
+            let converted = shape.apply(reply.to_vec());
+            assert!(converted == shape.typed(reply).to_vec(), "{command}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! `SUBSCRIBE`, `PSUBSCRIBE` and their opposites.
+//! `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE` and their opposites.
 //!
 //! Any client may subscribe to a sentinel's [`events`] at any member. Other channels need the
 //! password and the primary.
@@ -10,7 +10,7 @@ use super::peer::{Face, Peer};
 use super::subscriptions::{Subscriptions, weight};
 use super::{Shared, auth, events};
 use crate::channels::Kind;
-use crate::commands::Args;
+use crate::commands::{Args, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 
@@ -29,6 +29,17 @@ pub(super) fn psubscribe(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Re
     add(shared, peer, args, Kind::Pattern, "psubscribe")
 }
 
+pub(super) fn ssubscribe(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
+    if peer.face == Face::Sentinel {
+        return Err(unknown(b"SSUBSCRIBE", args));
+    }
+    add(shared, peer, args, Kind::Shard, "ssubscribe")
+}
+
+pub(super) fn sunsubscribe(_: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
+    Ok(remove(peer, args, Kind::Shard, "sunsubscribe"))
+}
+
 pub(super) fn unsubscribe(_: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer, CommandError> {
     Ok(remove(peer, args, Kind::Channel, "unsubscribe"))
 }
@@ -45,7 +56,8 @@ fn add(
     command: &str,
 ) -> Result<Answer, CommandError> {
     let sees_data = peer.face == Face::Member && auth::is_given(shared, peer);
-    if peer.face == Face::Member && !names.iter().all(|name| events::may_be_event(name)) {
+    let may_be_events = kind != Kind::Shard && names.iter().all(|name| events::may_be_event(name));
+    if peer.face == Face::Member && !may_be_events {
         if !sees_data {
             return Err(CommandError::NoAuthentication);
         }
@@ -67,7 +79,7 @@ fn add(
         peer.subscriptions
             .get_or_insert_with(open)
             .add(kind, name, sees_data, peer.is_renewing);
-        confirmation(command, Reply::bulk(name), peer)
+        confirmation(command, kind, Reply::bulk(name), peer)
     };
     Ok(Answer::Messages(names.iter().map(confirm).collect()))
 }
@@ -79,27 +91,34 @@ fn remove(peer: &mut Peer, names: Args<'_>, kind: Kind, command: &str) -> Answer
         _ => names.iter().map(|name| Bytes::copy_from_slice(name)).collect(),
     };
     if names.is_empty() {
-        return Answer::Messages(vec![confirmation(command, Reply::Nil, peer)]);
+        return Answer::Messages(vec![confirmation(command, kind, Reply::Nil, peer)]);
     }
     let confirm = |name: Bytes| {
         peer.subscriptions.take_if(|subscriptions| {
             subscriptions.remove(kind, &name);
             subscriptions.bytes() == 0
         });
-        confirmation(command, Reply::Bulk(name), peer)
+        confirmation(command, kind, Reply::Bulk(name), peer)
     };
     Answer::Messages(names.into_iter().map(confirm).collect())
 }
 
-fn confirmation(command: &str, name: Reply, peer: &Peer) -> Reply {
-    let left = peer.subscribed().iter().sum();
+fn confirmation(command: &str, kind: Kind, name: Reply, peer: &Peer) -> Reply {
+    let [channels, patterns, shards] = peer.subscribed();
+    let left = if kind == Kind::Shard {
+        shards
+    } else {
+        channels + patterns
+    };
     Reply::Array(vec![Reply::bulk(command), name, Reply::count(left)])
 }
 
 /// In RESP2, a connection with subscriptions can do little else, because its replies could not be
 /// told from messages.
 pub(super) fn admits(peer: &Peer, command: &[u8]) -> Result<(), CommandError> {
-    const OPEN: [&[u8]; 7] = [
+    const OPEN: [&[u8]; 9] = [
+        b"ssubscribe",
+        b"sunsubscribe",
         b"subscribe",
         b"psubscribe",
         b"unsubscribe",

@@ -17,7 +17,7 @@ const SUBSCRIPTION_BYTES: usize = 512;
 /// What one connection has subscribed to. Dropping it ends the subscriptions.
 pub(super) struct Subscriptions {
     /// For each [`Kind`].
-    names: [BTreeSet<Bytes>; 2],
+    names: [BTreeSet<Bytes>; 3],
     bytes: usize,
     data: Channels,
     events: Channels,
@@ -65,7 +65,7 @@ impl Subscriptions {
             self.events.add(kind, name.clone(), &self.mailbox);
         }
         if sees_data {
-            self.needs_primary |= !events::is_event(&name);
+            self.needs_primary |= kind == Kind::Shard || !events::is_event(&name);
             match is_renewed {
                 true => self.data.renew(kind, name, &self.mailbox),
                 false => self.data.add(kind, name, &self.mailbox),
@@ -86,7 +86,9 @@ impl Subscriptions {
         // This shows that `*` was not meant for a sentinel alone.
         self.needs_primary |= message.is_data;
         let head = match pattern {
-            None if self.of(Kind::Channel).contains(&message.channel) => vec!["message".into()],
+            None if !self.of(message.kind).contains(&message.channel) => return None,
+            None if message.kind == Kind::Shard => vec!["smessage".into()],
+            None => vec!["message".into()],
             Some(pattern) if self.of(Kind::Pattern).contains(&pattern) => vec!["pmessage".into(), pattern],
             _ => return None,
         };
@@ -99,7 +101,7 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        for kind in [Kind::Channel, Kind::Pattern] {
+        for kind in Kind::ALL {
             while let Some(name) = self.of(kind).first().cloned() {
                 self.remove(kind, &name);
             }

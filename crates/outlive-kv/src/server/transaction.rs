@@ -7,15 +7,19 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::inquiries::Inquiry;
 use super::resp3::Shape;
 use crate::commands::{Args, Command, Handler, address};
 use crate::error::CommandError;
 use crate::request;
+use crate::sessions::pack;
 use crate::transaction::Encoded;
-use crate::watches::{Watch, Watches};
+use crate::watches::{Name, RENEW, Renewal, Watch, Watches};
 
 /// Bytes that each watched key counts for, beside the key.
 const BYTES_PER_WATCH: usize = 32;
+/// A larger watch does not survive a takeover, because each `WATCH` sends the proxy all of it.
+const MAX_RENEWED_BYTES: usize = 64 << 10;
 
 /// What one connection queues and watches.
 #[derive(Default)]
@@ -32,14 +36,15 @@ struct Queue {
     has_write: bool,
     /// Empty in RESP2.
     shapes: Vec<Shape>,
+    inquiries: Vec<Inquiry>,
+    inquiry_bytes: usize,
     /// The reply to `EXEC`, once a command was refused.
     refusal: Option<CommandError>,
 }
 
 struct Watched {
     watch: Watch,
-    /// Each key with its database.
-    keys: BTreeSet<(usize, Bytes)>,
+    keys: BTreeSet<Name>,
     bytes: usize,
     /// Number of `WATCH` that failed or are in progress. `EXEC` cannot know whether their keys have
     /// changed.
@@ -53,6 +58,7 @@ pub(super) struct Exec {
     pub(super) has_write: bool,
     /// The shape of its reply in RESP3.
     pub(super) shape: Shape,
+    pub(super) inquiries: Vec<Inquiry>,
     /// Must be kept until the reply is there: the primary decides by it.
     pub(super) watch: Option<Watch>,
 }
@@ -94,22 +100,28 @@ impl Transaction {
         }
     }
 
-    /// Adds a command behind its `address`. Returns how many bytes the transaction has now.
+    /// Adds a command, behind its address unless the connection answers it. Returns how many bytes
+    /// the transaction has now.
     pub(super) fn push(
         &mut self,
-        command: &Command,
-        address: &[Bytes],
+        command: Option<(&Command, &[Bytes])>,
         words: Args<'_>,
         resp3: bool,
     ) -> usize {
         let Some(queue) = self.queue.as_mut().filter(|queue| queue.refusal.is_none()) else {
             return 0;
         };
-        queue.encoded.push(address, words);
+        if let Some((command, address)) = command {
+            queue.encoded.push(address, words);
+            queue.has_write |= !matches!(command.handler, Handler::Read(_));
+        } else {
+            let (place, request) = (queue.commands, request::encode(words));
+            queue.inquiry_bytes += request.len();
+            queue.inquiries.push(Inquiry { place, request });
+        }
         queue.commands += 1;
-        queue.has_write |= !matches!(command.handler, Handler::Read(_));
         queue.shapes.extend(resp3.then(|| Shape::of(words)));
-        queue.encoded.len() + self.watched.as_ref().map_or(0, |watched| watched.bytes)
+        queue.encoded.len() + queue.inquiry_bytes + self.watched.as_ref().map_or(0, |watched| watched.bytes)
     }
 
     /// The request that begins to watch these keys. After its reply, call [`Self::confirm`].
@@ -121,7 +133,7 @@ impl Transaction {
         limit_bytes: usize,
     ) -> Result<Bytes, CommandError> {
         let watched = self.begin_watch(watches);
-        let is_new = |key: &&Bytes| !watched.keys.contains(&(database, Bytes::clone(key)));
+        let is_new = |key: &&Bytes| !watched.keys.contains(&Name::new(database, key));
         let new: Vec<Bytes> = keys.iter().filter(is_new).cloned().collect();
         watched.bytes += request::encoded_bytes(new.iter().map(|key| &key[..])) + new.len() * BYTES_PER_WATCH;
         if watched.bytes > limit_bytes {
@@ -133,10 +145,32 @@ impl Transaction {
         Ok(request::encode(&words))
     }
 
+    /// As [`watch`](Self::watch), for a watch that began at another primary. It replaces any other.
+    pub(super) fn renew_watch(&mut self, watches: &Watches, renewal: &Renewal) -> Bytes {
+        self.watched = None;
+        let watched = self.begin_watch(watches);
+        watched.bytes = (renewal.names.iter().map(|name| name.key.len() + BYTES_PER_WATCH)).sum();
+        request::encode(&[
+            RENEW.as_bytes(),
+            watched.watch.id().to_string().as_bytes(),
+            &pack(renewal),
+        ])
+    }
+
+    /// What another primary would need to continue the watch, if it can.
+    pub(super) fn renewal(&self) -> Option<Renewal> {
+        let watched = self.watched.as_ref()?;
+        (watched.unconfirmed == 0 && watched.bytes <= MAX_RENEWED_BYTES).then_some(())?;
+        Some(Renewal {
+            basis: watched.watch.basis()?,
+            names: watched.keys.iter().cloned().collect(),
+        })
+    }
+
     /// Notes that the primary now watches these keys.
-    pub(super) fn confirm(&mut self, database: usize, keys: Vec<Bytes>) {
+    pub(super) fn confirm(&mut self, names: Vec<Name>) {
         if let Some(watched) = &mut self.watched {
-            watched.keys.extend(keys.into_iter().map(|key| (database, key)));
+            watched.keys.extend(names);
             watched.unconfirmed -= 1;
         }
     }
@@ -177,6 +211,7 @@ impl Transaction {
             request: number.map(request),
             has_write: queue.has_write,
             shape: Shape::Each(queue.shapes),
+            inquiries: queue.inquiries,
             watch: guard.flatten(),
         })
     }

@@ -52,6 +52,7 @@ pub(super) fn counters(shared: &Shared) -> Vec<(&'static str, String)> {
         ("keyspace_misses", stats.misses.get()),
         ("pubsub_channels", channels.count(Kind::Channel) as u64),
         ("pubsub_patterns", channels.count(Kind::Pattern) as u64),
+        ("pubsubshard_channels", channels.count(Kind::Shard) as u64),
         ("total_error_replies", stats.errors().values().sum()),
     ];
     counters.map(|(name, count)| (name, count.to_string())).into()

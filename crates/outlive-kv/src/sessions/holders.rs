@@ -8,13 +8,14 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{SessionId, Sessions};
+use super::{SessionId, Sessions, Tag};
 
 /// A session ends once no connection has held it for this long. Its proxy has probably died.
 const ABANDONED_AFTER_MS: u64 = 600_000;
 /// The time between two searches for such sessions.
 const SEARCH_EVERY_MS: u64 = 60_000;
-/// From this number of sessions on, those without a connection end sooner.
+/// From this number of sessions on, those without a connection end after [`SEARCH_EVERY_MS`]. A
+/// proxy has given up by then, so it does not take a missing session for one that never was.
 const MAX_SESSIONS: usize = 100_000;
 /// Most sessions that end in one journal entry, which takes 8 bytes for each.
 const MAX_ABANDONED: usize = 2000;
@@ -48,6 +49,12 @@ impl Holders {
         self.lock().links.get(session) == Some(&link)
     }
 
+    /// Whether a request with this tag may run. The opening of its session, which it did not wait
+    /// for, may have been refused.
+    pub(crate) fn admit(&self, tag: &Tag, sessions: &Sessions) -> bool {
+        self.holds(&tag.session, tag.link) && sessions.kept(&tag.session).is_some()
+    }
+
     /// Ends a link's claim. Returns whether it still held the session.
     pub(crate) fn release(&self, session: &SessionId, link: u32) -> bool {
         let links = &mut self.lock().links;
@@ -75,8 +82,7 @@ impl Holders {
     /// The sessions that should end now, but at most `limit`.
     pub(crate) fn abandoned(&self, sessions: &Sessions, now_ms: u64, limit: usize) -> Vec<SessionId> {
         let mut table = self.lock();
-        let is_crowded = sessions.len() >= MAX_SESSIONS;
-        if now_ms < table.next_search_ms && !is_crowded {
+        if now_ms < table.next_search_ms {
             return Vec::new();
         }
         let since_ms = |id| {
@@ -89,10 +95,14 @@ impl Holders {
         let mut unheld: Vec<_> = unheld.map(|id| (since_ms(id), id)).collect();
         unheld.sort_unstable();
         table.unheld_since_ms = unheld.iter().map(|(since_ms, id)| (*id, *since_ms)).collect();
-        table.next_search_ms = now_ms + SEARCH_EVERY_MS;
-        let is_due = |(since_ms, _): &(u64, _)| is_crowded || now_ms >= since_ms + ABANDONED_AFTER_MS;
-        let due = unheld.into_iter().take_while(is_due);
-        due.map(|(_, id)| id).take(limit.min(MAX_ABANDONED)).collect()
+        let after_ms = match sessions.len() >= MAX_SESSIONS {
+            true => SEARCH_EVERY_MS,
+            false => ABANDONED_AFTER_MS,
+        };
+        let due = unheld.partition_point(|(since_ms, _)| now_ms >= since_ms + after_ms);
+        let ended = due.min(limit).min(MAX_ABANDONED);
+        table.next_search_ms = now_ms + if ended < due { 0 } else { SEARCH_EVERY_MS };
+        unheld[..ended].iter().map(|(_, id)| *id).collect()
     }
 
     /// Ignores lock poisoning: no change of the table can fail halfway.

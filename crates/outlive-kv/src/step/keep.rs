@@ -27,6 +27,11 @@ impl Step<'_> {
         outcome
     }
 
+    /// See [`Holders::admit`](crate::sessions::Holders::admit).
+    pub(crate) fn admits(&self, tag: &Tag) -> bool {
+        self.local.holders.admit(tag, &self.databases.sessions)
+    }
+
     /// The source of a script that a session has used, perhaps at an earlier primary.
     pub(crate) fn kept_script(&self, digest: &Digest) -> Option<Bytes> {
         self.databases.sessions.scripts.source(digest).cloned()

@@ -6,6 +6,7 @@ use super::{Entry, Store};
 use crate::cow::Item;
 use crate::error::CommandError;
 use crate::random::Random;
+use crate::reply::Room;
 use crate::stats::Stats;
 use crate::value::Kind;
 
@@ -17,6 +18,8 @@ pub(crate) struct View<'a> {
     /// Determines all random choices, so that every member makes the same ones.
     seed: u64,
     stats: Option<&'a Stats>,
+    /// For the reply of the command that reads.
+    pub room: Room,
 }
 
 impl<'a> View<'a> {
@@ -26,6 +29,7 @@ impl<'a> View<'a> {
             now_ms,
             seed: now_ms,
             stats: None,
+            room: Room::ANY,
         }
     }
 

@@ -157,7 +157,7 @@ fn commands_of_the_connection() {
         panic!("text")
     };
     assert!(!String::from_utf8_lossy(&info).contains("redis_version"));
-    for unsupported in ["SSUBSCRIBE c", "FCALL x 0"] {
+    for unsupported in ["GEOPOS k m", "FCALL x 0"] {
         fails(ask(unsupported), "unknown command");
     }
     assert_eq!(ask("QUIT"), Ok(Value::Okay));

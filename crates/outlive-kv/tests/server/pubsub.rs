@@ -147,3 +147,19 @@ fn a_script_publishes_and_wakes_a_waiter_unless_it_is_stopped() {
     subscriber.gets(&["*3 message news job"]);
     waiter.gets(&["*2 q job"]);
 }
+
+#[test]
+fn shard_channels_have_names_and_counts_of_their_own() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let [mut two, mut three, mut publisher] = [&member; 3].map(Wire::to);
+    assert_eq!(two.ask("PSUBSCRIBE n*;SSUBSCRIBE news"), "*3 ssubscribe news :1");
+    assert_eq!(three.ask("HELLO 3;SSUBSCRIBE news"), ">3 ssubscribe news :1");
+    publisher
+        .send("SPUBLISH news 1;PUBLISH news 2;PUBSUB SHARDCHANNELS;PUBSUB SHARDNUMSUB news;PUBSUB CHANNELS");
+    publisher.gets(&[":2", ":1", "*1 news", "*2 news :2", "*0"]);
+    two.gets(&["*3 smessage news 1", "*4 pmessage n* news 2"]);
+    three.gets(&[">3 smessage news 1"]);
+    assert_eq!(two.ask("SUNSUBSCRIBE"), "*3 sunsubscribe news :0");
+    assert_eq!(publisher.ask("MULTI;SPUBLISH news 3;EXEC"), "*1 :1");
+}

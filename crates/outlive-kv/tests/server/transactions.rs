@@ -270,3 +270,28 @@ fn a_watch_guards_a_numbered_transaction_and_the_backup_knows_its_reply() {
     let replies = [1, 2, 3, 4].map(|number| client.ask(&request(number, "INCR")));
     assert_eq!(replies, ["*-1", "*1 :2", "*1 2", "*1 :3"]);
 }
+
+#[test]
+fn a_transaction_may_ask_about_the_member() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let mut client = crate::wire::Wire::to(&member);
+    let transaction = "MULTI;ROLE;HSET h f v;HGETALL h;CONFIG GET databases;GET none;INFO cluster;EXEC";
+    let (role, info) = ("*3 master :0 *0", "# Cluster cluster_enabled:0 ");
+    assert_eq!(
+        client.ask(transaction),
+        format!("*6 {role} :1 *2 f v *2 databases 16 $-1 {info}")
+    );
+    client.ask("HELLO 3");
+    assert_eq!(
+        client.ask(transaction),
+        format!("*6 {role} :0 %1 f v %1 databases 16 _ {info}")
+    );
+    assert!(client.ask("MULTI;CLIENT LIST;EXEC").starts_with("*1 id="));
+    assert_eq!(client.ask("WATCH k;SET k v;MULTI;ROLE;EXEC"), "_");
+    assert!(
+        client
+            .ask("MULTI;CLIENT KILL ID 1;EXEC")
+            .starts_with("-EXECABORT")
+    );
+}

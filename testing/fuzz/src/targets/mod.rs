@@ -17,6 +17,7 @@ mod grpc;
 pub(crate) mod heap;
 pub(crate) mod initiator;
 pub(crate) mod kv_commands;
+pub(crate) mod kv_link;
 pub(crate) mod kv_snapshot;
 pub(crate) mod local_offer;
 pub(crate) mod manifest;

@@ -1,6 +1,6 @@
 //! Adding, listing and removing a stream's entries.
 
-use super::{array, ids, or_all, require, unsigned};
+use super::{ids, or_all, require, unsigned};
 use crate::commands::{Args, Outcome, is_word};
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -109,12 +109,20 @@ pub(super) fn range(view: View<'_>, args: Args<'_>, backwards: bool) -> Outcome 
         }
     }
     let stream = view.read::<Stream>(args[0])?;
-    Ok(match stream.map(|stream| &stream.log.entries) {
-        None => Reply::Array(vec![]),
-        Some(_) if count == 0 => Reply::NilArray,
-        Some(all) if backwards => array(all.back_from(end).take_while(|one| one.id >= start).take(count)),
-        Some(all) => array(all.from(start).take_while(|one| one.id <= end).take(count)),
-    })
+    let Some(all) = stream.map(|stream| &stream.log.entries) else {
+        return Ok(Reply::Array(vec![]));
+    };
+    let (earlier, later) = (all.back_from(end), all.from(start));
+    match backwards {
+        _ if count == 0 => Ok(Reply::NilArray),
+        true => (view.room).array(
+            earlier
+                .take_while(|one| one.id >= start)
+                .take(count)
+                .map(Reply::from),
+        ),
+        false => (view.room).array(later.take_while(|one| one.id <= end).take(count).map(Reply::from)),
+    }
 }
 
 /// The id argument of `XADD`: `*`, `MS-*` or an id.

@@ -21,9 +21,13 @@ pub(super) fn xread(view: View<'_>, args: Args<'_>) -> Outcome {
     let mut found = Vec::new();
     for (key, stream, after) in read.ready(view)? {
         let entries = stream.log.entries.after(after).take(or_all(read.count));
-        found.push(array([Reply::bulk(key), array(entries)]));
+        let entries = view.room.array(entries.map(Reply::from))?;
+        found.push(view.room.array([Reply::bulk(key), entries])?);
     }
-    Ok(or_nil(found))
+    match found.is_empty() {
+        true => Ok(Reply::NilArray),
+        false => view.room.array(found),
+    }
 }
 
 pub(super) fn xreadgroup(store: &mut Store, args: Args<'_>) -> Outcome {

@@ -67,7 +67,7 @@ impl Reader {
                     }
                 },
             };
-            reply.map(|reply| reply.to_vec()).map_err(|_| Unanswered::Unknown)
+            reply.map(Reply::into_vec).map_err(|_| Unanswered::Unknown)
         });
         let last = loop {
             if self.is_leaving {

@@ -9,15 +9,16 @@ use super::{Reader, marks};
 use crate::commands::blocking::Blocking;
 use crate::commands::{Args, Call, Command, Handler, unknown};
 use crate::error::CommandError;
-use crate::link::Note;
+use crate::link::{Mark, Note};
 use crate::reply::Reply;
 use crate::request::{length_of_head, prefixed, words};
 use crate::server::answer::Answer;
 use crate::server::peer::Face;
 use crate::server::replies::{Doubt, Due, Owed, Unanswered};
 use crate::server::resp3::Shape;
-use crate::server::{auth, failure, info, local, multi, pipeline, proxies, sentinel, subscribe};
+use crate::server::{auth, failure, info, inquiries, local, multi, pipeline, proxies, sentinel, subscribe};
 use crate::sessions::SUPERSEDED;
+use crate::watches::Name;
 
 impl Reader {
     /// Executes one command, and with a read those that follow it in `buffer`. Returns the reply,
@@ -35,6 +36,13 @@ impl Reader {
             Answer::Exec(exec) => std::mem::replace(&mut exec.shape, Shape::Plain),
             _ => Shape::of(&words),
         });
+        let inserts = match &mut answer {
+            Answer::Exec(exec) if !exec.inquiries.is_empty() => {
+                let inquiries = std::mem::take(&mut exec.inquiries);
+                Box::pin(inquiries::answer(&self.shared, &mut self.peer, inquiries)).await
+            }
+            _ => Vec::new(),
+        };
         let is_muted = self.peer.take_muted() && !matches!(answer, Answer::Messages(_));
         // The reply to the command that attaches a link is not in a frame yet.
         let was_proxied = self.proxied.is_some();
@@ -49,6 +57,7 @@ impl Reader {
         let command = self.peer.command;
         let due = Due {
             shape,
+            inserts,
             command,
             is_muted,
             ..owed.into()
@@ -57,7 +66,10 @@ impl Reader {
             return (Some(due), goes_on);
         }
         notes.extend((!goes_on).then_some(Note::End));
-        (self.mark(due, notes, buffer), goes_on)
+        let due = self.mark(due, notes, buffer);
+        let ends = |due: &Due| due.mark.as_ref().is_some_and(Mark::ends);
+        let goes_on = goes_on && !due.as_ref().is_some_and(ends);
+        (due, goes_on)
     }
 
     async fn owe_for(&mut self, answer: Answer, buffer: &mut BytesMut) -> (Owed, bool) {
@@ -83,7 +95,23 @@ impl Reader {
                 }
                 None => now(Reply::NilArray),
             },
-            Answer::Watch(keys) => self.watch(keys).await,
+            Answer::Watch(keys) => {
+                let (shared, database) = (&self.shared, self.peer.database);
+                let names = keys.iter().map(|key| Name::new(database, key)).collect();
+                match (self.peer.transaction).watch(
+                    &shared.watches,
+                    database,
+                    &keys,
+                    shared.max_request_bytes,
+                ) {
+                    Ok(request) => self.watch(request, names).await,
+                    Err(error) => now(error.into()),
+                }
+            }
+            Answer::RenewWatch(renewal) => {
+                let request = self.peer.transaction.renew_watch(&self.shared.watches, &renewal);
+                self.watch(request, renewal.names).await
+            }
             Answer::OpenSession => match self.shared.member.open_session().await {
                 Ok(id) => {
                     self.peer.session = Some(id);
@@ -185,15 +213,9 @@ impl Reader {
     }
 
     /// Begins to watch keys. Later commands wait until the primary reports their changes.
-    async fn watch(&mut self, keys: Vec<Bytes>) -> Owed {
-        let (shared, database) = (&self.shared, self.peer.database);
-        let transaction = &mut self.peer.transaction;
-        let request = match transaction.watch(&shared.watches, database, &keys, shared.max_request_bytes) {
-            Ok(request) => request,
-            Err(error) => return Owed::Now(Reply::from(error).to_vec()),
-        };
-        match shared.member.call(Request::plain(request)).await {
-            Ok(_) => self.peer.transaction.confirm(database, keys),
+    async fn watch(&mut self, request: Bytes, names: Vec<Name>) -> Owed {
+        match self.shared.member.call(Request::plain(request)).await {
+            Ok(_) => self.peer.transaction.confirm(names),
             Err(error) if self.is_ended_by(&error, Doubt::Tell) => return Owed::Refused(1),
             Err(error) => return Owed::Now(failure::reply(error).to_vec()),
         }

@@ -1,7 +1,7 @@
 //! What a connection tells its proxy with each reply: how far the stream is answered, and what a
 //! successor must restore.
 
-use std::mem::take;
+use std::mem::replace;
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,11 +10,12 @@ use crate::link::{Mark, Note};
 use crate::reply::Reply;
 use crate::request::encode;
 use crate::server::answer::Answer;
-use crate::server::auth::USER;
+use crate::server::auth::{self, USER};
 use crate::server::replies::{Due, Owed};
+use crate::sessions::pack;
 
-/// The commands that can change what [`Reader::settings`] restores.
-const SETTERS: [&str; 6] = ["auth", "hello", "select", "client", "reset", "outlive"];
+/// The commands that can change what [`Reader::settings`] restores, beside those that end a watch.
+const SETTERS: [&str; 7] = ["auth", "hello", "select", "client", "reset", "outlive", "watch"];
 
 impl Reader {
     /// Adds the mark to a command's reply, if this connection is a link. Returns `None` for a
@@ -25,15 +26,7 @@ impl Reader {
         }
         self.adopt_session();
         let position = self.position(buffer);
-        let settings = due
-            .command
-            .filter(|name| SETTERS.contains(name))
-            .map(|_| self.settings());
         let (proxied, peer) = (self.proxied.as_mut()?, &mut self.peer);
-        if let Some(settings) = settings.filter(|settings| *settings != proxied.settings) {
-            notes.push(Note::Settings(settings.clone()));
-            proxied.settings = settings;
-        }
         peer.is_renewing &= position < proxied.attach.restored;
         if position <= proxied.attach.answered {
             return match &due.owed {
@@ -54,11 +47,24 @@ impl Reader {
         if peer.transaction.is_refused() {
             notes.push(Note::Overlong);
         }
-        due.is_kept = take(&mut proxied.is_keeping);
+        due.kept = proxied.keeps.take();
+        let is_watching = peer.transaction.is_watching();
+        let has_ended_watch = replace(&mut proxied.is_watching, is_watching) && !is_watching;
+        if proxied.settings.is_none()
+            || has_ended_watch
+            || due.command.is_some_and(|it| SETTERS.contains(&it))
+        {
+            let settings = self.settings();
+            if self.proxied.as_mut()?.settings.replace(settings.clone()).as_ref() != Some(&settings) {
+                notes.insert(0, Note::Settings(settings));
+            }
+        }
+        let peer = &self.peer;
         due.mark = Some(Mark {
             position,
             is_settled: !peer.transaction.is_open() && (peer.muted == 0 || peer.is_muted_for_good()),
-            is_watching: peer.transaction.is_watching(),
+            is_watching,
+            is_last: false,
             notes,
         });
         Some(due)
@@ -83,11 +89,17 @@ impl Reader {
         for (command, name) in names.iter().filter(|(_, name)| !name.is_empty()) {
             add(&[command, &[&name[..]][..]].concat());
         }
-        if peer.database != 0 {
+        // This fails at a primary that wants a password which the client did not need here.
+        if auth::is_given(&self.shared, peer) {
             add(&[b"SELECT", peer.database.to_string().as_bytes()]);
         }
         if let Some(session) = peer.session {
             add(&[b"OUTLIVE", b"SESSION", session.to_string().as_bytes()]);
+        }
+        if self.shared.local.has_no_older_successor()
+            && let Some(renewal) = peer.transaction.renewal()
+        {
+            add(&[b"OUTLIVE", b"WATCH", &pack(&renewal)]);
         }
         if peer.is_muted_for_good() {
             add(&[b"CLIENT", b"REPLY", b"OFF"]);
@@ -112,6 +124,7 @@ pub(super) fn subscriptions(answer: &Answer) -> Vec<Note> {
         Some(match &command[..] {
             b"unsubscribe" => Note::Unsubscribed(renewal(b"subscribe")),
             b"punsubscribe" => Note::Unsubscribed(renewal(b"psubscribe")),
+            b"sunsubscribe" => Note::Unsubscribed(renewal(b"ssubscribe")),
             command => Note::Subscribed(renewal(command)),
         })
     };

@@ -17,12 +17,12 @@ use super::Reader;
 use crate::commands::blocking::{Blocking, Family};
 use crate::link::{Attach, Note, WINDOW_BYTES};
 use crate::reply::Reply;
-use crate::request::{ProtocolError, encode, length};
+use crate::series;
 use crate::server::answer::Answer;
-use crate::server::link::Unchunked;
-use crate::server::replies::{Doubt, Due, Owed};
+use crate::server::link::{Unchunked, read_session};
+use crate::server::replies::{Doubt, Due, Owed, Unanswered};
 use crate::server::{auth, failure};
-use crate::sessions::{Change, KEPT, Kept, Replies, Tag, unpack};
+use crate::sessions::{Change, Kept, Tag};
 
 /// Most reads that a session keeps after one write. Further ones cost no journal entry, and the
 /// next write waits for one round trip instead.
@@ -48,31 +48,38 @@ pub(super) struct Proxied {
     last_write: u64,
     /// The number of reads that were kept since that write.
     kept_reads: u32,
-    /// The session keeps the reply of the current command.
-    pub(super) is_keeping: bool,
-    /// The commands that restore the connection, as the proxy has them.
-    pub(super) settings: Vec<u8>,
+    /// See [`Due::kept`], for the current command.
+    pub(super) keeps: Option<u64>,
+    /// The commands that restore the connection, once this link has sent them.
+    pub(super) settings: Option<Vec<u8>>,
+    /// What the last mark has said.
+    pub(super) is_watching: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Session {
     None,
-    /// An earlier link has opened it, and this one has not read it yet.
+    /// An earlier link has opened it, or may have, and this one has not read it yet.
     Unread,
     Open,
+    /// A full pair has refused it, so writes run without. The proxy takes it for open, and would
+    /// find it lost.
+    Refused,
     /// It was abandoned, or the pair was restored from a backup.
     Lost,
 }
 
 /// What the client gets in place of running a command, and whether the connection continues.
 type Instead = (Owed, bool);
+/// A position that every proxy has passed.
+const KNOWN: u64 = 1;
 /// Ends the link without a reply, so that the proxy sends the command again.
 const LEAVE: Instead = (Owed::Refused(1), false);
 
 impl Proxied {
     /// Whether the next read runs without the session, so that it can join others.
     pub(super) fn skips_reads(&self, answered: u64) -> bool {
-        matches!(self.session, Session::None | Session::Open)
+        !matches!(self.session, Session::Unread | Session::Lost)
             && self.kept.is_empty()
             && !self.keeps_reads(answered)
     }
@@ -119,10 +126,9 @@ impl Reader {
         }
         self.peer.is_renewing = attach.has_moved && attach.first < attach.restored;
         self.proxied = Some(Box::new(Proxied {
-            session: if attach.has_session {
-                Session::Unread
-            } else {
-                Session::None
+            session: match attach.has_session || attach.sent > attach.answered {
+                true => Session::Unread,
+                false => Session::None,
             },
             attach,
             kept: VecDeque::new(),
@@ -130,17 +136,27 @@ impl Reader {
             last_unkept: 0,
             last_write: 0,
             kept_reads: 0,
-            is_keeping: false,
-            settings: Vec::new(),
+            keeps: None,
+            settings: None,
+            is_watching: false,
         }));
         self.adopt_session();
     }
 
-    /// Lets this link close the session of an earlier one when the client leaves. That is a write,
-    /// so it needs the password.
+    /// Lets this link release and close the session of an earlier one. Those are writes, so they
+    /// need the password.
     pub(super) fn adopt_session(&mut self) {
-        if self.proxied().session == Session::Unread && auth::is_given(&self.shared, &self.peer) {
-            self.link.has_session.store(true, Relaxed);
+        let is_allowed = auth::is_given(&self.shared, &self.peer);
+        let (link, Some(proxied)) = (&self.link, &self.proxied) else {
+            return;
+        };
+        if is_allowed
+            && proxied.attach.has_session
+            && proxied.session == Session::Unread
+            && link.session_known_at.swap(KNOWN, Relaxed) == 0
+        {
+            link.bulky_until.store(proxied.attach.answered, Relaxed);
+            link.receipt.notify_one();
         }
     }
 
@@ -160,6 +176,13 @@ impl Reader {
     pub(super) async fn number(&mut self, answer: Answer, buffer: &mut BytesMut) -> Result<Answer, Instead> {
         let is_write = match &answer {
             Answer::Read(_) | Answer::Series(..) | Answer::Watch(_) => false,
+            // The end of this member's role has spoilt the watch, and a successor may renew it.
+            Answer::Exec(exec) if exec.request.is_none() && !self.holds_session() => return Err(LEAVE),
+            Answer::Close(_) if self.link.has_unknown_session() => {
+                Box::pin(self.await_receipt(Vec::new(), buffer)).await?;
+                self.link.session_known_at.store(KNOWN, Relaxed);
+                return Ok(answer);
+            }
             Answer::Exec(exec) => exec.has_write && exec.request.is_some(),
             Answer::Block(command) => command.family != Family::Stream(None),
             Answer::Send(..) | Answer::Numbered(..) => true,
@@ -178,13 +201,16 @@ impl Reader {
             }
             // Its own number makes it safe to repeat.
             (Some(_), Answer::Numbered(..)) => {}
-            (Some(reply), _) => return Err((Owed::Now(reply), true)),
+            (Some(reply), _) => {
+                self.proxied().keeps = Some(0);
+                return Err((Owed::Now(reply), true));
+            }
         }
         if matches!(answer, Answer::Block(_)) && self.proxied().attach.end.is_some() {
             return Err((Owed::Now(Vec::new()), false));
         }
         if is_write && !self.may_write() {
-            Box::pin(self.prepare_write(buffer)).await?;
+            Box::pin(self.prepare_write(position, buffer)).await?;
         }
         Ok(self.tag(answer, position, is_write))
     }
@@ -194,7 +220,9 @@ impl Reader {
         let answered = self.link.answered.load(Relaxed);
         let is_bulky = self.link.bulky_until.load(Relaxed) > answered;
         let proxied = self.proxied();
-        let tag = (is_write || proxied.keeps_reads(answered) && !is_bulky).then(|| Tag {
+        let is_repeated = position <= proxied.attach.sent;
+        let is_wanted = is_write || proxied.keeps_reads(answered) && !is_bulky;
+        let tag = (is_wanted && proxied.session == Session::Open).then(|| Tag {
             session: proxied.attach.session,
             link: proxied.attach.link,
             position,
@@ -202,6 +230,7 @@ impl Reader {
             adds_key: false,
         });
         let tagged = |tag: Tag, body: &[u8]| Request::plain(tag.before(body));
+        let bounded = |request: Request| Request::plain(series::repeated(&request.body));
         let (answer, is_kept) = match (answer, tag) {
             (answer @ Answer::Watch(_), _) => return answer,
             // If it times out, there is no entry that could keep the reply.
@@ -209,6 +238,10 @@ impl Reader {
                 command.tag = tag.filter(|_| is_write);
                 proxied.resume_wait(&mut command, position);
                 (Answer::Block(command), false)
+            }
+            (Answer::Read(request), _) if is_repeated => (Answer::Read(bounded(request)), false),
+            (Answer::Series(request, reads), _) if is_repeated => {
+                (Answer::Series(bounded(request), reads), false)
             }
             (Answer::Read(request), Some(tag)) => (Answer::Read(tagged(tag, &request.body)), true),
             (Answer::Send(request, doubt), Some(tag)) => {
@@ -220,7 +253,7 @@ impl Reader {
             }
             (answer, _) => (answer, false),
         };
-        proxied.is_keeping = is_kept || is_write;
+        proxied.keeps = tag.filter(|_| is_kept || is_write).map(|_| answered);
         match (is_kept, is_write) {
             (false, _) => proxied.last_unkept = position,
             (true, true) => (proxied.last_write, proxied.kept_reads) = (position, 0),
@@ -238,18 +271,79 @@ impl Reader {
         proxied.session == Session::Open && proxied.last_unkept.max(bulky_until) <= answered
     }
 
-    /// Opens the session if need be, and waits until the proxy has every earlier reply. The proxy
-    /// must know of the session before its first write, or a missing session would prove nothing.
-    async fn prepare_write(&mut self, buffer: &mut BytesMut) -> Result<(), Instead> {
-        let mut notes = vec![Note::Ask];
-        if self.proxied().session == Session::None {
-            let (session, abandoned) = (self.proxied().attach.session, Vec::new());
-            self.call(Change::Open { session, abandoned }.request().into())
-                .await?;
-            self.proxied().session = Session::Open;
-            self.link.has_session.store(true, Relaxed);
-            notes.insert(0, Note::Session(true));
+    fn holds_session(&mut self) -> bool {
+        let Attach { session, link, .. } = self.proxied().attach;
+        self.shared.local.holders.holds(&session, link)
+    }
+
+    /// Opens the session if need be, and waits until the proxy has every earlier reply.
+    async fn prepare_write(&mut self, position: u64, buffer: &mut BytesMut) -> Result<(), Instead> {
+        let (session, abandoned) = (self.proxied().attach.session, Vec::new());
+        let open = Request::plain(Change::Open { session, abandoned }.request());
+        // A repeated write may have been stopped by a refusal, which only a wait would show.
+        let may_go_ahead =
+            position > self.proxied().attach.sent && self.shared.local.has_no_older_successor();
+        match self.proxied().session {
+            Session::None if may_go_ahead => {
+                self.open_ahead(open, position).await?;
+                if self.may_write() {
+                    return Ok(());
+                }
+                self.await_receipt(Vec::new(), buffer).await
+            }
+            Session::None => {
+                self.open(open).await?;
+                self.await_receipt(vec![Note::Session(true)], buffer).await
+            }
+            // The writes without a session must be answered before one exists.
+            Session::Refused => {
+                self.await_receipt(Vec::new(), buffer).await?;
+                self.open(open).await
+            }
+            _ => self.await_receipt(Vec::new(), buffer).await,
         }
+    }
+
+    /// Sends the opening without waiting, so that it shares a commit with the write, and no other
+    /// client overtakes that. If it is refused, so is the write, and the link ends.
+    async fn open_ahead(&mut self, open: Request, position: u64) -> Result<(), Instead> {
+        let opened = self.shared.member.send(open).await.or(Err(LEAVE))?;
+        let mut due = Due::notes(vec![Note::Session(true)]);
+        let outcome = async move {
+            let is_open = opened.await.is_ok_and(|reply| reply.starts_with(b"+"));
+            is_open.then(Vec::new).ok_or(Unanswered::Refused)
+        };
+        due.owed = Owed::Later(0, Box::pin(outcome));
+        self.push(due).await.or(Err(LEAVE))?;
+        self.note_open(position);
+        Ok(())
+    }
+
+    async fn open(&mut self, open: Request) -> Result<(), Instead> {
+        let reply = match self.shared.member.call(open).await {
+            Err(error) if self.is_ended_by(&error, Doubt::Disconnect) => return Err(LEAVE),
+            outcome => failure::bytes(outcome, 1),
+        };
+        match &reply[..] {
+            [b'+', ..] => self.note_open(KNOWN),
+            // It may still take the write, if that frees anything.
+            full if full.starts_with(b"-OOM") => self.proxied().session = Session::Refused,
+            _ => return Err((Owed::Now(reply), true)),
+        }
+        Ok(())
+    }
+
+    /// The proxy will know of the session when it has the reply at this position.
+    fn note_open(&mut self, position: u64) {
+        self.proxied().session = Session::Open;
+        // The stream of a client that has gone goes to no further link.
+        let known_at = self.proxied().attach.end.map_or(position, |_| KNOWN);
+        self.link.session_known_at.store(known_at, Relaxed);
+    }
+
+    /// Sends these notes, and waits until the proxy has them and every earlier reply.
+    async fn await_receipt(&mut self, mut notes: Vec<Note>, buffer: &mut BytesMut) -> Result<(), Instead> {
+        notes.push(Note::Ask);
         self.link.asked.fetch_add(1, Relaxed);
         self.note(notes).await.or(Err(LEAVE))?;
         // The writing side may ask too, and the receipts do not say for which request they are.
@@ -265,11 +359,8 @@ impl Reader {
     /// Reads the session's replies. If it is gone, tells the proxy so once no command is in doubt.
     async fn resume(&mut self, position: u64) -> Result<(), Instead> {
         if self.proxied().session == Session::Unread {
-            let request = encode(&[KEPT.as_bytes(), &self.proxied().attach.session]);
-            let reply = self.call(request.into()).await.or(Err(LEAVE))?;
-            let limits = (ProtocolError::BulkLength, ProtocolError::BulkLengthTooBig);
-            let (_, start) = length(&reply, 0, limits).ok().flatten().ok_or(LEAVE)?;
-            let kept: Option<Replies> = unpack(&reply[start..]).or(Err(LEAVE))?;
+            let session = self.proxied().attach.session;
+            let kept = read_session(&self.shared.member, &session).await.ok_or(LEAVE)?;
             let proxied = self.proxied();
             // A later link has come and gone, and the session no longer knows all that it has run.
             if kept
@@ -278,17 +369,22 @@ impl Reader {
             {
                 return Err(LEAVE);
             }
-            proxied.session = if kept.is_some() {
-                Session::Open
-            } else {
-                Session::Lost
-            };
+            let (exists, was_known) = (kept.is_some(), proxied.attach.has_session);
             proxied.kept = kept.unwrap_or_default().unacknowledged;
             proxied.last_kept = proxied.kept.back().map_or(0, |(position, _)| *position);
+            match (exists, was_known) {
+                (true, true) => proxied.session = Session::Open,
+                (false, true) => proxied.session = Session::Lost,
+                (false, false) => proxied.session = Session::None,
+                (true, false) => {
+                    self.note_open(position);
+                    self.note(vec![Note::Session(true)]).await.or(Err(LEAVE))?;
+                }
+            }
         }
         if self.proxied().session == Session::Lost && position > self.proxied().attach.sent {
             self.proxied().session = Session::None;
-            self.link.has_session.store(false, Relaxed);
+            self.link.session_known_at.store(0, Relaxed);
             self.note(vec![Note::Session(false)]).await.or(Err(LEAVE))?;
         }
         Ok(())
@@ -299,19 +395,9 @@ impl Reader {
     pub(super) async fn release_bulky(&mut self) {
         let (answered, until) = (self.link.answered.load(Relaxed), &self.link.bulky_until);
         let is_due = |until: u64| (1..=answered).contains(&until).then_some(0);
-        if until.fetch_update(Relaxed, Relaxed, is_due).is_ok() {
-            let change = Change::Acknowledge(self.proxied().attach.session, answered);
+        if let Ok(position) = until.fetch_update(Relaxed, Relaxed, is_due) {
+            let change = Change::Acknowledge(self.proxied().attach.session, position);
             drop(self.shared.member.send(Request::plain(change.request())).await);
-        }
-    }
-
-    /// Asks the pair on behalf of the current command, which fails if this does.
-    async fn call(&mut self, request: Vec<u8>) -> Result<Vec<u8>, Instead> {
-        match self.shared.member.call(Request::plain(request)).await {
-            Ok(reply) if reply.starts_with(b"-") => Err((Owed::Now(reply), true)),
-            Ok(reply) => Ok(reply),
-            Err(error) if self.is_ended_by(&error, Doubt::Disconnect) => Err(LEAVE),
-            Err(error) => Err((Owed::Now(failure::reply(error).to_vec()), true)),
         }
     }
 

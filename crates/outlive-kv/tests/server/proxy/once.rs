@@ -4,7 +4,6 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 
-use outlive::RegionSpec;
 use outlive_pair::Role;
 
 use super::rig::Rig;
@@ -209,22 +208,43 @@ fn clients_leave_a_primary_that_is_silent_and_still_believes_in_its_role() {
 }
 
 #[test]
-fn a_new_client_drains_a_full_pair_through_a_takeover() {
-    let small = |options: &mut outlive_kv::KvOptions| {
-        options.pair.region = Some(RegionSpec::checkpoint(1 << 20).max_snapshot(64 << 10));
-        options.pair.max_size = Some(1 << 20);
-    };
-    let mut rig = Rig::start_with(small, |_| {});
-    let (mut producer, push) = (rig.client(), format!("RPUSH jobs {}", "j".repeat(1000)));
-    let jobs = (0..)
-        .find(|_| producer.ask(&push).starts_with("-OOM"))
-        .expect("it gets full");
-    let mut worker = rig.client();
-    assert_eq!(worker.ask("BLPOP jobs 0").len(), "*2 jobs ".len() + 1000);
+fn a_first_write_does_not_wait_for_the_proxy_and_still_runs_once() {
+    let faults: [fn(&mut Rig); 2] = [Rig::kill, |rig| rig.cable(0).cut()];
+    for fault in faults {
+        let mut rig = Rig::start();
+        let [mut writer, mut leaving, mut worker] = [(); 3].map(|()| rig.client());
+        for client in [&mut writer, &mut leaving, &mut worker] {
+            client.ask("GET n");
+        }
+        rig.cable(0).hold_replies(true);
+        worker.send("BLPOP jobs 0");
+        rig.direct().await_info("blocked_clients", 1);
+        writer.send("RPUSH jobs a b");
+        leaving.send("INCR n;QUIT");
+        rig.await_reply("MULTI;GET n;LLEN jobs;EXEC", "*2 1 :1");
+        fault(&mut rig);
+        worker.gets(&["*2 jobs a"]);
+        writer.gets(&[":2"]);
+        leaving.gets(&[":1", "+OK"]);
+        assert_eq!(rig.direct().ask("MULTI;GET n;LLEN jobs;EXEC"), "*2 1 :1");
+        rig.direct().await_info("proxy_sessions", 2);
+    }
+}
+
+#[test]
+fn a_read_whose_long_reply_may_have_ended_the_primary_is_not_repeated() {
+    let mut rig = Rig::start();
+    let (mut client, read) = (rig.client(), format!("MGET{}", " k".repeat(33)));
+    client.ask("SETRANGE k 2097151 x");
     rig.cable(0).hold_replies(true);
-    worker.send("LPOP jobs");
-    rig.await_reply("LLEN jobs", &format!(":{}", jobs - 2));
+    client.send(&format!("{read};STRLEN k"));
+    eventually(|| (rig.direct().info("keyspace_hits") >= 33).then_some(()));
     rig.kill();
-    assert_eq!(worker.receive().map(|job| job.len()), Some(1000));
-    assert_eq!(worker.ask("LLEN jobs"), format!(":{}", jobs - 2));
+    let error = client.receive().expect("a reply");
+    assert!(
+        error.starts_with("-REPLYFORGOTTEN The connection"),
+        "{error:.200}"
+    );
+    client.gets(&[":2097152"]);
+    assert!(client.ask(&read).len() > 66 << 20);
 }

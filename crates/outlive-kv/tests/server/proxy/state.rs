@@ -1,6 +1,6 @@
 //! What a client has set up on its connection holds at the next primary.
 
-use outlive_kv::Password;
+use outlive_kv::{KvOptions, Password};
 
 use super::rig::Rig;
 use crate::support::eventually;
@@ -44,26 +44,32 @@ fn an_open_transaction_and_muted_replies_go_on() {
 }
 
 #[test]
-fn a_watch_aborts_its_transaction_unless_that_has_run() {
+fn a_client_that_needed_no_password_is_disconnected_by_a_primary_that_wants_one() {
     let mut rig = Rig::start();
-    let [mut early, mut open, mut passed, mut failed] = [(); 4].map(|()| rig.client());
-    early.ask("WATCH a;GET a");
-    open.ask("WATCH a;MULTI;INCR a");
-    passed.ask("SET b 0;WATCH b;MULTI;INCR b");
-    failed.ask("SET c 0");
-    rig.cable(0).hold_replies(true);
-    passed.send("EXEC");
-    rig.await_reply("GET b", "1");
-    failed.send("WATCH c;INCR c");
-    rig.await_reply("GET c", "1");
-    rig.kill();
-    assert_eq!(early.ask("MULTI;INCR a;EXEC"), "*-1");
-    assert_eq!(open.ask("EXEC"), "*-1");
-    passed.gets(&["*1 :1"]);
-    failed.gets(&["+OK", ":1"]);
-    assert_eq!(failed.ask("MULTI;INCR c;EXEC"), "*-1");
-    assert_eq!(early.ask("WATCH a;MULTI;INCR a;EXEC"), "*1 :1");
-    assert_eq!(passed.ask("MULTI;INCR b;EXEC"), "*1 :2");
+    let mut client = rig.client();
+    client.ask("SET k v");
+    rig.members.pop();
+    let with_password = |options: &mut KvOptions| options.password = Some(Password::new("secret"));
+    rig.add(rig.lab.member_with(with_password));
+    rig.switch_over();
+    client.send("GET k");
+    assert_eq!(client.receive(), None);
+}
+
+#[test]
+fn nothing_runs_on_a_connection_whose_settings_were_refused() {
+    let mut rig = Rig::start_with(|options| options.password = Some(Password::new("old")), |_| {});
+    let mut client = rig.client();
+    client.ask("AUTH old;SELECT 2;SET k v");
+    rig.members.pop();
+    let changed = |options: &mut KvOptions| options.password = Some(Password::new("new"));
+    rig.add(rig.lab.member_with(changed));
+    rig.cable(1).hold_replies(true);
+    rig.switch_over();
+    client.send("AUTH new;SET k wrong");
+    rig.cable(0).hold_replies(false);
+    assert_eq!(client.receive(), None);
+    assert_eq!(rig.direct().ask("AUTH new;GET k"), "$-1");
 }
 
 #[test]

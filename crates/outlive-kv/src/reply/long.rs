@@ -1,0 +1,143 @@
+//! Replies that may be as long as a whole collection.
+//!
+//! Beyond [`LONG_BYTES`], such a reply is encoded while it is read from the store, and then only
+//! moved. So it takes its own size in memory once, and a lack of memory is an error.
+
+use super::{ITEM_BYTES, Reply, length, write_bulk};
+use crate::error::CommandError;
+
+/// A shorter reply may be copied.
+pub(crate) const LONG_BYTES: usize = 1 << 20;
+
+const NO_MEMORY: CommandError =
+    CommandError::text("OOM this member has no memory for so long a reply: read it in parts");
+
+/// How long the reply to a read may be.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Room {
+    /// A script takes it apart, so it is not encoded.
+    ForScript,
+    /// Beyond so many bytes it is [`CommandError::ReplyTooLarge`].
+    Bytes(usize),
+}
+
+impl Room {
+    pub(crate) const ANY: Self = Self::Bytes(usize::MAX);
+
+    pub(crate) fn array(self, items: impl IntoIterator<Item = Reply>) -> Result<Reply, CommandError> {
+        let (mut items, mut bytes) = (items.into_iter(), 0);
+        let mut first = Vec::with_capacity(items.size_hint().0.min(LONG_BYTES / ITEM_BYTES));
+        while bytes <= LONG_BYTES || matches!(self, Self::ForScript) {
+            let Some(item) = items.next() else {
+                return Ok(Reply::Array(first));
+            };
+            bytes += item.size() + ITEM_BYTES;
+            first.push(item);
+        }
+        let (mut encoded, mut count, mut head) = (Vec::new(), 0, Vec::new());
+        for item in first.into_iter().chain(items) {
+            self.admit(encoded.len() + item.size())?;
+            item.append_to(&mut encoded)?;
+            count += 1;
+        }
+        length(&mut head, b'*', count);
+        Reply::Encoded(encoded).append_to(&mut head)?;
+        Ok(Reply::Encoded(head))
+    }
+
+    /// As [`array`](Self::array), for items that may fail.
+    pub(crate) fn try_array(
+        self,
+        items: impl IntoIterator<Item = Result<Reply, CommandError>>,
+    ) -> Result<Reply, CommandError> {
+        let mut failure = None;
+        let items = items.into_iter();
+        let array = self.array(items.map_while(|item| item.map_err(|error| failure = Some(error)).ok()));
+        failure.map_or(array, Err)
+    }
+
+    pub(crate) fn bulks<T: AsRef<[u8]>>(
+        self,
+        values: impl IntoIterator<Item = T>,
+    ) -> Result<Reply, CommandError> {
+        self.array(values.into_iter().map(Reply::bulk))
+    }
+
+    /// A bulk string whose parts have `len` bytes in all. `None` if it need not be encoded here.
+    pub(crate) fn long_bulk<'a>(
+        self,
+        len: usize,
+        parts: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<Option<Reply>, CommandError> {
+        if len <= LONG_BYTES || matches!(self, Self::ForScript) {
+            return Ok(None);
+        }
+        let mut encoded = Vec::new();
+        self.admit(len)?;
+        reserve(&mut encoded, len)?;
+        write_bulk(&mut encoded, len, parts);
+        Ok(Some(Reply::Encoded(encoded)))
+    }
+
+    pub(crate) fn admit(self, bytes: usize) -> Result<(), CommandError> {
+        match self {
+            Self::Bytes(most) if bytes > most => Err(CommandError::ReplyTooLarge),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Reply {
+    /// As [`write`](Self::write), but copies the shorter one of the two.
+    pub(crate) fn append_to(self, out: &mut Vec<u8>) -> Result<(), CommandError> {
+        match self {
+            Self::Encoded(mut bytes) if bytes.len() > out.len() => {
+                bytes.try_reserve_exact(out.len()).or(Err(NO_MEMORY))?;
+                bytes.splice(..0, out.drain(..));
+                *out = bytes;
+            }
+            reply => {
+                reserve(out, reply.size())?;
+                reply.write(out);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes room for a reply of this [size](Reply::size). A long buffer grows by a sixteenth, because
+/// a limit of the process also counts the memory that is only reserved.
+fn reserve(out: &mut Vec<u8>, size: usize) -> Result<(), CommandError> {
+    // The size leaves out the text of numbers and errors.
+    let bytes = size + 64 * ITEM_BYTES;
+    if out.capacity() - out.len() >= bytes {
+        return Ok(());
+    }
+    let step = out.len().min(LONG_BYTES).max(out.len() / 16);
+    out.try_reserve_exact(bytes.max(step)).or(Err(NO_MEMORY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_reply_has_the_same_bytes_and_little_spare_room() {
+        let (text, items) = (vec![b'x'; 3 * LONG_BYTES], || (0..300_000).map(|n| n.to_string()));
+        let build = |room: Room| {
+            let long = room.long_bulk(text.len(), text.chunks(1000))?;
+            let long = long.unwrap_or_else(|| Reply::bulk(&text));
+            room.try_array([Ok(Reply::Nil), room.bulks(items()), Ok(long), Ok(Reply::Int(7))])
+        };
+        let (tree, encoded) = (build(Room::ForScript), build(Room::ANY));
+        let (Ok(tree @ Reply::Array(_)), Ok(Reply::Encoded(bytes))) = (tree, encoded) else {
+            panic!("only a script gets the items");
+        };
+        assert!(bytes == tree.to_vec() && bytes.capacity() <= bytes.len() + LONG_BYTES);
+        assert_eq!(
+            build(Room::Bytes(4 * LONG_BYTES)),
+            Err(CommandError::ReplyTooLarge)
+        );
+        assert_eq!(Room::ANY.long_bulk(usize::MAX / 4, []), Err(NO_MEMORY));
+    }
+}
