@@ -11,13 +11,15 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
+use outlive::Backup;
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 
+use crate::backlog::has_changes;
 use crate::chunks::LEAST_CHUNK_BYTES;
 use crate::error::RunError;
 use crate::files::names_in;
-use crate::marker::refuse_partial;
+use crate::marker::{reached_in, refuse_partial};
 use crate::replica::Replica;
 use crate::reserved::LOST_AND_FOUND;
 
@@ -120,6 +122,17 @@ pub fn unseal(dir: &Path) -> Result<bool, RunError> {
         .and_then(|()| sync_parent(dir))
         .map_err(failed)?;
     Ok(true)
+}
+
+/// Whether the files in `dir` are known to have all changes that `region` has committed.
+pub fn is_current(dir: &Path, region: &mut Backup) -> outlive::Result<bool> {
+    let Some(reached) = reached_in(dir, region.region().id) else {
+        return Ok(false);
+    };
+    let outline = region.outline()?;
+    let changes = outline.updates.iter().filter(|it| has_changes(&it.bytes));
+    let last = changes.map(|it| it.sequence).next_back();
+    Ok(last.or(outline.snapshot.map(|it| it.sequence)) <= Some(reached))
 }
 
 fn has_files(dir: &Path) -> io::Result<bool> {

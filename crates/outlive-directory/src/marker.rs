@@ -161,6 +161,14 @@ pub fn was_owner(dir: &Path) -> bool {
     state_of(dir).was_owner
 }
 
+/// The last commit of this region that the directory is known to have.
+pub(crate) fn reached_in(dir: &Path, region: RegionId) -> Option<u64> {
+    match File::open(dir).and_then(|root| find(&root, region)).ok()? {
+        Found::Stated(state) => Some(state.reached?.sequence),
+        Found::Foreign | Found::Plain => None,
+    }
+}
+
 /// Whether it did, and did not end in good order.
 pub fn died_as_owner(dir: &Path) -> bool {
     let state = state_of(dir);

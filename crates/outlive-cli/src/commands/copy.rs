@@ -232,6 +232,11 @@ impl Copy {
                         Some(Content::Group) => existing.purpose.duty == Some(Duty::Copy),
                         _ => false,
                     };
+                if renews && existing.purpose.duty.is_some_and(|duty| duty != Duty::Copy) {
+                    output.warn(&format!(
+                        "region {name} was last written by a program, not by a copy: --replace gives up what that has written"
+                    ));
+                }
                 if renews {
                     renewed = Some(name.clone());
                 } else {

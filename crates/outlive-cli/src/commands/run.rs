@@ -180,7 +180,7 @@ impl Run {
             return self.enter(invocation);
         };
         if self.put_back {
-            return put_back(dir, invocation.output);
+            return put_back(&self.name, dir, invocation);
         }
         let managed = self.managed.managed()?;
         self.check_addresses()?;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::invocation::Invocation;
 
 /// The options of a command that `run` starts itself. A manager has its own settings for these.
 const OWN: [&str; 7] = [
@@ -71,16 +71,39 @@ impl ManagedArguments {
 }
 
 /// `outlive run --put-back`.
-pub(super) fn put_back(dir: &Path, output: Output) -> Result<(), Failure> {
+pub(super) fn put_back(name: &str, dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
     let found = remove_dead_mount(dir).and_then(|_| dir.canonicalize());
     let dir = found.map_err(|error| Failure::file("open", dir, &error))?;
     let was_sealed = local_copy::unseal(&dir).map_err(|error| Failure::from_error(Exit::Failure, &error))?;
     let shown = json!({"directory": dir.to_string_lossy(), "put_back": was_sealed});
-    output.result(&shown, || match was_sealed {
+    if was_sealed && let Some(doubt) = doubt_of(name, &dir, invocation) {
+        invocation.output.warn(&doubt);
+    }
+    invocation.output.result(&shown, || match was_sealed {
         true => format!(
             "{} is an ordinary directory again, with the files that this host had when its `run` ended",
             dir.display()
         ),
         false => format!("{} is an ordinary directory already", dir.display()),
     })
+}
+
+/// Why the files in `dir` may not be the service's newest. The site may be gone for good, so it is
+/// only asked.
+fn doubt_of(name: &str, dir: &Path, invocation: &Invocation) -> Option<String> {
+    let compare = || -> Result<bool, Failure> {
+        let session = invocation.session()?;
+        let runs_elsewhere = session.describe(name)?.owner_alive;
+        Ok(!runs_elsewhere && local_copy::is_current(dir, &mut session.backup(name)?)?)
+    };
+    match compare() {
+        Ok(true) => None,
+        Ok(false) => Some(format!(
+            "another host runs {name}, or has later changes: do not start the service on these files, but on those of the host that ran it last"
+        )),
+        Err(failure) => Some(format!(
+            "whether another host has later changes of {name} is not known: {}",
+            failure.message
+        )),
+    }
 }

@@ -92,7 +92,15 @@ fn a_pairs_region_is_changed_only_when_it_is_named_for_that() {
     // A copy of a pair also counts as a pair's state, and can still be renewed by copying again.
     world.ok(&["copy", "cache", "copied"]);
     assert_refused(&world, "copied");
-    world.ok(&["copy", "cache", "copied", "--replace"]);
+    let renewed = world.run(&["copy", "cache", "copied", "--replace"]);
+    assert_eq!((renewed.code, &*renewed.stderr), (0, ""));
+    let back = world.run(&["copy", "copied", "cache", "--replace"]);
+    assert_eq!(back.code, 0, "{}", back.stderr);
+    assert!(
+        back.stderr.contains("last written by a program"),
+        "{}",
+        back.stderr
+    );
 
     // The pair's state is unchanged.
     drop(serve_pair(&world, &[]));

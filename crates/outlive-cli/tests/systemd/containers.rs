@@ -2,7 +2,7 @@
 
 use crate::client::Counter;
 use crate::faults::Protected;
-use crate::site::Site;
+use crate::site::{Site, eventually};
 
 const GUIDE: &str = "containers.md";
 /// No registry is reachable, so the images are made of the host's own files. The application
@@ -90,6 +90,44 @@ fn a_volume_that_is_not_kept_and_a_missing_container_are_named() {
     site.on('a', &enable);
     site.on('b', &enable);
     site.await_status("the container shop was not found");
-    site.on('b', create);
+    site.on('b', &create.replace("/srv/shop", "/srv/mistyped"));
+    site.await_status("cannot take over: no container has a writable volume in /srv/shop");
+    assert!(site.try_on('c', "outlive switchover shop").is_err());
+    assert_eq!(
+        site.on('b', "docker inspect --format '{{.State.Status}}' shop"),
+        "created\n"
+    );
+    site.on(
+        'b',
+        &format!("docker rm shop; {}", create.replace("shop/logs", "logs")),
+    );
+    site.await_status("do not survive this host: /logs of shop (from /srv/logs)");
+    site.on('b', &format!("docker rm shop; {create}"));
     site.await_pair();
+}
+
+#[test]
+fn a_service_that_a_project_has_lost_is_stopped_and_is_no_failure() {
+    let Some(site) = site_with("docker") else { return };
+    site.follow(GUIDE, "Protect a Compose project");
+    site.await_pair();
+    let on_both = |script| ['a', 'b'].map(|host| site.on(host, script));
+    on_both(
+        "cd /etc/wiki; cp compose.yaml plain.yaml
+        echo '  worker: {image: wiki, init: true, command: busybox sleep 1000}' >> compose.yaml",
+    );
+    site.on('c', "outlive switchover wiki");
+    site.await_pair();
+    on_both("cd /etc/wiki; cp plain.yaml compose.yaml");
+    site.on('c', "outlive switchover wiki");
+    let code = "docker inspect --format '{{.State.ExitCode}}' wiki-worker-1";
+    assert_eq!(site.on('b', code), "143\n");
+    site.await_pair();
+    site.on('c', "outlive switchover wiki");
+    assert_eq!(site.await_pair(), 'b');
+    site.on('b', "docker kill wiki-app-1");
+    let log = || site.on('b', "journalctl --unit outlive-run@wiki");
+    eventually("a failure is named", || log().contains("has failed with"));
+    assert!(log().contains("the container wiki-app-1 has failed with exit code 137"));
+    assert!(!log().contains("wiki-worker-1 has failed"));
 }

@@ -36,6 +36,7 @@ fn debians_redis_survives_all_faults_and_can_be_taken_out_again() {
     }
     let said = site.follow(GUIDE, "Undo it");
     assert!(said.ends_with("paid\n"), "{said}");
+    site.await_ok();
 }
 
 #[test]
@@ -87,4 +88,10 @@ fn a_backup_host_warns_of_a_missing_unit_and_lets_nothing_else_start_it() {
     site.on('b', "systemctl stop protection");
     let refusal = site.try_on('b', "outlive run --name idle --dir /srv/idle -- true");
     assert!(refusal.unwrap_err().contains("--put-back"));
+
+    let put_back = |host| site.on(host, "outlive run --name idle --dir /srv/idle --put-back 2>&1");
+    site.on('a', "echo later > /srv/idle/file; systemctl stop protection");
+    let (behind, current) = (put_back('b'), put_back('a'));
+    assert!(behind.contains("has later changes"), "{behind}");
+    assert!(!current.contains("warning"), "{current}");
 }

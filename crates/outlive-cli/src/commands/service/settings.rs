@@ -111,8 +111,8 @@ impl Instance {
                     .to_owned()
             }
             Kind::Run => format!(
-                "{identity}\nthe directory of a unit or container stays empty until `outlive run --name {} --dir DIR --put-back`",
-                self.name
+                "{identity}\nif this host ran {name}, a backup host takes over now\nthe directory of a unit or container stays empty until `outlive run --name {name} --put-back` with its --dir",
+                name = self.name
             ),
             Kind::Kv | Kind::Proxy => identity.to_owned(),
         }

@@ -108,6 +108,7 @@ impl Fitness {
         let unreached = unreached.map(|how| format!("the last client of --listen was not forwarded: {how}"));
         let crowded = host.relay.as_ref().and_then(Relay::crowding);
         host.warn(Topic::Unfit, missing.or(foreign).or(unreached).or(crowded));
+        host.warn(Topic::Volumes, host.service.as_ref().and_then(|it| it.warning()));
         let held = host
             .floating
             .borrow()

@@ -1,17 +1,17 @@
-//! What Docker and Podman say about containers, and which of their volumes are kept.
+//! What Docker and Podman say about containers and projects.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use outlive_directory::is_expendable;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Look;
 use super::cgroups::Member;
 use super::command::{Patience, call};
+use super::volumes::Volume;
+use super::{Failure, Look};
 use crate::program::find_command;
-use crate::supervisor::health::outside::{device_of, is_transient};
 
 /// A manager of containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +59,18 @@ impl Engine {
         parse(&call(self.command("inspect", containers), patience)?)
     }
 
+    /// The folder of the host that a named volume is bound to. `None` if the engine keeps the files.
+    pub(super) fn bound_folder(
+        self,
+        volume: &str,
+        patience: Patience<'_>,
+    ) -> Result<Option<PathBuf>, String> {
+        let mut command = Command::new(self.program());
+        command.args(["volume", "inspect", "--", volume]);
+        let found: Vec<NamedVolume> = decode(&call(command, patience)?)?;
+        Ok(found.first().and_then(NamedVolume::bound_folder))
+    }
+
     fn program(self) -> &'static str {
         match self {
             Self::Docker => "docker",
@@ -74,11 +86,29 @@ pub(super) fn compose(file: &Path, arguments: &[&str]) -> Command {
 }
 
 pub(super) fn look_at_project(file: &Path, patience: Patience<'_>) -> Result<Look, String> {
+    let described = for_project(file, "inspect", patience)?;
+    described.map_or_else(|| Ok(Look::default()), |text| parse(&text))
+}
+
+pub(super) fn stop_project(file: &Path, patience: Patience<'_>) -> Result<(), String> {
+    call(compose(file, &["stop"]), patience)?;
+    // Compose leaves out the containers of services that the file does not have any more.
+    for_project(file, "stop", patience).map(drop)
+}
+
+/// Runs a command of Docker on all containers of a project, unless it has none.
+fn for_project(file: &Path, verb: &str, patience: Patience<'_>) -> Result<Option<String>, String> {
     let ids = call(compose(file, &["ps", "--all", "--quiet"]), patience)?;
     match &Vec::from_iter(ids.split_whitespace())[..] {
-        [] => Ok(Look::default()),
-        ids => Engine::Docker.inspect(ids, patience),
+        [] => Ok(None),
+        ids => call(Engine::Docker.command(verb, ids), patience).map(Some),
     }
+}
+
+/// The writable volumes in a project's file. A backup host may have no containers, or old ones.
+pub(super) fn volumes_of_project(file: &Path, patience: Patience<'_>) -> Result<Vec<Volume>, String> {
+    let project: Project = decode(&call(compose(file, &["config", "--format", "json"]), patience)?)?;
+    project.volumes(|name| Engine::Docker.bound_folder(name, patience))
 }
 
 /// Names an image that this host lacks. A takeover must not depend on a registry or a build.
@@ -108,6 +138,8 @@ struct Container {
 struct State {
     status: String,
     exit_code: i32,
+    #[serde(default)]
+    finished_at: String,
 }
 
 #[derive(Deserialize)]
@@ -119,6 +151,7 @@ struct Config {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Mount {
+    name: Option<String>,
     #[serde(default)]
     source: PathBuf,
     destination: PathBuf,
@@ -126,19 +159,76 @@ struct Mount {
     is_writable: bool,
 }
 
-/// A folder or file of the host that a container may write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Volume {
-    container: String,
-    /// Its path on the host.
-    source: PathBuf,
-    /// Its path in the container.
-    destination: PathBuf,
+/// As `volume inspect` describes it, or a project's file.
+#[derive(Deserialize)]
+struct NamedVolume {
+    #[serde(alias = "Name")]
+    name: String,
+    #[serde(alias = "Options")]
+    driver_opts: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    external: bool,
+}
+
+impl NamedVolume {
+    fn bound_folder(&self) -> Option<PathBuf> {
+        self.driver_opts.as_ref()?.get("device").map(PathBuf::from)
+    }
+}
+
+#[derive(Deserialize)]
+struct Project {
+    services: BTreeMap<String, ProjectService>,
+    #[serde(default)]
+    volumes: BTreeMap<String, NamedVolume>,
+}
+
+#[derive(Deserialize)]
+struct ProjectService {
+    #[serde(default)]
+    volumes: Vec<ProjectMount>,
+}
+
+#[derive(Deserialize)]
+struct ProjectMount {
+    /// A path, or a key of the project's volumes. Memory and anonymous volumes have none.
+    source: Option<String>,
+    target: PathBuf,
+    #[serde(default)]
+    read_only: bool,
+}
+
+impl Project {
+    fn volumes(
+        &self,
+        bound_folder: impl Fn(&str) -> Result<Option<PathBuf>, String>,
+    ) -> Result<Vec<Volume>, String> {
+        let mut volumes = Vec::new();
+        for (name, service) in &self.services {
+            for mount in service.volumes.iter().filter(|it| !it.read_only) {
+                let Some(source) = &mount.source else { continue };
+                let folder = match self.volumes.get(source) {
+                    Some(named) if named.external => bound_folder(&named.name)?,
+                    named => named.and_then(NamedVolume::bound_folder),
+                };
+                volumes.push(Volume {
+                    container: name.clone(),
+                    name: None,
+                    source: folder.unwrap_or_else(|| source.into()),
+                    destination: mount.target.clone(),
+                });
+            }
+        }
+        Ok(volumes)
+    }
+}
+
+fn decode<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    serde_json::from_str(text).map_err(|error| format!("the engine's answer cannot be read: {error}"))
 }
 
 fn parse(text: &str) -> Result<Look, String> {
-    let containers: Vec<Container> = serde_json::from_str(text)
-        .map_err(|error| format!("the engine's description of a container cannot be read: {error}"))?;
+    let containers: Vec<Container> = decode(text)?;
     let mut look = Look::default();
     for container in containers {
         let member = Member::Container(container.id);
@@ -151,11 +241,16 @@ fn parse(text: &str) -> Result<Look, String> {
         {
             continue;
         }
+        let name = container.name.trim_start_matches('/');
         match (container.state.status.as_str(), container.state.exit_code) {
             ("running" | "paused" | "restarting" | "stopping", _) => look.running.push(member),
             // A step that the project runs once, such as a migration.
             (_, 0) => {}
-            (_, code) => look.failure = Some(u8::try_from(code).unwrap_or(u8::MAX)),
+            (_, code) => look.failures.push(Failure {
+                part: format!("the container {name}"),
+                code: u8::try_from(code).unwrap_or(u8::MAX),
+                at: container.state.finished_at,
+            }),
         }
         let mounts = container.mounts.unwrap_or_default();
         look.destinations
@@ -164,7 +259,8 @@ fn parse(text: &str) -> Result<Look, String> {
             .into_iter()
             .filter(|it| it.is_writable && it.source.is_absolute());
         look.volumes.extend(writable.map(|mount| Volume {
-            container: container.name.trim_start_matches('/').to_owned(),
+            container: name.to_owned(),
+            name: mount.name.filter(|it| !it.is_empty()),
             source: mount.source,
             destination: mount.destination,
         }));
@@ -172,42 +268,11 @@ fn parse(text: &str) -> Result<Look, String> {
     Ok(look)
 }
 
-/// A warning that names each volume which is not in the mount at `directory`. The volume's file
-/// system decides, since a named volume or a link may lead there by another path.
-pub(super) fn warning(volumes: &[Volume], directory: &Path, accepted: &[PathBuf]) -> Option<String> {
-    let device = device_of(directory)?;
-    let (kept, others): (Vec<_>, Vec<_>) = volumes
-        .iter()
-        .partition(|it| device_of(&it.source) == Some(device));
-    let lost = others.iter().filter(|it| {
-        (it.source.is_dir() || it.source.is_file())
-            && !is_transient(&it.source)
-            && !is_expendable(&it.source)
-            && !accepted.iter().any(|path| it.destination.starts_with(path))
-    });
-    let named = lost.map(|it| {
-        format!(
-            "{} of {} (from {})",
-            it.destination.display(),
-            it.container,
-            it.source.display()
-        )
-    });
-    let directory = directory.display();
-    match named.reduce(|first, next| format!("{first}, {next}")) {
-        Some(named) => Some(format!(
-            "these writable volumes do not survive this host: {named}. Mount each from a folder in {directory}, make it read-only, or accept that with `--not-kept PATH_IN_CONTAINER`"
-        )),
-        None => kept.is_empty().then(|| {
-            format!("no container has a writable volume in {directory}, so none of the service's data is kept: mount that folder into it")
-        }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
+    use super::super::volumes;
     use super::*;
 
     fn container(id: &str, status: &str, code: i32, mounts: &Value) -> Value {
@@ -224,10 +289,10 @@ mod tests {
         };
         let look = look_with(0);
         assert_eq!(
-            (look.members.len(), look.running.len(), look.failure),
-            (2, 1, None)
+            (look.members.len(), look.running.len(), look.failures.len()),
+            (2, 1, 0)
         );
-        assert_eq!(look_with(137).failure, Some(137));
+        assert_eq!(look_with(137).failures[0].code, 137);
     }
 
     #[test]
@@ -243,7 +308,7 @@ mod tests {
         let text = json!([container("a", "running", 0, &mounts)]).to_string();
         let volumes = parse(&text).unwrap().volumes;
         // Here /proc plays the kept directory.
-        let warning = |volumes, accepted: &str| warning(volumes, "/proc".as_ref(), &[accepted.into()]);
+        let warning = |all, accepted: &str| volumes::judge_mounted(all, "/proc".as_ref(), &[accepted.into()]);
         let named = warning(&volumes, "/other").unwrap();
         assert!(named.contains(": /data/uploads of shop (from /usr). "), "{named}");
         assert_eq!(warning(&volumes, "/data/uploads"), None);
@@ -251,6 +316,33 @@ mod tests {
             warning(&volumes[1..], "/data")
                 .unwrap()
                 .contains("no container has")
+        );
+    }
+
+    #[test]
+    fn a_projects_named_volumes_lead_to_the_folders_that_they_are_bound_to() {
+        let mount = |from, to| json!({"source": from, "target": to});
+        let project = json!({
+            "services": {"app": {}, "db": {"volumes": [
+                mount("/srv/wiki/db", "/data"),
+                mount("plain", "/plain"),
+                mount("bound", "/bound"),
+                mount("other", "/other"),
+                {"source": "/etc", "target": "/settings", "read_only": true},
+                {"type": "tmpfs", "target": "/tmp"},
+            ]}},
+            "volumes": {
+                "plain": {"name": "wiki_plain"},
+                "bound": {"name": "wiki_bound", "driver_opts": {"o": "bind", "device": "/srv/wiki/b"}},
+                "other": {"name": "made", "external": true},
+            },
+        });
+        let project: Project = decode(&project.to_string()).unwrap();
+        let volumes = project.volumes(|name| Ok(Some(Path::new("/srv").join(name))));
+        let sources = Vec::from_iter(volumes.unwrap().into_iter().map(|it| it.source));
+        assert_eq!(
+            sources,
+            ["/srv/wiki/db", "plain", "/srv/wiki/b", "/srv/made"].map(PathBuf::from)
         );
     }
 }

@@ -17,6 +17,7 @@ mod idle;
 mod kept_mount;
 mod run;
 mod unit;
+mod volumes;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ pub(super) use self::run::Run;
 
 use self::cgroups::{Cgroup, Member};
 use self::command::{Patience, call};
-use self::containers::Volume;
+use self::volumes::Volume;
 use super::SupervisorError;
 
 /// A service that another manager starts and stops.
@@ -59,12 +60,21 @@ struct Look {
     members: Vec<Member>,
     /// The parts that must have processes now.
     running: Vec<Member>,
-    /// The exit code of a part that has failed.
-    failure: Option<u8>,
+    failures: Vec<Failure>,
     /// The writable ones.
     volumes: Vec<Volume>,
     /// The paths at which its containers have a folder or file of the host.
     destinations: Vec<PathBuf>,
+}
+
+/// A part of a service that has ended badly.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Failure {
+    /// Its name in a sentence.
+    part: String,
+    code: u8,
+    /// The manager's words for the time, which tell one failure of a container from the next.
+    at: String,
 }
 
 impl Managed {
@@ -103,7 +113,7 @@ impl Managed {
         let command = match self {
             Self::Unit(name) => unit::systemctl("stop", name),
             Self::Container { name, .. } => self.engine()?.command("stop", &[name]),
-            Self::Compose(file) => containers::compose(file, &["stop"]),
+            Self::Compose(file) => return containers::stop_project(file, patience),
         };
         call(command, patience).map(drop)
     }
@@ -140,8 +150,8 @@ pub(super) struct Service {
     not_kept: Vec<PathBuf>,
     /// What the manager has said last.
     known: Mutex<Look>,
-    /// Why this host could not start it, at the last [check](Self::check).
-    lack: Mutex<Option<String>>,
+    /// What the last [check](Self::check) has found: a warning, or why this host cannot start it.
+    fitness: Mutex<Result<Option<String>, String>>,
 }
 
 impl Service {
@@ -169,7 +179,7 @@ impl Service {
             directory: directory.to_owned(),
             not_kept: not_kept.to_vec(),
             known: Mutex::default(),
-            lack: Mutex::default(),
+            fitness: Mutex::new(Ok(None)),
         };
         service.check();
         Ok(service)
@@ -177,7 +187,12 @@ impl Service {
 
     /// Why this host cannot start the service, as far as is known.
     pub(super) fn lack(&self) -> Option<String> {
-        lock(&self.lack).clone()
+        lock(&self.fitness).clone().err()
+    }
+
+    /// Names the volumes that would not be kept if this host started the service.
+    pub(super) fn warning(&self) -> Option<String> {
+        lock(&self.fitness).clone().ok().flatten()
     }
 
     /// Stops the service in good order, before its directory is moved.
@@ -211,11 +226,36 @@ impl Service {
 
     /// Asks the manager whether this host has all that a start needs.
     fn check(&self) {
-        let checked = self.look(Patience::QUESTION).and_then(|_| match self.managed() {
-            Managed::Compose(file) => containers::find_images(&file),
-            _ => Ok(()),
+        let checked = self.look(Patience::QUESTION).and_then(|look| {
+            if let Managed::Compose(file) = self.managed() {
+                containers::find_images(&file)?;
+            }
+            self.judge_volumes(look.volumes, Patience::QUESTION)
         });
-        *lock(&self.lack) = checked.err();
+        *lock(&self.fitness) = checked;
+    }
+
+    /// [Judges](volumes::judge_planned) the volumes before a start. `listed` are those of the
+    /// containers that exist.
+    fn judge_volumes(
+        &self,
+        mut listed: Vec<Volume>,
+        patience: Patience<'_>,
+    ) -> Result<Option<String>, String> {
+        match self.managed() {
+            Managed::Unit(_) => return Ok(None),
+            Managed::Compose(file) => listed = containers::volumes_of_project(&file, patience)?,
+            container @ Managed::Container { .. } => {
+                for volume in &mut listed {
+                    if let Some(name) = &volume.name
+                        && let Some(folder) = container.engine()?.bound_folder(name, patience)?
+                    {
+                        volume.source = folder;
+                    }
+                }
+            }
+        }
+        volumes::judge_planned(&listed, &self.directory, &self.not_kept)
     }
 
     fn look(&self, patience: Patience<'_>) -> Result<Look, String> {

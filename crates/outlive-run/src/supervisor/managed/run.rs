@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use outlive_directory::lock;
 use super::command::Patience;
 use super::guard::{self, Order, Turn};
 use super::kept_mount::KeptMount;
-use super::{Look, Service, cgroups, containers};
+use super::{Failure, Look, Service, cgroups, volumes};
 use crate::program::{Channel, Ended, ProgramError};
 use crate::supervisor::SupervisorError;
 use crate::supervisor::health::outside::device_of;
@@ -47,6 +47,10 @@ struct Shared {
     is_dropped: AtomicBool,
     /// Names the volumes that are not kept.
     warning: Mutex<Option<String>>,
+    /// Failures from before the start. One that stays is of a container that the project has dropped.
+    earlier: OnceLock<Vec<Failure>>,
+    /// The failure that has ended this run.
+    fatal: OnceLock<Failure>,
 }
 
 impl Run {
@@ -67,6 +71,8 @@ impl Run {
             has_stopped: false.into(),
             is_dropped: false.into(),
             warning: Mutex::default(),
+            earlier: OnceLock::new(),
+            fatal: OnceLock::new(),
         });
         let ((goes_on, stops), (ended, end)) = (channel(), channel());
         let run = Self {
@@ -100,6 +106,12 @@ impl Run {
 
     pub(in crate::supervisor) fn warning(&self) -> Option<String> {
         lock(&self.shared.warning).clone()
+    }
+
+    /// After the end: which part has failed.
+    pub(in crate::supervisor) fn failure(&self) -> Option<String> {
+        let Failure { part, code, .. } = self.shared.fatal.get()?;
+        Some(format!("{part} has failed with exit code {code}"))
     }
 
     /// Has the manager stop the service in good order.
@@ -148,7 +160,9 @@ impl Shared {
         }
         service.managed().create(patience)?;
         if !service.is_unit() {
-            self.look()?;
+            let look = self.look()?;
+            service.judge_volumes(look.volumes, patience)?;
+            self.earlier.get_or_init(|| look.failures);
         }
         service.managed().start(patience)?;
         let look = self.look()?;
@@ -163,7 +177,7 @@ impl Shared {
             let census = cgroups::census(&look.members);
             let is_up = |look: &Look| {
                 let has_processes = look.running.iter().all(|it| cgroups::has(&census, it));
-                has_processes && !look.running.is_empty() && look.failure.is_none()
+                has_processes && !look.running.is_empty() && look.failures.is_empty()
             };
             // A service goes on while its manager does not answer.
             if (known.as_ref() != Some(&census) || !is_up(&look))
@@ -177,7 +191,8 @@ impl Shared {
                 break;
             }
         }
-        Ended::with_code(look.failure.unwrap_or(u8::from(!look.running.is_empty())))
+        let fatal = look.failures.pop().map(|it| self.fatal.get_or_init(|| it));
+        Ended::with_code(fatal.map_or(u8::from(!look.running.is_empty()), |it| it.code))
     }
 
     /// Waits for as long as the supervisor does, which kills the service after `--stop-within`.
@@ -199,10 +214,13 @@ impl Shared {
     /// Asks the manager, and tells the guard what belongs to the service.
     fn look(&self) -> Result<Look, String> {
         let service = &self.service;
-        let look = service.look(Patience {
+        let mut look = service.look(Patience {
             is_wanted: &|| self.is_alive(),
             ..Patience::QUESTION
         })?;
+        if let Some(earlier) = self.earlier.get() {
+            look.failures.retain(|it| !earlier.contains(it));
+        }
         let mounts = look.destinations.iter().filter_map(|at| {
             let (device, destination) = (self.device?, at.clone());
             Some(Order::AddMount(KeptMount { device, destination }))
@@ -212,7 +230,7 @@ impl Shared {
             told.map_err(|error| format!("the service's guard has ended: {error}"))?;
         }
         if !service.is_unit() && !look.running.is_empty() {
-            let warning = containers::warning(&look.volumes, &service.directory, &service.not_kept);
+            let warning = volumes::judge_mounted(&look.volumes, &service.directory, &service.not_kept);
             *lock(&self.warning) = warning;
         }
         Ok(look)

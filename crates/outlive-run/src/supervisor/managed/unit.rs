@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use super::Look;
 use super::cgroups::Member;
 use super::command::{Patience, call};
+use super::{Failure, Look};
 
 pub(super) fn systemctl(verb: &str, unit: &str) -> Command {
     let mut command = Command::new("systemctl");
@@ -39,7 +39,11 @@ fn parse(shown: &str) -> Result<Look, String> {
     Ok(Look {
         running: Vec::from_iter((!matches!(state, "inactive" | "failed")).then(|| member.clone())),
         members: vec![member],
-        failure: (state == "failed").then(|| value("ExecMainStatus").parse().unwrap_or(1).max(1)),
+        failures: Vec::from_iter((state == "failed").then(|| Failure {
+            part: format!("the unit {id}"),
+            code: value("ExecMainStatus").parse().unwrap_or(1).max(1),
+            at: String::new(),
+        })),
         ..Look::default()
     })
 }
@@ -57,7 +61,7 @@ mod tests {
         };
         assert_eq!(with("").unwrap().running, [Member::Unit("db.service".to_owned())]);
         let failed = with("ActiveState=failed\nExecMainStatus=7").unwrap();
-        assert!(failed.running.is_empty() && failed.failure == Some(7));
+        assert!(failed.running.is_empty() && failed.failures[0].code == 7);
         assert!(
             with("LoadState=not-found")
                 .unwrap_err()

@@ -305,6 +305,9 @@ impl<'a> Watch<'a> {
         self.program.wait_for(Duration::ZERO)?;
         let not_started = |how| Cause::NotStarted(ProgramError::Manager(how));
         let ended = managed.wait_for(NOTICE);
+        if let Some(failure) = ended.as_ref().and_then(|_| managed.failure()) {
+            self.host.remark(failure);
+        }
         Ok(ended.map(|ended| ended.map_or_else(not_started, Cause::Itself)))
     }
 
