@@ -20,6 +20,8 @@ const VERSION_OF_LEVEL_2: u8 = 3;
 const VERSION_OF_LEVEL_3: u8 = 5;
 /// A check that release 0.3.0 does not know.
 pub(crate) const VERSION_OF_LEVEL_4: u8 = 6;
+/// A record again, with requests that change a [ledger](crate::ledger).
+pub(crate) const RECORD_VERSION_OF_LEVEL_4: u8 = 7;
 
 /// Upper bound on the bytes of an entry beside its body: tag, session, number, length.
 const ENTRY_OVERHEAD_BYTES: usize = 48;
@@ -199,6 +201,7 @@ pub fn encode_new(record: &Record<'_>) -> Vec<u8> {
 pub(crate) fn encode_as(version: u8, record: &Record<'_>) -> Vec<u8> {
     let version = match version {
         ..=VERSION_OF_LEVEL_2 => version.max(VERSION),
+        RECORD_VERSION_OF_LEVEL_4.. => RECORD_VERSION_OF_LEVEL_4,
         _ => VERSION_OF_LEVEL_3,
     };
     postcard::to_extend(record, vec![version]).expect("encoding into memory does not fail")
@@ -209,7 +212,7 @@ pub fn is_new(set: &[u8]) -> bool {
     matches!(
         set,
         [
-            VERSION_WITH_NEW_REQUESTS | VERSION_OF_LEVEL_2 | VERSION_OF_LEVEL_3,
+            VERSION_WITH_NEW_REQUESTS | VERSION_OF_LEVEL_2 | VERSION_OF_LEVEL_3 | RECORD_VERSION_OF_LEVEL_4,
             ..
         ]
     )
@@ -231,7 +234,10 @@ pub(crate) fn format_level(set: &[u8]) -> u32 {
 /// [`BatchError`] if the bytes are not exactly one record of this version.
 pub fn decode(set: &[u8]) -> Result<Record<'_>, BatchError> {
     let (&version, rest) = set.split_first().ok_or(BatchError::Empty)?;
-    if !matches!(version, VERSION..=VERSION_OF_LEVEL_2 | VERSION_OF_LEVEL_3) {
+    if !matches!(
+        version,
+        VERSION..=VERSION_OF_LEVEL_2 | VERSION_OF_LEVEL_3 | RECORD_VERSION_OF_LEVEL_4
+    ) {
         return Err(BatchError::Version(version));
     }
     decode_whole(rest)
@@ -329,7 +335,7 @@ mod tests {
     #[test]
     fn a_set_proves_the_level_of_its_requests_and_is_never_taken_for_a_check() {
         let record = requests(&[], 7);
-        for (asked, version, level) in [(0, 1, 1), (2, 2, 1), (3, 3, 2), (4, 5, 3), (5, 5, 3)] {
+        for (asked, version, level) in [(0, 1, 1), (2, 2, 1), (3, 3, 2), (4, 5, 3), (5, 5, 3), (7, 7, 4)] {
             let set = encode_as(asked, &record);
             assert_eq!((set[0], format_level(&set)), (version, level));
             assert_eq!(decode(&set).expect("this build reads it"), record);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Moment;
+use crate::{CallError, Moment};
 
 /// The highest format level on which a set of the journal can depend.
 pub(crate) const NEWEST_LEVEL: u32 = crate::deploy::check::UNORDERED_KEYS_LEVEL;
@@ -81,6 +81,8 @@ pub struct Led {
     /// These run just before the reply leaves, so in the order of the requests. They must not
     /// block. They are dropped instead if the member loses its role before the commit is confirmed.
     pub after_commit: Vec<Action>,
+    /// The caller gets this in place of the reply. Unlike a panic, it needs no rollback.
+    pub(crate) refusal: Option<Box<CallError>>,
 }
 
 impl Led {
@@ -94,6 +96,15 @@ impl Led {
             journal_version: None,
             rolls_back: false,
             after_commit: Vec::new(),
+            refusal: None,
+        }
+    }
+
+    /// The result of a request that was not carried out.
+    pub(crate) fn refused(error: CallError) -> Self {
+        Self {
+            refusal: Some(Box::new(error)),
+            ..Self::new(Vec::new(), Journalled::Nothing)
         }
     }
 

@@ -34,15 +34,15 @@
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let tally = Pair::<Tally>::join("tally", "10.0.0.1:7000").await?;
-//! let client = tally.open_session().await?;
-//! let votes = tally.call(client, 1, Command::Vote { count: 3 }).await?;
+//! let votes = tally.submit_once("ballot 17", Command::Vote { count: 3 }).await?;
 //! assert_eq!(tally.query(()).await?, votes);
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! [`typed`] explains how to change these types later, and [`PairClient`] finds the primary for a
-//! client. The crate's example `order_book` is a whole service.
+//! With [`Effects`], a command also sets timers and emits events. [`typed`] explains how to change
+//! the types later, and [`PairClient`] finds the primary for a client. The crate's example
+//! `box_office` is a whole web service.
 //!
 //! # How a pair works
 //!
@@ -127,6 +127,8 @@ mod guard;
 mod keeper;
 mod lead;
 #[doc(hidden)]
+pub mod ledger;
+#[doc(hidden)]
 pub mod machine;
 pub mod member;
 #[doc(hidden)]
@@ -158,7 +160,9 @@ pub use member::{Member, StartError};
 pub use request::{CallError, ParseSessionIdError, Request, SessionId};
 pub use role::{MemberMetrics, Role, RoleView, Takeover};
 pub use service::{Frozen, Moment, RestoreError, Service, Weight};
-pub use typed::{Elsewhere, JoinError, Pair, PairClient, PairError, State};
+pub use typed::{
+    Effects, Elsewhere, Emits, Event, FormatError, JoinError, Pair, PairClient, PairError, Previous, State,
+};
 
 /// Tests the example in the README.
 #[cfg(doctest)]

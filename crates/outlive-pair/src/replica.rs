@@ -214,7 +214,12 @@ impl<S: Service> Replica<S> {
             }
             _ => {}
         }
-        led
+        match led {
+            Ok(Some(Led {
+                refusal: Some(error), ..
+            })) => Err(*error),
+            led => led,
+        }
     }
 
     fn lead_body(&mut self, body: &[u8], turn: Turn) -> Result<Option<Led>, CallError> {
@@ -229,14 +234,21 @@ impl<S: Service> Replica<S> {
                 let (bytes, limit_bytes) = (other.len(), turn.room_bytes);
                 return Err(CallError::TooLarge { bytes, limit_bytes });
             }
-            Journalled::Request | Journalled::Instead(_) => {
-                self.replay.add(self.service.compared(&led.reply))
-            }
+            Journalled::Request | Journalled::Instead(_) => self.add_to_digest(&led.reply),
             Journalled::Read if turn.is_numbered => led.journalled = Journalled::Request,
             Journalled::Read | Journalled::Nothing => led.journalled = Journalled::Nothing,
         }
         self.is_spoilt |= led.rolls_back;
         Ok(Some(led))
+    }
+
+    /// Notes the results of a request that has changed the state, for other members to compare.
+    fn add_to_digest(&mut self, reply: &[u8]) {
+        let compared = self.service.compared(reply);
+        self.replay.add(compared);
+        if let (Some(_), Some(checksum)) = (compared, self.service.effects_checksum()) {
+            self.replay.add(Some(&checksum.to_le_bytes()));
+        }
     }
 
     /// See [`Service::step_down`].
@@ -605,7 +617,7 @@ impl<S: Service> Replica<S> {
         } else {
             self.is_spoilt = true;
             let reply = self.service.follow(body, at)?;
-            self.replay.add(self.service.compared(&reply));
+            self.add_to_digest(&reply);
             self.is_spoilt = false;
             reply
         };

@@ -6,6 +6,9 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// Size limit of a caller's key.
+pub(crate) const MAX_KEY_BYTES: usize = 255;
+
 /// Identifies a client session: 128 random bits, issued by the pair and never reused.
 ///
 /// Printed and parsed as 32 hexadecimal digits.
@@ -52,9 +55,9 @@ pub enum CallError {
         primary: Option<String>,
     },
     /// This member lost its role while the request was in progress. The request **may** have been
-    /// carried out. Send it to the new primary under the same session and number.
+    /// carried out. Send it to the new primary with the same key, or session and number.
     #[error(
-        "the primary changed meanwhile; the outcome is unknown, send the request again under its session"
+        "the primary changed meanwhile; the outcome is unknown, send the request again under its session or key"
     )]
     OutcomeUnknown {
         /// Advertised address of the new primary, if known.
@@ -90,8 +93,8 @@ pub enum CallError {
         /// The limit.
         limit_bytes: usize,
     },
-    /// The pair has no room for the request, which was not carried out. Reads, and requests that
-    /// only make the state smaller, still are.
+    /// The pair has no room for the request, which was not carried out. Reads still are. If the
+    /// state is too large, so are requests that only make it smaller.
     #[error("the pair is full: {why}")]
     Full {
         /// Why there is no room.
@@ -110,6 +113,38 @@ pub enum CallError {
     Failed {
         /// The message of the panic.
         why: String,
+    },
+    /// The key has been used with another command. This one was not carried out.
+    #[error("the key has been used with another command; give each command a key of its own")]
+    KeyReused,
+    /// The key is empty or too long. The command was not carried out.
+    #[error("a key must have 1 to {MAX_KEY_BYTES} bytes, and this one has {bytes}")]
+    BadKey {
+        /// Length of the key.
+        bytes: usize,
+    },
+    /// A reader cannot go on without a gap. Its next event was dropped, or its id is not one of
+    /// this state, as after the restore of an older backup.
+    #[error(
+        "a reader cannot go on behind event {after}, only behind {dropped} to {last}; read the new events, and query the state"
+    )]
+    EventsGone {
+        /// The id behind which the reader wanted to go on.
+        after: u64,
+        /// The id of the last event that was dropped.
+        dropped: u64,
+        /// The id of the newest event.
+        last: u64,
+    },
+    /// The request needs a key, a timer or an event, which the site's format level does not allow
+    /// yet. It has changed nothing.
+    #[error(
+        "keys, timers and events need format level {}, and the site is at level {level}: upgrade all hosts, and then run `outlive upgrade finish`",
+        crate::ledger::LEVEL
+    )]
+    NeedsUpgrade {
+        /// The site's format level.
+        level: u32,
     },
     /// The member has stopped. The request was not carried out.
     #[error("the member has stopped: {why}")]

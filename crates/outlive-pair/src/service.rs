@@ -152,6 +152,26 @@ pub trait Service: Send + 'static {
         None
     }
 
+    /// The service whose state members compare, if this one only adds a [ledger](crate::ledger) to
+    /// it. A ledger is compared by the [checksums](Self::effects_checksum) of its changes.
+    #[doc(hidden)]
+    fn hosted(&self) -> Option<&dyn Service> {
+        None
+    }
+
+    /// A checksum of the timers and events of the last request. It is compared with the reply.
+    #[doc(hidden)]
+    fn effects_checksum(&self) -> Option<u32> {
+        None
+    }
+
+    /// What `outlive status` says about the service of a primary. This must be fast.
+    #[doc(hidden)]
+    fn status_warning(&self, at: Moment) -> Option<String> {
+        let _ = at;
+        None
+    }
+
     /// Logs a problem of the member, for a binding whose users do not see `tracing`.
     #[doc(hidden)]
     fn log(&self, problem: &str) {

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outlive_pair::{Moment, State};
+use outlive_pair::{Effects, Moment, State};
 use rmpv::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,7 +27,7 @@ const SMALL_BYTES: usize = 1024;
 pub struct Difference {
     /// The command's number, counted from 0.
     pub command: usize,
-    /// What differs after it: the reply or the state.
+    /// What differs after it: the reply, a timer or event, or the state.
     pub what: &'static str,
     /// Its value at one member.
     pub one: String,
@@ -51,8 +51,8 @@ impl std::error::Error for Difference {}
 /// memory, the other restores a snapshot before every command. Both must give the same replies and
 /// reach the same state.
 ///
-/// The order within a map or a set does not count, but that of a list does. Replies must be exactly
-/// equal.
+/// The order within a map or a set does not count, but that of a list does. Replies, timers and
+/// events must be exactly equal. No timer fires, so pass the commands of timers too.
 ///
 /// It then waits until the clock shows the next second, and carries the commands out once more. So
 /// a call takes up to a second, and does not notice an `apply` that reads only the minute or the
@@ -71,7 +71,7 @@ pub fn check_deterministic<S: State>(
     let hash = |value: &Value| hasher.hash_one(written(value));
     for (number, command) in commands.into_iter().enumerate() {
         let (journalled, snapshot) = (written(&command), written(&other));
-        let reply = value(&one.apply(command, moment(number)));
+        let results = apply(&mut one, command, number);
         let state = value(&one);
         for _ in 0..if snapshot.len() <= SMALL_BYTES {
             RESTORED
@@ -79,26 +79,27 @@ pub fn check_deterministic<S: State>(
             1
         } {
             other = read(&snapshot);
-            let other_reply = value(&other.apply(read(&journalled), moment(number)));
-            if reply != other_reply {
-                return Err(differs(number, "reply", &reply, &other_reply));
+            let other_results = apply(&mut other, read(&journalled), number);
+            for ((what, result), (_, other_result)) in results.iter().zip(&other_results) {
+                if result != other_result {
+                    return Err(differs(number, what, result, other_result));
+                }
             }
             let other_state = value(&other);
             if !order.are_equal::<S>(&state, &other_state) {
                 return Err(differs(number, "state", &state, &other_state));
             }
         }
-        history.push((journalled, hash(&reply), hash(&sorted(&state))));
+        let [reply_hash, effects_hash] = results.map(|(_, result)| hash(&result));
+        history.push((journalled, [reply_hash, effects_hash, hash(&sorted(&state))]));
     }
 
     await_next_second();
     let mut late = S::default();
-    for (number, (journalled, reply_hash, state_hash)) in history.into_iter().enumerate() {
-        let reply = value(&late.apply(read(&journalled), moment(number)));
-        for (what, now, earlier) in [
-            ("reply", reply, reply_hash),
-            ("state", sorted(&value(&late)), state_hash),
-        ] {
+    for (number, (journalled, hashes)) in history.into_iter().enumerate() {
+        let [reply, effects] = apply(&mut late, read(&journalled), number);
+        let results = [reply, effects, ("state", sorted(&value(&late)))];
+        for ((what, now), earlier) in results.into_iter().zip(hashes) {
             if hash(&now) != earlier {
                 return Err(differs(number, what, &"another one in an earlier second", &now));
             }
@@ -107,10 +108,11 @@ pub fn check_deterministic<S: State>(
     Ok(())
 }
 
-fn moment(command: usize) -> Moment {
-    Moment {
-        unix_ms: BEGIN_UNIX_MS + 1000 * command as u64,
-    }
+/// Carries out the command with this number, and returns its results with their names.
+fn apply<S: State>(state: &mut S, command: S::Command, number: usize) -> [(&'static str, Value); 2] {
+    let (unix_ms, mut effects) = (BEGIN_UNIX_MS + 1000 * number as u64, Effects::default());
+    let reply = state.apply_with(command, Moment { unix_ms }, &mut effects);
+    [("reply", value(&reply)), ("timer or event", value(&effects))]
 }
 
 fn differs(command: usize, what: &'static str, one: &dyn Display, other: &Value) -> Box<Difference> {

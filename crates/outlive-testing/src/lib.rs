@@ -6,7 +6,7 @@
 //!   instant.
 //! - [`check_deterministic`] carries out a service's commands as the two members of a pair would,
 //!   and compares the results.
-//! - [`Rehearsal`] plays a deploy of a service, and its rollback.
+//! - [`Rehearsal`] runs a service on a real pair, through kills, deploys and the passing of time.
 //!
 //! ```
 //! use outlive::{OpenOptions, RegionSpec, TakeoverOptions};

@@ -72,6 +72,7 @@ impl StateHash {
     /// The hash of the present state, and the number of bytes that were written for it. If these
     /// exceed `limit_bytes`, the hash may cover only a part.
     pub(crate) fn of(service: &dyn Service, limit_bytes: usize, keys: Keys) -> io::Result<(Self, usize)> {
+        let service = service.hosted().unwrap_or(service);
         if let Some(state) = guard(|| service.comparable_state()).map_err(io::Error::other)? {
             return Ok((Self::Supplied(crc32c::crc32c(&state)), state.len()));
         }
@@ -97,6 +98,14 @@ impl StateHash {
             (Some(Value { ordered, unordered }), Keys::Exact) => Self::ExactKeys { ordered, unordered },
             (Some(Value { ordered, unordered }), Keys::Unordered) => Self::Structure { ordered, unordered },
             (None, _) => Self::Bytes(crc32c::crc32c(payload)),
+        }
+    }
+
+    /// A hash of one value, in which only the order of a map's entries does not count.
+    pub(crate) fn of_value(bytes: &[u8]) -> u64 {
+        match Self::of_payload(bytes, Keys::Exact) {
+            Self::ExactKeys { ordered, .. } | Self::Structure { ordered, .. } => ordered,
+            Self::Bytes(checksum) | Self::Supplied(checksum) => checksum.into(),
         }
     }
 

@@ -527,6 +527,18 @@ impl<S: Service> Node<S> {
         self.pair_clock.saw_heartbeat(host, at_ms);
     }
 
+    /// The time that a request would get now.
+    pub(crate) fn time_ms(&self, host: Clock) -> u64 {
+        let mut clock = self.pair_clock;
+        clock.now(host, self.serves())
+    }
+
+    /// Moves the pair's time forward, for a test of a service.
+    pub(crate) fn skip_to(&mut self, host: Clock, at_ms: u64) {
+        self.pair_clock.now(host, self.serves());
+        self.pair_clock.go_on_from(at_ms);
+    }
+
     /// Until when the limit on crash loops forbids a takeover, by this host's clock.
     pub(crate) fn refuses_takeover_until_ms(&self) -> Option<u64> {
         Some(self.pair_clock.on_host(self.crash_loop_until_ms()?))

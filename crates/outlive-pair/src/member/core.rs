@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use outlive::membership::Reporter;
 use outlive::{Backup, Certificate, Fresh, Primary, Relation, Session, SetKind, Suspicion};
@@ -26,7 +26,7 @@ use super::growth::Grower;
 use super::loading::LoadError;
 use super::region::{fed, is_fatal, journal};
 use super::set_aside::SetAside;
-use super::shared::{Input, Queued, Shared, lock};
+use super::shared::{Input, Queued, Shared, host_ms, lock};
 use super::standing::Standing;
 
 /// A backup has caught up once it applies all that is new within this time. A takeover then has
@@ -402,6 +402,10 @@ impl<S: Service> Core<S> {
             Input::AwaitSnapshot(waiter) => {
                 self.snapshot_waiter = self.node.successor_needs_snapshot().then_some(waiter);
             }
+            Input::SkipTo(at_ms, _done) => {
+                self.node.skip_to(self.clock(), at_ms);
+                self.publish_service();
+            }
             Input::Leave => self.feed(Event::LeaveAsked),
             Input::Dropped => self.dropped = true,
         }
@@ -470,6 +474,7 @@ impl<S: Service> Core<S> {
         self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
         // The region grows on other threads.
         self.publish_size();
+        self.publish_service();
         if let Link::Primary(primary, flights) = &self.link {
             let held = flights.held() as u64;
             self.shared.counters.held_replies.store(held, Ordering::Relaxed);
@@ -566,10 +571,9 @@ impl<S: Service> Core<S> {
     }
 
     pub(super) fn clock(&self) -> Clock {
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Clock {
-            mono_ms: ms(self.started.elapsed()),
-            unix_ms: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, ms),
+            mono_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            unix_ms: host_ms(),
         }
     }
 }

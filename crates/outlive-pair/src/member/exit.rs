@@ -35,6 +35,13 @@ impl Member {
         leave(&own.filter_map(|(_, member)| member.upgrade()).collect::<Vec<_>>());
     }
 
+    /// For tests: ends the member as a crash would, without a final snapshot.
+    #[doc(hidden)]
+    pub async fn crash(&self) {
+        self.tell(Input::Dropped);
+        self.wait_until(|_| false).await;
+    }
+
     /// Lets the member leave, even if its last handle is dropped now.
     #[doc(hidden)]
     pub fn leave_in_background(&self) {

@@ -24,6 +24,7 @@ mod set_aside;
 mod shared;
 mod standing;
 mod survey;
+mod tasks;
 mod turns;
 
 use std::future::Future;
@@ -56,6 +57,7 @@ pub struct Member {
     inner: Arc<Inner>,
 }
 
+#[derive(Clone)]
 struct Inner {
     shared: Arc<Shared>,
     calls: mpsc::Sender<Queued>,
@@ -63,6 +65,8 @@ struct Inner {
     max_request_bytes: usize,
     /// The queue's one place for a request above `batch_bytes`. More would multiply its memory.
     long_place: Arc<Semaphore>,
+    /// The runtime on which the member's own thread serves.
+    own_runtime: Handle,
 }
 
 impl Member {
@@ -128,6 +132,8 @@ impl Member {
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
             listener_warning: Mutex::default(),
+            service_warning: Mutex::default(),
+            clock_offset_ms: 0.into(),
             set_aside: Mutex::default(),
         });
         let memory = Memory::load(config.remember_in.clone(), &config.pair);
@@ -148,6 +154,7 @@ impl Member {
             reporter,
         )
         .map_err(StartError::Thread)?;
+        let own_runtime = core.waiting.handle().clone();
         let mut core = Box::new(core);
         (core.clients, core.belonging) = (clients, belonging);
         threads::for_callbacks("pair-core")
@@ -160,6 +167,7 @@ impl Member {
                 batch_bytes,
                 max_request_bytes,
                 long_place: Arc::new(Semaphore::new(1)),
+                own_runtime,
             }),
         })
     }

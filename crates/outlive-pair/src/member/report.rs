@@ -149,7 +149,8 @@ impl Reported {
             .or_else(|| lock(&self.shared.listener_warning).clone())
             .or_else(|| lock(&self.shared.outside_warning).clone());
         let set_aside = lock(&self.shared.set_aside).clone().map(|it| it.warning);
-        let all = state.findings.iter().cloned().chain(urgent).chain(set_aside);
+        let others = [urgent, lock(&self.shared.service_warning).clone(), set_aside];
+        let all = state.findings.iter().cloned().chain(others.into_iter().flatten());
         all.reduce(|first, next| format!("{first}. Also, {next}"))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
 
 use outlive::membership::Membership;
 use outlive::{HeldState, RegionId};
@@ -40,6 +41,8 @@ pub(super) enum Input {
     AwaitSnapshot(oneshot::Sender<()>),
     /// An operator tells the member to write its state to the region that the unit has now.
     Rehome,
+    /// A test moves the pair's time forward to this one. The sender is dropped afterwards.
+    SkipTo(u64, oneshot::Sender<()>),
     /// The member is asked to stop.
     Leave,
     /// The last handle was dropped.
@@ -69,6 +72,10 @@ pub(super) struct Shared {
     pub(super) outside_warning: Mutex<Option<String>>,
     /// What [`Member::warn_of_listener`](crate::Member::warn_of_listener) has set.
     pub(super) listener_warning: Mutex<Option<String>>,
+    /// The [warning](crate::Service::status_warning) of a primary's service.
+    pub(super) service_warning: Mutex<Option<String>>,
+    /// The pair's time less that of the host, as a primary has last found it. It wraps around.
+    pub(super) clock_offset_ms: AtomicU64,
     /// The last state of which this member has dropped a part.
     pub(super) set_aside: Mutex<Option<SetAside>>,
 }
@@ -252,6 +259,12 @@ impl Counters {
             max_state_bytes: read(&self.max_state_bytes),
         }
     }
+}
+
+/// The host's time of day, in milliseconds since 1970.
+pub(super) fn host_ms() -> u64 {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Locks the mutex, even if another thread panicked while it held it. The data behind these locks

@@ -7,8 +7,8 @@
 //! …        MessagePack: the value, structs as maps from the names of their fields
 //! ```
 //!
-//! A reply is only the value, without this header: it is read only by the program that sent the
-//! request, or by that program's successor.
+//! A reply or an event is *bare*: only the value, without this header. It is read only by the
+//! program that has written it, or by that program's successor.
 
 use std::io::{Read, Write};
 
@@ -119,6 +119,17 @@ pub(super) fn write<S: State>(
         .map_err(|error| failed(error.to_string()))
 }
 
+/// Encodes a request and checks that it can be decoded. A journalled command that cannot be decoded
+/// would keep every member from serving.
+pub(super) fn encode<S: State, T: Serialize + DeserializeOwned>(
+    part: Part,
+    value: &T,
+) -> Result<Vec<u8>, FormatError> {
+    let mut body = Vec::new();
+    write::<S>(&mut body, part, value)?;
+    read::<S, T>(part, &body).map(|_| body)
+}
+
 /// Reads what [`write`] wrote.
 pub(super) fn read<S: State, T: DeserializeOwned>(part: Part, bytes: &[u8]) -> Result<T, FormatError> {
     let name = S::name();
@@ -129,10 +140,19 @@ pub(super) fn read<S: State, T: DeserializeOwned>(part: Part, bytes: &[u8]) -> R
     let (found, version) =
         <(&str, u32)>::deserialize(&mut from).map_err(|_| FormatError::Foreign { name })?;
     check_header::<S>(found, version)?;
-    T::deserialize(&mut from).map_err(|error| unreadable::<S>(part.what(), &error))
+    T::deserialize(&mut from).map_err(|error| unreadable(name, part.what(), &error))
 }
 
-/// As [`read`], for a state from a stream.
+/// As [`read`], for a state. One of an earlier version is converted.
+pub(super) fn read_whole_state<S: State>(bytes: &[u8]) -> Result<S, FormatError> {
+    let header = bytes.get(2..).map(rmp_serde::from_slice::<(&str, u32)>);
+    match header {
+        Some(Ok((_, version))) if version < S::VERSION => read_state(bytes),
+        _ => read::<S, S>(Part::State, bytes),
+    }
+}
+
+/// As [`read_whole_state`], from a stream.
 pub(super) fn read_state<S: State>(mut bytes: impl Read) -> Result<S, FormatError> {
     let (name, mut kind) = (S::name(), [0; 2]);
     if bytes.read_exact(&mut kind).is_err() || !is(Part::State, &kind) {
@@ -142,7 +162,33 @@ pub(super) fn read_state<S: State>(mut bytes: impl Read) -> Result<S, FormatErro
     let (found, version) =
         <(String, u32)>::deserialize(&mut from).map_err(|_| FormatError::Foreign { name })?;
     check_header::<S>(&found, version)?;
-    S::deserialize(&mut from).map_err(|error| unreadable::<S>(Part::State.what(), &error))
+    if version < S::VERSION {
+        let bytes = from.get_mut();
+        return S::from_previous(Previous { version, name, bytes });
+    }
+    S::deserialize(&mut from).map_err(|error| unreadable(name, Part::State.what(), &error))
+}
+
+/// A state that an earlier [version](State::VERSION) has stored, for [`State::from_previous`].
+pub struct Previous<'a> {
+    version: u32,
+    name: &'static str,
+    bytes: &'a mut dyn Read,
+}
+
+impl Previous<'_> {
+    /// The version that has stored it.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Reads it as a `T`, which needs only the fields of that version.
+    ///
+    /// # Errors
+    /// [`FormatError::Decode`] if `T` does not fit the data.
+    pub fn read<T: DeserializeOwned>(self) -> Result<T, FormatError> {
+        rmp_serde::from_read(self.bytes).map_err(|error| unreadable(self.name, Part::State.what(), &error))
+    }
 }
 
 fn check_header<S: State>(found: &str, version: u32) -> Result<(), FormatError> {
@@ -168,24 +214,30 @@ pub(super) fn value(bytes: &[u8]) -> Option<&[u8]> {
     Some(rest)
 }
 
-/// Writes a reply.
-pub(super) fn write_reply<S: State>(reply: &S::Reply) -> Result<Vec<u8>, FormatError> {
-    rmp_serde::to_vec_named(reply).map_err(|error| FormatError::Encode {
-        what: "reply",
+/// Writes a reply or an event.
+pub(super) fn write_bare<S: State>(
+    what: &'static str,
+    value: &impl Serialize,
+) -> Result<Vec<u8>, FormatError> {
+    rmp_serde::to_vec_named(value).map_err(|error| FormatError::Encode {
+        what,
         name: S::name(),
         reason: error.to_string(),
     })
 }
 
-/// Reads a reply.
-pub(super) fn read_reply<S: State>(bytes: &[u8]) -> Result<S::Reply, FormatError> {
-    rmp_serde::from_slice(bytes).map_err(|error| unreadable::<S>("reply", &error))
+/// Reads a reply or an event.
+pub(super) fn read_bare<S: State, T: DeserializeOwned>(
+    what: &'static str,
+    bytes: &[u8],
+) -> Result<T, FormatError> {
+    rmp_serde::from_slice(bytes).map_err(|error| unreadable(S::name(), what, &error))
 }
 
-fn unreadable<S: State>(what: &'static str, error: &rmp_serde::decode::Error) -> FormatError {
+fn unreadable(name: &'static str, what: &'static str, error: &rmp_serde::decode::Error) -> FormatError {
     FormatError::Decode {
         what,
-        name: S::name(),
+        name,
         reason: error.to_string(),
     }
 }

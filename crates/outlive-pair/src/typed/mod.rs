@@ -24,22 +24,28 @@
 //! You go back in the same way, also after commands that the old program does not know. It drops
 //! fields that it does not know. `outlive status` names them, and the state from before is set
 //! aside in another region. To forbid such a rollback, raise [`State::VERSION`] with the change:
-//! an old program then stops with a message instead of continuing from newer data.
+//! an old program then stops with a message instead of continuing from newer data. With a new
+//! version, [`State::from_previous`] can also convert a state whose types have changed in any way.
 
 mod client;
+mod effects;
+mod events;
 mod format;
 mod pair;
 mod service;
 
 use std::any;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Moment;
+use crate::ledger::Retention;
 
 pub use self::client::{Elsewhere, PairClient};
-pub use self::format::FormatError;
+pub use self::effects::{Effects, Emits, Event};
+pub use self::format::{FormatError, Previous};
 pub use self::pair::{JoinError, Pair, PairError};
 
 /// A state that a pair replicates, with its commands and queries. See the [module](self).
@@ -59,9 +65,20 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
     /// Version of these types. A program refuses data of a higher version than its own.
     const VERSION: u32 = 1;
 
-    /// Whether members [compare](crate::Service::compared) their encoded replies to commands, so
-    /// that none serves from a state that has diverged. Set it to `false` if a reply contains a
-    /// `HashMap` or `HashSet`. After a crash, only the same build can then take over.
+    /// How long the pair remembers a [key](Pair::submit_once). The default is an hour.
+    const KEYS_KEPT_FOR: Duration = Retention::DEFAULT.keys_kept_for;
+
+    /// Room for the keys with their replies, each counted with 128 further bytes. While it is used
+    /// up, new keys are refused, so that none is forgotten early. The default is 256 MiB.
+    const KEY_BYTES: usize = Retention::DEFAULT.key_bytes;
+
+    /// Room for the newest [events](Emits), each counted with 64 further bytes. A
+    /// [consumer](Pair::consume) may be so far behind. The default is 16 MiB.
+    const EVENT_BYTES: usize = Retention::DEFAULT.event_bytes;
+
+    /// Whether members [compare](crate::Service::compared) the encoded replies and [`Effects`] of
+    /// commands, so that none serves from a state that has diverged. Set it to `false` if these
+    /// contain a `HashMap` or `HashSet`. After a crash, only the same build can then take over.
     const COMPARES_REPLIES: bool = true;
 
     /// Whether members of the same build [compare](crate::Service::has_stable_snapshots) their
@@ -84,17 +101,40 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
         path.rsplit_once("::").map_or(path, |(_, name)| name)
     }
 
-    /// Carries out a command.
+    /// Carries out a command. Implement either this or [`apply_with`](Self::apply_with).
     ///
     /// Both members carry out the same commands in the same order, and must reach the same state.
     /// So this must be *deterministic*: it may depend on the state, the command and `at`, and on
     /// nothing else (no clock, no random number, no file, no iteration order of a `HashMap`). Put
     /// external input into the command. A panic fails the command and is undone, but all clients
     /// wait until the state is loaded again: refuse bad input with a reply.
-    fn apply(&mut self, command: Self::Command, at: Moment) -> Self::Reply;
+    fn apply(&mut self, command: Self::Command, at: Moment) -> Self::Reply {
+        let _ = (command, at);
+        panic!(
+            "`{}` must implement `State::apply` or `State::apply_with`",
+            Self::name()
+        )
+    }
+
+    /// As [`apply`](Self::apply), for commands that set timers or emit events.
+    fn apply_with(&mut self, command: Self::Command, at: Moment, effects: &mut Effects<Self>) -> Self::Reply {
+        let _ = effects;
+        self.apply(command, at)
+    }
 
     /// Answers a query.
     fn query(&self, query: Self::Query, at: Moment) -> Self::Reply;
+
+    /// Converts the state of a lower [`VERSION`](Self::VERSION): [read](Previous::read) it as the
+    /// type that it had then, and build the present one from that. The default reads it as `Self`.
+    ///
+    /// Timers, events and the replies of keys are not converted, so their types must stay readable.
+    ///
+    /// # Errors
+    /// That of [`Previous::read`]. The member then does not serve.
+    fn from_previous(previous: Previous<'_>) -> Result<Self, FormatError> {
+        previous.read()
+    }
 
     /// Whether `command` only makes the state smaller. While the state is too large for a snapshot
     /// in the pair's region, all other commands are refused.

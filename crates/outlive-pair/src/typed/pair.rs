@@ -2,7 +2,6 @@
 
 use std::borrow::Borrow;
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use outlive::{Context, RegionSpec, Session};
 use serde::Serialize;
@@ -11,9 +10,11 @@ use thiserror::Error;
 use tokio::task::spawn_blocking;
 
 use super::State;
+use super::events::IN_CONSUMER;
 use super::format::{self, FormatError, Part};
 use super::service::Typed;
-use crate::{CallError, Member, MemberMetrics, PairConfig, Request, Role, RoleView, SessionId, StartError};
+use crate::ledger::{Handle, Retention};
+use crate::{CallError, MemberMetrics, PairConfig, Request, Role, RoleView, SessionId, StartError};
 
 /// Size of the region that [`Pair::join`] creates.
 const REGION_BYTES: u64 = 64 << 20;
@@ -21,9 +22,9 @@ const REGION_BYTES: u64 = 64 << 20;
 /// One member of a pair that replicates an `S`. Cheap to clone.
 ///
 /// If the last handle is dropped without [`leave`](Self::leave), the member ends as in a crash, and
-/// its backup takes over. For SIGTERM, see [`Member`].
+/// its backup takes over. For SIGTERM, see [`Member`](crate::Member).
 pub struct Pair<S> {
-    member: Arc<Member>,
+    pub(super) handle: Handle,
     state: PhantomData<fn() -> S>,
 }
 
@@ -66,29 +67,61 @@ impl<S: State> Pair<S> {
     pub async fn join_with(session: Session, config: PairConfig) -> Result<Self, JoinError> {
         let pair = config.pair.clone();
         let refuse = |why: String| JoinError::CannotServe { pair, why };
-        let member = Member::start(session, config, Typed::<S>::default())?;
+        let retention = Retention {
+            keys_kept_for: S::KEYS_KEPT_FOR,
+            key_bytes: S::KEY_BYTES,
+            event_bytes: S::EVENT_BYTES,
+        };
         let joined = Self {
-            member: Arc::new(member),
+            handle: Handle::start(session, config, Typed::<S>::default(), retention)?,
             state: PhantomData,
         };
         let is_settled = |view: &RoleView| !matches!(view.role, Role::Starting | Role::TakingOver);
         let view = joined.wait_until(is_settled).await;
         match view.role {
             Role::Stopped => Err(refuse(view.stopped.unwrap_or_else(|| "it left".into()))),
-            Role::Holding => Err(refuse(joined.member.missing().unwrap_or_default())),
+            Role::Holding => Err(refuse(joined.handle.member().missing().unwrap_or_default())),
             _ => Ok(joined),
         }
     }
 
-    /// Opens a client session. Its commands are carried out at most once.
+    /// Carries out a command, given by value or by reference. It is committed when this returns.
+    /// Any number of tasks may call this at the same time. If the future is dropped, the command is
+    /// carried out either whole or not at all.
+    ///
+    /// # Errors
+    /// [`PairError`]. After [`CallError::OutcomeUnknown`], the command may have been carried out.
+    /// Use [`submit_once`](Self::submit_once) if callers try again.
+    pub async fn submit(&self, command: impl Borrow<S::Command>) -> Result<S::Reply, PairError> {
+        let body = encode::<S, S::Command>(Part::Command, command.borrow())?;
+        self.send(None, body).await
+    }
+
+    /// As [`submit`](Self::submit), but at most once for the caller's `key`, such as the
+    /// `Idempotency-Key` of an HTTP request. For [`State::KEYS_KEPT_FOR`], every primary answers
+    /// the same key and command with the first reply. A key has 1 to 255 bytes.
+    ///
+    /// # Errors
+    /// [`PairError`]. After a [retryable](PairError::is_retryable) one, send the same key and
+    /// command again. [`CallError::KeyReused`] means that the key belongs to another command.
+    pub async fn submit_once(
+        &self,
+        key: &str,
+        command: impl Borrow<S::Command>,
+    ) -> Result<S::Reply, PairError> {
+        let body = encode::<S, S::Command>(Part::Command, command.borrow())?;
+        self.send(Some(key), body).await
+    }
+
+    /// Opens a client session, for a protocol whose commands have numbers instead of keys.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn open_session(&self) -> Result<SessionId, CallError> {
-        self.member.open_session().await
+        self.handle.member().open_session().await
     }
 
-    /// Carries out a command, given by value or by reference. It is committed when this returns.
+    /// Carries out a numbered command. It is committed when this returns.
     ///
     /// `number` is the command's place in its session, counted from 1 without gaps. After a
     /// [retryable](PairError::is_retryable) error, send the same command with the same number
@@ -115,64 +148,98 @@ impl<S: State> Pair<S> {
         self.ask(Request::plain(body)).await
     }
 
+    /// Starts `task` each time that this member becomes primary, and drops it when that role ends.
+    /// Returns when the member has stopped.
+    ///
+    /// A primary learns only afterwards that it was replaced, so the tasks of two members can
+    /// overlap for a while. The former primary cannot commit anything then.
+    ///
+    /// # Errors
+    /// [`CallError::Stopped`] if the member has failed, but not if it has left.
+    pub async fn while_primary<F>(&self, mut task: impl FnMut() -> F) -> Result<(), CallError>
+    where
+        F: Future<Output = ()>,
+    {
+        while let Some(generation) = self.handle.member().tenure().await {
+            self.handle.member().during(generation, task()).await;
+        }
+        self.ending()
+    }
+
     /// This member's role, and the address of the primary.
     pub fn role(&self) -> RoleView {
-        self.member.role()
+        self.handle.member().role()
     }
 
     /// Waits until `wanted` accepts the role, or the member has stopped.
     pub async fn wait_until(&self, wanted: impl Fn(&RoleView) -> bool) -> RoleView {
-        self.member.wait_until(wanted).await
+        self.handle.member().wait_until(wanted).await
     }
 
     /// Counters since the member started.
     pub fn metrics(&self) -> MemberMetrics {
-        self.member.metrics()
+        self.handle.member().metrics()
     }
 
-    /// Hands over from this primary to the backup. See [`Member::switchover`].
+    /// Hands over from this primary to the backup. See [`switchover`](crate::Member::switchover).
     ///
     /// # Errors
-    /// As for [`Member::switchover`].
+    /// As for [`Member::switchover`](crate::Member::switchover).
     pub async fn switchover(&self) -> Result<RoleView, CallError> {
-        self.member.switchover().await
+        self.handle.member().switchover().await
     }
 
     /// Ends the member in an orderly way: its backup takes over immediately. Returns when the
     /// member has stopped.
     pub async fn leave(&self) -> RoleView {
-        self.member.leave().await
+        self.handle.member().leave().await
+    }
+
+    /// For `outlive-testing`.
+    #[doc(hidden)]
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// The result of a task that has ended with the member.
+    pub(super) fn ending(&self) -> Result<(), CallError> {
+        self.role()
+            .stopped
+            .map_or(Ok(()), |why| Err(CallError::Stopped { why }))
+    }
+
+    async fn send(&self, key: Option<&str>, command: Vec<u8>) -> Result<S::Reply, PairError> {
+        let is_from_consumer = IN_CONSUMER.try_with(|()| ()).is_ok();
+        decode::<S>(&self.handle.submit(command, key, is_from_consumer).await?)
     }
 
     async fn ask(&self, request: Request) -> Result<S::Reply, PairError> {
-        let reply = self.member.call(request).await?;
-        if !reply.is_empty() {
-            return format::read_reply::<S>(&reply).map_err(PairError::Reply);
-        }
-        Err(PairError::Reply(FormatError::Encode {
-            what: "reply",
-            name: S::name(),
-            reason: "the primary's log says why".into(),
-        }))
+        decode::<S>(&self.handle.member().call(request).await?)
     }
 }
 
 impl<S> Clone for Pair<S> {
     fn clone(&self) -> Self {
         Self {
-            member: Arc::clone(&self.member),
+            handle: self.handle.clone(),
             state: PhantomData,
         }
     }
 }
 
-/// Encodes a request and checks that it can be decoded. A journalled command that cannot be decoded
-/// would keep every member from serving.
 fn encode<S: State, T: Serialize + DeserializeOwned>(part: Part, value: &T) -> Result<Vec<u8>, PairError> {
-    let mut body = Vec::new();
-    format::write::<S>(&mut body, part, value).map_err(PairError::Request)?;
-    format::read::<S, T>(part, &body).map_err(PairError::Request)?;
-    Ok(body)
+    format::encode::<S, T>(part, value).map_err(PairError::Request)
+}
+
+fn decode<S: State>(reply: &[u8]) -> Result<S::Reply, PairError> {
+    if !reply.is_empty() {
+        return format::read_bare::<S, _>("reply", reply).map_err(PairError::Reply);
+    }
+    Err(PairError::Reply(FormatError::Encode {
+        what: "reply",
+        name: S::name(),
+        reason: "the primary's log says why".into(),
+    }))
 }
 
 fn not_run(error: tokio::task::JoinError) -> StartError {
@@ -212,6 +279,14 @@ pub enum PairError {
     /// The request was carried out, but its reply cannot be decoded.
     #[error("carried out, without a reply: {0}")]
     Reply(FormatError),
+    /// An event cannot be decoded, because another version of the program has emitted it.
+    #[error("event {id}: {error}")]
+    Event {
+        /// The event's id.
+        id: u64,
+        /// Why it cannot be decoded.
+        error: FormatError,
+    },
 }
 
 impl PairError {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use tracing::error;
 
-use super::State;
 use super::format::{self, FormatError, Part};
+use super::{Effects, State};
+use crate::ledger::{Effect, Program};
 use crate::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 /// Buffer size for snapshots, because serde writes and reads single fields.
@@ -17,20 +18,40 @@ const BUFFER_BYTES: usize = 64 << 10;
 pub(super) struct Typed<S> {
     /// Shared with the snapshot that is being written, if there is one.
     state: Arc<S>,
+    /// Those of the last command.
+    effects: Vec<Effect>,
 }
 
 impl<S: State> Typed<S> {
     fn carry_out(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, FormatError> {
         let command = format::read::<S, S::Command>(Part::Command, request)?;
-        Ok(Self::answer(&Arc::make_mut(&mut self.state).apply(command, at)))
+        let mut effects = Effects::default();
+        let reply = Arc::make_mut(&mut self.state).apply_with(command, at, &mut effects);
+        let reply = Self::answer(&reply);
+        self.effects = effects.list;
+        Ok(reply)
     }
 
     /// Encodes a reply. It is empty if that fails; the log then has the reason.
     fn answer(reply: &S::Reply) -> Vec<u8> {
-        format::write_reply::<S>(reply).unwrap_or_else(|why| {
+        format::write_bare::<S>("reply", reply).unwrap_or_else(|why| {
             error!(%why, "a request has no reply");
             Vec::new()
         })
+    }
+}
+
+impl<S: State> Program for Typed<S> {
+    fn take_effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    fn can_read(&self, command: &[u8]) -> bool {
+        format::read::<S, S::Command>(Part::Command, command).is_ok()
+    }
+
+    fn blank(&self) -> Option<Self> {
+        Some(Self::default())
     }
 }
 
@@ -69,10 +90,6 @@ impl<S: State> Service for Typed<S> {
 
     fn has_stable_snapshots(&self) -> bool {
         S::STABLE_SNAPSHOTS
-    }
-
-    fn spare(&self) -> Option<Box<dyn Service>> {
-        Some(Box::new(Self::default()))
     }
 
     fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
@@ -123,7 +140,7 @@ impl<S: State> Service for Typed<S> {
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.state = match snapshot {
             [] => Arc::default(),
-            _ => format::read::<S, S>(Part::State, snapshot)
+            _ => format::read_whole_state(snapshot)
                 .map(Arc::new)
                 .map_err(RestoreError::new)?,
         };

@@ -3,9 +3,11 @@
 mod a_slow_disk;
 mod among_clients;
 mod answered_while_saving;
+mod box_office;
 mod crash_loop;
 mod deep_stacks;
 mod fenced;
+mod keys_timers_events;
 mod large_handovers;
 mod loading;
 mod medium_missing;

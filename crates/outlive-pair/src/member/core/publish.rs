@@ -8,7 +8,7 @@ use tracing::{error, info, warn};
 use crate::deploy::state_hash::Likeness;
 use crate::member::report::takeover_view;
 use crate::member::shared::{State, lock};
-use crate::{Role, RoleView, Service, Takeover};
+use crate::{Moment, Role, RoleView, Service, Takeover};
 
 use super::{Core, Link};
 
@@ -53,6 +53,19 @@ impl<S: Service> Core<S> {
         }
     }
 
+    /// Publishes a primary's time and the warning of its service. Both change without an event.
+    pub(super) fn publish_service(&self) {
+        let mut warning = None;
+        if self.node.role() == Role::Primary {
+            let host = self.clock();
+            let unix_ms = self.node.time_ms(host);
+            let offset_ms = unix_ms.wrapping_sub(host.unix_ms);
+            self.shared.clock_offset_ms.store(offset_ms, Ordering::Relaxed);
+            warning = self.node.replica().service().status_warning(Moment { unix_ms });
+        }
+        *lock(&self.shared.service_warning) = warning;
+    }
+
     /// Whether it is a backup that is not ready yet. Users and the manager see it as starting.
     fn is_catching_up(&self) -> bool {
         self.node.role() == Role::Backup && !self.has_caught_up
@@ -62,6 +75,7 @@ impl<S: Service> Core<S> {
     pub(in crate::member) fn publish(&mut self) {
         self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
         self.publish_size();
+        self.publish_service();
         let role = if self.is_catching_up() {
             Role::Starting
         } else {

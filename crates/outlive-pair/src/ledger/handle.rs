@@ -1,0 +1,275 @@
+//! A member whose service has a ledger, as the interfaces for Rust and Python use it.
+//!
+//! Callers need no runtime. The timers are fired by a task on the member's own thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outlive::Session;
+use serde::de::DeserializeOwned;
+use serde_bytes::ByteBuf;
+use tokio::time::{sleep, timeout};
+
+use super::hosted::{Hosted, Signals};
+use super::request::{Found, Request, Start};
+use super::{Program, Retention, whole_ms};
+use crate::batch::Body;
+use crate::request::MAX_KEY_BYTES;
+use crate::{CallError, Member, PairConfig, Role, StartError};
+
+/// A primary compares its next timer with the clock this often, because the clock may jump.
+const LOOK_EVERY_MS: u64 = 1000;
+/// Most timers in flight, so that they share commits and leave most of the queue to clients.
+const BURST: usize = 256;
+/// Wait after a timer was refused or has failed.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Handle {
+    member: Member,
+    signals: Arc<Signals>,
+}
+
+/// Consecutive events that are committed.
+#[derive(Debug)]
+pub struct Page {
+    after: u64,
+    events: Vec<ByteBuf>,
+}
+
+impl Page {
+    /// The events with their ids.
+    pub fn events(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        (self.after + 1..).zip(self.events.iter().map(|event| &event[..]))
+    }
+
+    /// Whether it has no events.
+    pub fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// The id behind which the next page begins.
+    pub fn end(&self) -> u64 {
+        self.after + self.events.len() as u64
+    }
+}
+
+impl Handle {
+    /// As [`Member::start`].
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(
+        session: Session,
+        config: PairConfig,
+        program: impl Program,
+        retention: Retention,
+    ) -> Result<Self, StartError> {
+        let service = Hosted::new(program, retention);
+        let signals = Arc::clone(&service.signals);
+        let member = Member::start(session, config, service)?;
+        member.accompany(|member| {
+            let signals = Arc::clone(&signals);
+            Self { member, signals }.keep_timers()
+        });
+        Ok(Self { member, signals })
+    }
+
+    /// The member, which takes the program's own requests.
+    pub fn member(&self) -> &Member {
+        &self.member
+    }
+
+    /// Carries out a command of the program, at most once for its `key`.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn submit(
+        &self,
+        command: Vec<u8>,
+        key: Option<&str>,
+        is_from_consumer: bool,
+    ) -> Result<Vec<u8>, CallError> {
+        match key.map(str::len) {
+            None if !is_from_consumer => self.member.call(crate::Request::plain(command)).await,
+            Some(bytes) if !(1..=MAX_KEY_BYTES).contains(&bytes) => Err(CallError::BadKey { bytes }),
+            _ => {
+                let command = Body(&command);
+                self.call(Request::Command {
+                    key,
+                    is_from_consumer,
+                    command,
+                })
+                .await
+            }
+        }
+    }
+
+    /// The first page of a reader, which may be empty. It begins behind the id `after`, for 0 with
+    /// the oldest event that is kept, and for `None` with the next new one.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn first_page(&self, after: Option<u64>) -> Result<Page, CallError> {
+        let start = match after {
+            None => Start::Last,
+            Some(0) => Start::Dropped,
+            Some(id) => Start::Id(id),
+        };
+        page(self.ask(Request::Read(start)).await?)
+    }
+
+    /// Waits for events behind this id. `None` once this member is not primary.
+    ///
+    /// # Errors
+    /// [`CallError::EventsGone`].
+    pub async fn next_page(&self, after: u64) -> Result<Option<Page>, CallError> {
+        let mut last = self.signals.last_event.subscribe();
+        let read = async {
+            loop {
+                // This handle keeps the sender.
+                drop(last.wait_for(|last| *last != after).await);
+                let Ok(found) = self.ask(Request::Read(Start::Id(after))).await else {
+                    // A read fails only if the role has ended.
+                    return Ok(None);
+                };
+                let page = page(found)?;
+                if !page.is_empty() {
+                    return Ok(Some(page));
+                }
+            }
+        };
+        tokio::select! {
+            page = read => page,
+            _ = self.member.wait_until(|view| view.role != Role::Primary) => Ok(None),
+        }
+    }
+
+    /// Waits for events that this consumer has not handled. From its first call on, the pair keeps
+    /// them for it.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn unhandled(&self, consumer: &str) -> Result<Page, CallError> {
+        let mut last = self.signals.last_event.subscribe();
+        loop {
+            let found: Found = self.ask(Request::Read(Start::Consumer(consumer))).await?;
+            match found.after {
+                None => self.note_handled(consumer, 0).await?,
+                Some(id) if found.events.is_empty() => drop(last.wait_for(|last| *last != id).await),
+                Some(_) => return page(found),
+            }
+        }
+    }
+
+    /// Commits that a consumer has handled the events up to this id.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn note_handled(&self, consumer: &str, id: u64) -> Result<(), CallError> {
+        self.call(Request::Handled { consumer, id }).await.map(drop)
+    }
+
+    /// Keeps no more events for this consumer.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn forget_consumer(&self, consumer: &str) -> Result<(), CallError> {
+        self.call(Request::Forget { consumer }).await.map(drop)
+    }
+
+    /// For tests: moves the pair's time forward, and stops at each timer until it has fired.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn advance(&self, by: Duration) -> Result<(), CallError> {
+        let until_ms = self.member.now_ms().saturating_add(whole_ms(by));
+        let mut is_there = false;
+        loop {
+            let due_ms: Option<u64> = self.ask(Request::NextTimer).await?;
+            match due_ms.filter(|due_ms| *due_ms <= until_ms) {
+                Some(due_ms) => {
+                    self.member.skip_to(due_ms).await;
+                    match self.call(Request::Fire).await {
+                        // The next request postpones a timer that has failed.
+                        Ok(_) | Err(CallError::Failed { .. }) => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+                None if is_there => return Ok(()),
+                None => {
+                    self.member.skip_to(until_ms).await;
+                    is_there = true;
+                }
+            }
+        }
+    }
+
+    async fn keep_timers(self) {
+        while let Some(generation) = self.member.tenure().await {
+            self.member.during(generation, self.fire_when_due()).await;
+        }
+    }
+
+    async fn fire_when_due(&self) {
+        let (mut next, mut burst) = (self.signals.next_timer_ms.subscribe(), 1);
+        loop {
+            let due_ms = *next.borrow_and_update();
+            match due_ms.map(|due_ms| due_ms.saturating_sub(self.member.now_ms())) {
+                Some(0) => {
+                    burst = match self.fire(burst).await {
+                        Ok(()) => BURST.min(2 * burst),
+                        Err(_) => {
+                            sleep(RETRY).await;
+                            1
+                        }
+                    };
+                    continue;
+                }
+                Some(wait_ms) => {
+                    let wait = Duration::from_millis(wait_ms.min(LOOK_EVERY_MS));
+                    drop(timeout(wait, next.changed()).await);
+                }
+                None => drop(next.changed().await),
+            }
+            burst = 1;
+        }
+    }
+
+    /// Fires up to so many timers. A request for which none is due changes nothing.
+    async fn fire(&self, count: usize) -> Result<(), CallError> {
+        let mut replies = Vec::with_capacity(count);
+        for _ in 0..count {
+            replies.push(
+                self.member
+                    .send(crate::Request::plain(Request::Fire.encode()))
+                    .await?,
+            );
+        }
+        for reply in replies {
+            reply.await?;
+        }
+        Ok(())
+    }
+
+    async fn call(&self, request: Request<'_>) -> Result<Vec<u8>, CallError> {
+        self.member.call(crate::Request::plain(request.encode())).await
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, request: Request<'_>) -> Result<T, CallError> {
+        let reply = self.call(request).await?;
+        Ok(postcard::from_bytes(&reply).expect("this member has just written it"))
+    }
+}
+
+fn page(found: Found) -> Result<Page, CallError> {
+    let Found { dropped, last, .. } = found;
+    match found.after.unwrap_or(dropped) {
+        after if (dropped..=last).contains(&after) => Ok(Page {
+            after,
+            events: found.events,
+        }),
+        after => Err(CallError::EventsGone { after, dropped, last }),
+    }
+}

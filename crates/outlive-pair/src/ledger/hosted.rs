@@ -1,0 +1,512 @@
+//! The service that keeps a program and its ledger.
+
+use std::io::BufRead;
+use std::sync::Arc;
+
+use serde_bytes::ByteBuf;
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::keys::Key;
+use super::request::{Found, Request, Start};
+use super::timers::Timer;
+use super::{Effect, LEVEL, Ledger, Program, Retention, behind_ledger, whole_ms};
+use crate::batch::RECORD_VERSION_OF_LEVEL_4;
+use crate::deploy::state_hash::StateHash;
+use crate::{CallError, Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
+
+/// A read ends after so many events, or with the one that passes so many bytes. A consumer repeats
+/// at most this much after a failure.
+const PAGE: (usize, usize) = (100, 1 << 20);
+
+pub(super) struct Hosted<P> {
+    program: P,
+    retention: Retention,
+    ledger: Ledger,
+    pub(super) signals: Arc<Signals>,
+    /// See [`Service::effects_checksum`].
+    checksum: Option<u32>,
+    /// The name and time of a timer whose command has begun and not ended. It is not replicated, so
+    /// it survives the rollback after that command's panic.
+    unfinished: Option<(Arc<str>, u64)>,
+}
+
+/// What wakes the tasks of a [`Handle`](super::Handle). These values may not be committed yet, so
+/// a task acts on them only by a request.
+#[derive(Default)]
+pub(super) struct Signals {
+    pub(super) next_timer_ms: watch::Sender<Option<u64>>,
+    pub(super) last_event: watch::Sender<u64>,
+}
+
+impl<P: Program> Hosted<P> {
+    pub(super) fn new(program: P, retention: Retention) -> Self {
+        Self {
+            program,
+            retention,
+            ledger: Ledger::default(),
+            signals: Arc::default(),
+            checksum: None,
+            unfinished: None,
+        }
+    }
+
+    fn lead_ledger(&mut self, request: Request<'_>, turn: Turn) -> Result<Led, CallError> {
+        let at = turn.at;
+        let reply = match request {
+            Request::Read(start) => return Ok(Led::timeless_read(self.read(start))),
+            Request::NextTimer => return Ok(Led::new(self.next_timer(), Journalled::Read)),
+            Request::Fire => return self.fire(at),
+            Request::Command {
+                key,
+                is_from_consumer,
+                command,
+            } => {
+                if let Some(key) = key {
+                    if let Some(reply) = self.repeated(key, command.0, at)? {
+                        return Ok(Led::new(reply.to_vec(), Journalled::Nothing));
+                    }
+                    self.check_room_for_key(at)?;
+                }
+                self.check_level(turn)?;
+                if !is_from_consumer {
+                    self.check_consumers()?;
+                }
+                let reply = self.program.apply(command.0, at);
+                self.end_command(key, command.0, &reply, at);
+                reply
+            }
+            Request::Postpone | Request::Handled { .. } | Request::Forget { .. } => {
+                self.check_level(turn)?;
+                self.follow_ledger(request, at).map_err(failed)?
+            }
+        };
+        Ok(Led::new(reply, Journalled::Request))
+    }
+
+    /// Carries out a request of the program, which may have effects.
+    fn lead_program(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        if let Err(full) = self.check_consumers()
+            && !self.program.is_read_only(request)
+        {
+            return Some(Led::refused(full));
+        }
+        let mut led = self.program.lead(request, turn)?;
+        if led.journalled != Journalled::Request {
+            return Some(led);
+        }
+        let effects = self.program.take_effects();
+        if !effects.is_empty() {
+            if let Err(too_early) = self.check_level(turn) {
+                // Only the command itself could show that it needs the ledger.
+                led = Led::refused(too_early);
+                led.rolls_back = true;
+                return Some(led);
+            }
+            led.journal_version = Some(RECORD_VERSION_OF_LEVEL_4);
+        }
+        self.take_effect(effects, turn.at);
+        Some(led)
+    }
+
+    fn fire(&mut self, at: Moment) -> Result<Led, CallError> {
+        let Some(timer) = self.ledger.timers.first().filter(|it| it.due_ms <= at.unix_ms) else {
+            return Ok(Led::timeless_read(Vec::new()));
+        };
+        self.check_consumers()?;
+        let timer = Arc::clone(timer);
+        let this = (Arc::clone(&timer.name), timer.due_ms);
+        let why = if self.unfinished.replace(this.clone()) == Some(this) {
+            "its command has failed"
+        } else if !self.program.can_read(&timer.command) {
+            "this code cannot read its command"
+        } else {
+            self.begin_timer(&timer);
+            let reply = self.program.apply(&timer.command, at);
+            self.end_command(None, &timer.command, &reply, at);
+            self.unfinished = None;
+            return Ok(Led::new(reply, Journalled::Request));
+        };
+        self.unfinished = None;
+        let problem = format!("the timer {:?} is tried again later, because {why}", timer.name);
+        warn!("{problem}");
+        self.program.log(&problem);
+        let reply = self.follow_ledger(Request::Postpone, at).map_err(failed)?;
+        Ok(Led::new(reply, Journalled::Instead(Request::Postpone.encode())))
+    }
+
+    /// Carries out a request that a primary has admitted.
+    fn follow_ledger(&mut self, request: Request<'_>, at: Moment) -> Result<Vec<u8>, RestoreError> {
+        match request {
+            Request::Command { key, command, .. } => return self.follow_command(key, command.0, at),
+            Request::Fire => {
+                let timer = self.ledger.timers.first().cloned();
+                let timer = timer.ok_or_else(|| RestoreError::new("it lacks a timer that has fired"))?;
+                self.begin_timer(&timer);
+                return self.follow_command(None, &timer.command, at);
+            }
+            Request::Postpone => self.ledger.timers.postpone_first(at.unix_ms),
+            Request::Handled { consumer, id } => self.ledger.events.note_handled(consumer, id),
+            Request::Forget { consumer } => self.ledger.events.forget(consumer),
+            Request::Read(_) | Request::NextTimer => {}
+        }
+        self.signal();
+        Ok(Vec::new())
+    }
+
+    fn follow_command(
+        &mut self,
+        key: Option<&str>,
+        command: &[u8],
+        at: Moment,
+    ) -> Result<Vec<u8>, RestoreError> {
+        let reply = self.program.follow(command, at)?;
+        self.end_command(key, command, &reply, at);
+        Ok(reply)
+    }
+
+    /// Removes the timer before its command runs, which may set it again.
+    fn begin_timer(&mut self, timer: &Timer) {
+        self.checksum = Some(add(0, &[timer.name.as_bytes()]));
+        self.ledger.timers.remove(&timer.name);
+    }
+
+    fn end_command(&mut self, key: Option<&str>, command: &[u8], reply: &[u8], at: Moment) {
+        if let Some(name) = key {
+            self.ledger.keys.remember(Arc::new(Key {
+                name: name.into(),
+                command_hash: self.hash(command),
+                until_ms: at.unix_ms.saturating_add(whole_ms(self.retention.keys_kept_for)),
+                reply: reply.to_vec(),
+            }));
+        }
+        let effects = self.program.take_effects();
+        self.take_effect(effects, at);
+    }
+
+    fn take_effect(&mut self, effects: Vec<Effect>, at: Moment) {
+        // Before the new events are added, so that readers get even those that exceed the limit.
+        self.drop_old(at);
+        for effect in effects {
+            let sum = self.checksum.unwrap_or(0);
+            self.checksum = Some(match effect {
+                Effect::Emit(event) => {
+                    let sum = add(sum, &[b"emit", &event]);
+                    self.ledger.events.emit(Arc::new(ByteBuf::from(event)));
+                    sum
+                }
+                Effect::Schedule {
+                    name,
+                    after_ms,
+                    command,
+                } => {
+                    let payload = self.program.payload(&command);
+                    let sum = add(sum, &[name.as_bytes(), &after_ms.to_le_bytes(), payload]);
+                    self.ledger.timers.set(Arc::new(Timer {
+                        name: name.into(),
+                        due_ms: at.unix_ms.saturating_add(after_ms),
+                        failures: 0,
+                        command,
+                    }));
+                    sum
+                }
+                Effect::Cancel(name) => {
+                    self.ledger.timers.remove(&name);
+                    add(sum, &[b"cancel", name.as_bytes()])
+                }
+            });
+        }
+        if self.checksum.is_some() {
+            self.signal();
+        }
+    }
+
+    fn drop_old(&mut self, at: Moment) {
+        self.ledger.keys.expire(at.unix_ms);
+        self.ledger.events.trim(self.retention.event_bytes as u64);
+    }
+
+    fn signal(&self) {
+        let next_timer_ms = self.ledger.timers.first().map(|timer| timer.due_ms);
+        set(&self.signals.next_timer_ms, next_timer_ms);
+        set(&self.signals.last_event, self.ledger.events.last());
+    }
+
+    /// The reply that this key has got, if it is known.
+    fn repeated(&self, key: &str, command: &[u8], at: Moment) -> Result<Option<&[u8]>, CallError> {
+        match self.ledger.keys.find(key, at.unix_ms) {
+            Some(key) if key.command_hash != self.hash(command) => Err(CallError::KeyReused),
+            known => Ok(known.map(|key| &key.reply[..])),
+        }
+    }
+
+    /// It depends neither on the version in the command's header nor on the order within maps.
+    fn hash(&self, command: &[u8]) -> u64 {
+        StateHash::of_value(self.program.payload(command))
+    }
+
+    /// A ledger that is in use has come from a site at the level, as by a restore.
+    fn check_level(&self, turn: Turn) -> Result<(), CallError> {
+        match turn.format_level {
+            level @ ..LEVEL if self.ledger.is_empty() => Err(CallError::NeedsUpgrade { level }),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_room_for_key(&mut self, at: Moment) -> Result<(), CallError> {
+        self.ledger.keys.expire(at.unix_ms);
+        let (limit, seconds) = (self.retention.key_bytes, self.retention.keys_kept_for.as_secs());
+        if self.ledger.keys.bytes() < limit {
+            return Ok(());
+        }
+        let why = format!(
+            "the keys of the last {seconds} s take its {limit} bytes for keys; wait until some \
+             expire, raise the state's KEY_BYTES, or lower its KEYS_KEPT_FOR"
+        );
+        Err(CallError::Full { why })
+    }
+
+    fn check_consumers(&self) -> Result<(), CallError> {
+        let limit = self.retention.event_bytes;
+        let Some(name) = self.ledger.events.consumer_behind(limit as u64) else {
+            return Ok(());
+        };
+        let why =
+            format!("the consumer {name:?} is behind by its {limit} bytes for events; {CONSUMER_ADVICE}");
+        Err(CallError::Full { why })
+    }
+
+    fn read(&self, start: Start<'_>) -> Vec<u8> {
+        let events = &self.ledger.events;
+        let after = match start {
+            Start::Id(id) => Some(id),
+            Start::Dropped => Some(events.dropped()),
+            Start::Last => Some(events.last()),
+            Start::Consumer(name) => events.position(name),
+        };
+        let mut bytes = 0;
+        let has_room = |event: &&ByteBuf| {
+            bytes += event.len();
+            bytes - event.len() < PAGE.1
+        };
+        let following = after.into_iter().flat_map(|id| events.after(id));
+        let found = Found {
+            dropped: events.dropped(),
+            last: events.last(),
+            after,
+            events: following.take(PAGE.0).take_while(has_room).cloned().collect(),
+        };
+        postcard::to_stdvec(&found).expect("encoding into memory does not fail")
+    }
+
+    fn next_timer(&self) -> Vec<u8> {
+        let due_ms = self.ledger.timers.first().map(|timer| timer.due_ms);
+        postcard::to_stdvec(&due_ms).expect("encoding into memory does not fail")
+    }
+
+    fn restored(&mut self, ledger: Ledger) {
+        self.ledger = ledger;
+        self.signal();
+    }
+}
+
+const CONSUMER_ADVICE: &str = "repair it, or remove it with `forget_consumer`";
+
+impl<P: Program> Service for Hosted<P> {
+    fn is_read_only(&self, request: &[u8]) -> bool {
+        match Request::decode(request) {
+            None => self.program.is_read_only(request),
+            Some(request) => matches!(request, Ok(Request::Read(_) | Request::NextTimer)),
+        }
+    }
+
+    fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
+        self.lead(request, Turn::new(at))
+            .map(|led| led.reply)
+            .unwrap_or_default()
+    }
+
+    fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
+        self.checksum = None;
+        let Some(request) = Request::decode(request) else {
+            return self.lead_program(request, turn);
+        };
+        let led = request.map_err(failed).and_then(|it| self.lead_ledger(it, turn));
+        Some(led.unwrap_or_else(Led::refused))
+    }
+
+    fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
+        self.checksum = None;
+        match Request::decode(request) {
+            None => self.follow_command(None, request, at),
+            Some(request) => self.follow_ledger(request.map_err(RestoreError::new)?, at),
+        }
+    }
+
+    fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        match Request::decode(request) {
+            None => self.program.query(request, at),
+            Some(Ok(Request::Read(start))) => self.read(start),
+            Some(Ok(Request::NextTimer)) => self.next_timer(),
+            // A full pair repeats a reply in this way, because the request weighs nothing.
+            Some(Ok(Request::Command { key: Some(key), .. })) => {
+                let known = self.ledger.keys.find(key, 0);
+                known.map(|key| key.reply.clone()).unwrap_or_default()
+            }
+            Some(_) => Vec::new(),
+        }
+    }
+
+    fn weigh(&self, request: &[u8]) -> Weight {
+        match Request::decode(request) {
+            None => self.program.weigh(request),
+            Some(Ok(Request::Command { key, command, .. })) => {
+                match key.map(|key| self.repeated(key, command.0, Moment::default())) {
+                    Some(Ok(Some(_))) => Weight::Nothing,
+                    _ => self.program.weigh(command.0),
+                }
+            }
+            Some(Ok(Request::Fire)) => {
+                let timer = self.ledger.timers.first();
+                timer.map_or(Weight::Nothing, |timer| self.program.weigh(&timer.command))
+            }
+            Some(_) => Weight::Frees,
+        }
+    }
+
+    fn tidy(&mut self, at: Moment) {
+        self.drop_old(at);
+        self.program.tidy(at);
+    }
+
+    fn journal_version(&self, request: &[u8]) -> u8 {
+        match Request::decode(request) {
+            None => self.program.journal_version(request),
+            Some(_) => RECORD_VERSION_OF_LEVEL_4,
+        }
+    }
+
+    fn is_of_other_edition(&self, request: &[u8]) -> bool {
+        match Request::decode(request) {
+            None => self.program.is_of_other_edition(request),
+            Some(Ok(Request::Command { command, .. })) => self.program.is_of_other_edition(command.0),
+            Some(request) => request.is_ok(),
+        }
+    }
+
+    fn effects_checksum(&self) -> Option<u32> {
+        self.checksum
+    }
+
+    fn status_warning(&self, at: Moment) -> Option<String> {
+        let Ledger { keys, timers, events } = &self.ledger;
+        let behind = events.consumer_behind(self.retention.event_bytes as u64 / 2);
+        let has_many_keys =
+            keys.bytes() > self.retention.key_bytes / 4 * 3 && keys.are_mostly_valid(at.unix_ms);
+        let warnings = [
+            behind.map(|name| {
+                format!(
+                    "the consumer {name:?} is behind by over half of EVENT_BYTES, at which commands are \
+                     refused: {CONSUMER_ADVICE}"
+                )
+            }),
+            has_many_keys.then(|| {
+                "keys take over three quarters of KEY_BYTES, at which new ones are refused: raise that, or \
+                 lower KEYS_KEPT_FOR"
+                    .to_owned()
+            }),
+            (timers.failing() > 0).then(|| {
+                let count = timers.failing();
+                format!("{count} of its timers failed, and will be tried again: its log names them")
+            }),
+        ];
+        let warnings = warnings.into_iter().flatten();
+        warnings.reduce(|first, next| format!("{first}. Also, {next}"))
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let Some(ledger) = self.ledger.freeze() else {
+            return self.program.snapshot();
+        };
+        let mut snapshot = Vec::new();
+        ledger
+            .write_to(&mut snapshot)
+            .expect("encoding into memory does not fail");
+        snapshot.append(&mut self.program.snapshot());
+        snapshot
+    }
+
+    fn freeze(&self) -> Option<Frozen> {
+        let program = self.program.freeze()?;
+        Some(match self.ledger.freeze() {
+            None => program,
+            Some(ledger) => Frozen::new(move |to| ledger.write_to(to).and_then(|()| program.write_to(to))),
+        })
+    }
+
+    fn restore(&mut self, mut snapshot: &[u8]) -> Result<(), RestoreError> {
+        let (ledger, _) = Ledger::read(&mut snapshot)?;
+        self.program.restore(snapshot).map(|()| self.restored(ledger))
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
+        let (ledger, taken) = Ledger::read(snapshot)?;
+        let program = self.program.restore_from(snapshot, bytes.saturating_sub(taken));
+        program.map(|()| self.restored(ledger))
+    }
+
+    fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
+        self.program.payload(behind_ledger(snapshot).unwrap_or(snapshot))
+    }
+
+    fn spare(&self) -> Option<Box<dyn Service>> {
+        Some(Box::new(Self::new(self.program.blank()?, self.retention)))
+    }
+
+    fn hosted(&self) -> Option<&dyn Service> {
+        Some(&self.program)
+    }
+
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        self.program.compared(reply)
+    }
+
+    fn edition(&self) -> u32 {
+        self.program.edition()
+    }
+
+    fn has_stable_snapshots(&self) -> bool {
+        self.program.has_stable_snapshots()
+    }
+
+    fn is_strict(&self) -> bool {
+        self.program.is_strict()
+    }
+
+    fn replays_alike(&self) -> bool {
+        self.program.replays_alike()
+    }
+
+    fn log(&self, problem: &str) {
+        self.program.log(problem);
+    }
+}
+
+/// Adds parts to a checksum, each behind its length.
+fn add(checksum: u32, parts: &[&[u8]]) -> u32 {
+    parts.iter().fold(checksum, |sum, part| {
+        let sum = crc32c::crc32c_append(sum, &(part.len() as u64).to_le_bytes());
+        crc32c::crc32c_append(sum, part)
+    })
+}
+
+/// Wakes the receivers only if the value is new.
+fn set<T: Copy + PartialEq>(signal: &watch::Sender<T>, value: T) {
+    signal.send_if_modified(|it| std::mem::replace(it, value) != value);
+}
+
+fn failed(error: impl ToString) -> CallError {
+    CallError::Failed {
+        why: error.to_string(),
+    }
+}

@@ -1,0 +1,86 @@
+//! The callers' keys, each with the reply to its command.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// About the memory that a key takes beside its name and its reply.
+const OVERHEAD_BYTES: usize = 128;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Key {
+    pub(super) name: Arc<str>,
+    pub(super) command_hash: u64,
+    /// Each key has its own end, so that code with a shorter time does not forget it early.
+    pub(super) until_ms: u64,
+    #[serde(with = "serde_bytes")]
+    pub(super) reply: Vec<u8>,
+}
+
+impl Key {
+    fn bytes(&self) -> usize {
+        self.name.len() + self.reply.len() + OVERHEAD_BYTES
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Keys {
+    oldest_first: VecDeque<Arc<Key>>,
+    by_name: HashMap<Arc<str>, Arc<Key>>,
+    bytes: usize,
+}
+
+impl Keys {
+    pub(super) fn find(&self, name: &str, at_ms: u64) -> Option<&Key> {
+        self.by_name
+            .get(name)
+            .map(|key| &**key)
+            .filter(|key| at_ms < key.until_ms)
+    }
+
+    pub(super) fn remember(&mut self, key: Arc<Key>) {
+        self.bytes += key.bytes();
+        self.by_name.insert(Arc::clone(&key.name), Arc::clone(&key));
+        self.oldest_first.push_back(key);
+    }
+
+    /// Frees the room of keys that [`find`](Self::find) no longer returns.
+    pub(super) fn expire(&mut self, at_ms: u64) {
+        while let Some(key) = self.oldest_first.pop_front_if(|key| key.until_ms <= at_ms) {
+            self.bytes -= key.bytes();
+            // The name may have been used again.
+            if self
+                .by_name
+                .get(&key.name)
+                .is_some_and(|it| Arc::ptr_eq(it, &key))
+            {
+                self.by_name.remove(&key.name);
+            }
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether three quarters of the keys are still valid. An idle pair expires none.
+    pub(super) fn are_mostly_valid(&self, at_ms: u64) -> bool {
+        let key = self.oldest_first.get(self.oldest_first.len() / 4);
+        key.is_some_and(|key| at_ms < key.until_ms)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.oldest_first.is_empty()
+    }
+
+    pub(super) fn freeze(&self) -> Vec<Arc<Key>> {
+        self.oldest_first.iter().cloned().collect()
+    }
+
+    pub(super) fn restore(saved: Vec<Arc<Key>>) -> Self {
+        let mut keys = Self::default();
+        saved.into_iter().for_each(|key| keys.remember(key));
+        keys
+    }
+}

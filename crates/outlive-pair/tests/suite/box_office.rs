@@ -1,0 +1,148 @@
+//! The example `box_office`: its state in a rehearsal, and its web service through a kill.
+
+#[path = "../../examples/box_office/main.rs"]
+#[allow(dead_code, reason = "its `main`")]
+mod example;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use outlive_pair::{Moment, Pair, Role, State};
+use outlive_testing::{Rehearsal, check_deterministic};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use self::example::hall::{Command, Hall, Order, Reply};
+use crate::support::{Server, config, within};
+
+fn hold(seat: u32, for_ms: u64) -> Command {
+    let customer = "ann".into();
+    Command::Order(Order::Hold {
+        seat,
+        customer,
+        for_ms,
+    })
+}
+
+fn pay(seat: u32) -> Command {
+    let customer = "ann".into();
+    Command::Order(Order::Pay { seat, customer })
+}
+
+#[test]
+fn it_is_deterministic() {
+    let expire = Command::Expire { seat: 2, due_ms: 0 };
+    check_deterministic::<Hall>([hold(1, 1500), hold(2, 9000), pay(1), expire, pay(2)]).unwrap();
+}
+
+#[tokio::test]
+async fn a_hold_expires_after_its_primary_was_killed() {
+    let mut hall = Rehearsal::<Hall>::start().await;
+    hall.call(hold(1, 600_000)).await;
+    hall.call(hold(2, 600_000)).await;
+    hall.kill().await;
+    assert_eq!(hall.call(pay(1)).await, Reply::Paid);
+    hall.advance(Duration::from_secs(600)).await;
+
+    let events = hall.events(0).await;
+    let kinds: Vec<_> = events.iter().map(|event| &event.data.what).collect();
+    assert_eq!(kinds, ["held", "held", "paid", "expired"]);
+}
+
+/// Version 1, as far as it stores bookings.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Released {
+    seats: BTreeMap<u32, Value>,
+}
+
+impl State for Released {
+    type Command = (u32, Option<u64>);
+    type Query = ();
+    type Reply = ();
+
+    fn name() -> &'static str {
+        "Hall"
+    }
+
+    fn apply(&mut self, (seat, until_ms): Self::Command, _at: Moment) {
+        self.seats
+            .insert(seat, json!({"customer": "ann", "until_ms": until_ms}));
+    }
+
+    fn query(&self, (): (), _at: Moment) {}
+}
+
+#[tokio::test]
+async fn the_bookings_of_version_1_are_converted() {
+    let mut old = Rehearsal::<Released>::start().await;
+    old.call((1, Some(u64::MAX))).await;
+    old.call((2, None)).await;
+    let mut new = old.deploy::<Hall>().await;
+    new.kill().await;
+    assert_eq!(new.call(pay(1)).await, Reply::Paid);
+    assert_eq!(new.call(pay(2)).await, Reply::Refused("not held".into()));
+}
+
+async fn send(address: &str, head: &str, body: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream
+}
+
+async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+    let mut bytes = Vec::new();
+    while !bytes.ends_with(end.as_bytes()) {
+        bytes.push(within(stream.read_u8()).await.unwrap());
+    }
+    String::from_utf8(bytes).unwrap()
+}
+
+/// The status and the body of the response.
+async fn order(address: &str, for_ms: u64) -> (String, String) {
+    let body = json!({"Hold": {"seat": 1, "customer": "ann", "for_ms": for_ms}}).to_string();
+    let mut stream = send(address, "POST /orders HTTP/1.0\r\nIdempotency-Key: k", &body).await;
+    let (head, mut body) = (read_until(&mut stream, "\r\n\r\n").await, String::new());
+    within(stream.read_to_string(&mut body)).await.unwrap();
+    (head[9..12].to_owned(), body)
+}
+
+#[tokio::test]
+async fn an_order_its_expiry_and_its_webhook_survive_a_kill() {
+    let server = Server::start();
+    let webhook = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let start = async |session| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let [address, webhook] = [&listener, &webhook].map(|it| it.local_addr().unwrap().to_string());
+        let hall = Pair::<Hall>::join_with(session, config("hall", &address))
+            .await
+            .unwrap();
+        let member = hall.clone();
+        let task = tokio::spawn(async move { example::serve(member, listener, &webhook).await });
+        (hall, address, task)
+    };
+    let process = server.process();
+    let (_, first, killed) = start(process.session()).await;
+    let (hall, second, _) = start(server.session()).await;
+    assert_eq!(order(&second, 200).await.0, "503");
+    let held = order(&first, 200).await;
+    assert!(held.1.contains("Held"), "{held:?}");
+    let (mut unanswered, _) = within(webhook.accept()).await.unwrap();
+    assert!(read_until(&mut unanswered, "]").await.contains("held"));
+
+    process.kill();
+    killed.abort();
+    within(hall.wait_until(|view| view.role == Role::Primary)).await;
+    assert_eq!(order(&second, 200).await, held);
+    assert_eq!(order(&second, 201).await.0, "422");
+    let (mut again, _) = within(webhook.accept()).await.unwrap();
+    assert!(read_until(&mut again, "]").await.contains("held"));
+    let mut events = send(&second, "GET /events HTTP/1.0\r\nLast-Event-ID: 1", "").await;
+    let streamed = read_until(&mut events, "expired").await;
+    assert!(
+        streamed.contains("id: 2") && !streamed.contains("held"),
+        "{streamed}"
+    );
+}
