@@ -9,6 +9,7 @@ with outlive.connect().open("table", size="1GiB") as region:
 state = outlive.connect().load("table")  # in any process, after any crash
 
 `connect()` finds a running `outlive serve`. `embedded("state.outlive")` starts a server if needed.
+`Pair` keeps a service's state in two processes, one of which takes over when the other fails.
 """
 
 from outlive._embedded import embedded
@@ -35,18 +36,24 @@ from outlive._outlive import (
     Updates,
     connect,
 )
+from outlive._typed.effects import cancel, command, emit, now, query, schedule
+from outlive.asgi import PairMiddleware
 from outlive.errors import (
+    BadKey,
     Changed,
     Closed,
     ContextError,
     Corrupt,
     Error,
+    EventsGone,
     Exists,
     Fenced,
     Forked,
     Full,
     Invalid,
+    KeyReused,
     NoAccess,
+    NoReply,
     NotFound,
     NotPrimary,
     OutcomeUnknown,
@@ -57,9 +64,11 @@ from outlive.errors import (
     TooLarge,
     Unreachable,
 )
+from outlive.pair import Event, Pair
 from outlive.service import Service
 
 __all__ = [
+    "BadKey",
     "Call",
     "Certificate",
     "Changed",
@@ -69,6 +78,8 @@ __all__ = [
     "Coordinator",
     "Corrupt",
     "Error",
+    "Event",
+    "EventsGone",
     "Exists",
     "Fenced",
     "Forked",
@@ -77,12 +88,16 @@ __all__ = [
     "Heap",
     "HeapStatus",
     "Invalid",
+    "KeyReused",
     "Member",
     "NoAccess",
+    "NoReply",
     "NotFound",
     "NotPrimary",
     "OutcomeUnknown",
     "Owned",
+    "Pair",
+    "PairMiddleware",
     "Rank",
     "Reader",
     "Receipt",
@@ -101,6 +116,12 @@ __all__ = [
     "TooLarge",
     "Unreachable",
     "Updates",
+    "cancel",
+    "command",
     "connect",
     "embedded",
+    "emit",
+    "now",
+    "query",
+    "schedule",
 ]

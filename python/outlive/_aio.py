@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, TypeVar
 
+from outlive.errors import NoReply
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from outlive import Set, Updates
+    from outlive import Call, Set, Updates
 
 
 _T = TypeVar("_T")
@@ -17,6 +19,23 @@ _T = TypeVar("_T")
 async def awaiting(compiled: Awaitable[_T]) -> _T:
     """Await a compiled coroutine, which asyncio does not take as one."""
     return await compiled
+
+
+async def answering(call: Call[_T], seconds: float | None) -> _T:
+    """Await a member's answer for at most this time."""
+    answer = call._answer()  # noqa: SLF001
+    if seconds is None:
+        return await answer
+    try:
+        async with asyncio.timeout(seconds):
+            return await answer
+    except TimeoutError:
+        raise no_reply(seconds) from None
+
+
+def no_reply(seconds: float) -> NoReply:
+    """Return the error of a call that has timed out."""
+    return NoReply(f"no reply within {seconds:g} s; the request may still be carried out")
 
 
 async def following(updates: Updates, every: float) -> Set:

@@ -2,6 +2,7 @@ from collections.abc import (
     AsyncIterator,
     Awaitable,
     Callable,
+    Coroutine,
     Generator,
     Iterator,
     Mapping,
@@ -24,6 +25,7 @@ __all__ = [
     "Group",
     "Heap",
     "HeapStatus",
+    "Ledger",
     "Member",
     "Rank",
     "Reader",
@@ -297,14 +299,23 @@ class Commit(Awaitable[Receipt]):
     def __await__(self) -> Generator[Any, Any, Receipt]: ...
 
 @final
-class Call(Awaitable[_T]):
+class Call(Coroutine[Any, Any, _T]):
     def wait(self) -> _T: ...
+    def send(self, value: Any, /) -> Any: ...  # noqa: ANN401
+    def throw(self, *exception: Any) -> Any: ...  # noqa: ANN401
+    def close(self) -> None: ...
+    def _answer(self) -> Awaitable[_T]: ...
     def __await__(self) -> Generator[Any, Any, _T]: ...
 
 @final
 class Member:
     def call(
-        self, request: bytes, *, session: str | None = None, number: int | None = None
+        self,
+        request: bytes,
+        *,
+        session: str | None = None,
+        number: int | None = None,
+        timeout: float | None = None,
     ) -> Call[bytes]: ...
     def open_session(self) -> Call[str]: ...
     @property
@@ -317,6 +328,29 @@ class Member:
     def serving(self) -> Call[str]: ...
     def ended(self) -> Call[str]: ...
     def leave(self) -> Call[None]: ...
+    def _crash(self) -> Call[None]: ...
+    def _tenure(self) -> Call[int | None]: ...
+    def _end_of_tenure(self, generation: int) -> Call[None]: ...
+    def _ledger(self) -> Ledger: ...
+
+_Page: TypeAlias = tuple[int, list[tuple[int, bytes]]]
+
+@final
+class Ledger:
+    def submit(
+        self,
+        request: bytes,
+        key: str | None,
+        is_from_consumer: bool,
+        decode: Callable[[bytes], _T],
+        timeout: float | None,
+    ) -> Call[_T]: ...
+    def first_page(self, after: int | None) -> Call[_Page]: ...
+    def next_page(self, after: int) -> Call[_Page | None]: ...
+    def unhandled(self, consumer: str) -> Call[_Page]: ...
+    def note_handled(self, consumer: str, last: int) -> Call[None]: ...
+    def forget_consumer(self, consumer: str) -> Call[None]: ...
+    def advance(self, seconds: float) -> Call[None]: ...
 
 @final
 class Registered:

@@ -33,7 +33,10 @@ class Fenced(Error):
 
 
 class Full(Error, OSError):
-    """The unit, its disk, or the region's room for updates is full. A save frees the latter."""
+    """The unit, its disk, or the region's room for updates is full. A save frees the latter.
+
+    A pair raises it too, if it has no room for its state, for a key or for events.
+    """
 
 
 class TooLarge(Error, ValueError):
@@ -92,11 +95,27 @@ class NotPrimary(Error):
 class OutcomeUnknown(Error):
     """The primary changed meanwhile, and may have carried out the request.
 
-    With a session and a number, send it again.
+    With a key, or with a session and a number, send it again.
     """
 
     primary: str | None = None
     """The address of the new primary, if it is known."""
+
+
+class NoReply(OutcomeUnknown, TimeoutError):
+    """The call's `timeout` has passed. The request may still be carried out."""
+
+
+class BadKey(Invalid):
+    """A key must have 1 to 255 bytes. The command was not carried out."""
+
+
+class KeyReused(BadKey):
+    """The key has been used with another command, or with other arguments."""
+
+
+class EventsGone(NotFound):
+    """A reader's next event is no longer kept, or its id is not one of this state."""
 
 
 class ServiceError(Error):

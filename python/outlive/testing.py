@@ -1,20 +1,24 @@
-"""A server of your own for tests, and a check of a service's snapshots."""
+"""A server of your own for tests, rehearsals of a pair, and a check of a service's snapshots."""
 
 from __future__ import annotations
 
 import subprocess
 import tempfile
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 import outlive
 from outlive import _attributes, _command
+from outlive._closing import Closing
 from outlive._snapshots import Snapshots, describe_omission
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+_Reply = TypeVar("_Reply")
+_Arguments = TypeVarTuple("_Arguments")
 _READY_WITHIN = 60
 # The time of the first request, in seconds since 1970. The others follow a second apart.
 _BEGIN = 1_800_000_000.0
@@ -61,6 +65,87 @@ def server(size: str = "256MiB", *, file: Path | None = None) -> Iterator[Server
         finally:
             process.terminate()
             process.wait(_READY_WITHIN)
+
+
+class _Rehearsed(outlive.Pair[Any]):
+    _is_rehearsed = True
+
+
+class Rehearsal(Closing):
+    """A real pair with a typed state, on a server of its own. Use it in a `with` statement.
+
+    After each command it checks that a snapshot brings the whole state back.
+    """
+
+    def __init__(self, state: type[Any]) -> None:
+        """Start the server and the primary."""
+        self._state, self._members = state, 0
+        with ExitStack() as stack:
+            self._server = stack.enter_context(server())
+            self.pair: outlive.Pair[Any] = self._join(state)
+            """The present primary."""
+            self._stack = stack.pop_all()
+
+    def call(
+        self,
+        method: Callable[[Any, *_Arguments], _Reply],
+        *arguments: *_Arguments,
+        key: str | None = None,
+    ) -> _Reply:
+        """Call a command or a query, and wait for its reply."""
+        return self.pair.call(method, *arguments, key=key).wait()
+
+    def events(self, after: int = 0) -> list[outlive.Event[Any]]:
+        """Return the events behind this id that have been committed so far."""
+        ledger, decode = self.pair._ledger(), self.pair._decode  # noqa: SLF001
+        events: list[outlive.Event[Any]] = []
+        while page := decode(ledger.first_page(events[-1].id if events else after).wait()):
+            events += page
+        return events
+
+    def advance(self, by: float | timedelta) -> None:
+        """Move the pair's time forward by so many seconds, without waiting.
+
+        Each timer on the way fires at its own time. The clock also keeps running by itself.
+        """
+        seconds = by.total_seconds() if isinstance(by, timedelta) else by
+        self.pair._ledger().advance(seconds).wait()  # noqa: SLF001
+
+    def kill(self) -> None:
+        """End the primary as a crash would. A backup takes over with its state from the journal."""
+        backup = self._join(self._state)
+        self.pair.member._crash().wait()  # noqa: SLF001
+        self._go_on_with(backup)
+
+    def deploy(self, state: type[Any]) -> None:
+        """Start another version as backup, and stop the primary. A rollback is a deploy, too."""
+        backup = self._join(state)
+        self.pair.member.leave().wait()
+        self._state = state
+        self._go_on_with(backup)
+
+    def close(self) -> None:
+        """End the pair and its server."""
+        with self._stack:
+            self.pair.member.leave().wait()
+
+    def _join(self, state: type[Any]) -> outlive.Pair[Any]:
+        self._members += 1
+        pair = _Rehearsed(
+            "rehearsal",
+            state,
+            address=f"member-{self._members}",
+            session=self._server.connect(),
+            # A busy machine must not cause a takeover.
+            suspect_after=20,
+        )
+        return pair.__enter__()
+
+    def _go_on_with(self, backup: outlive.Pair[Any]) -> None:
+        self.pair = backup
+        if backup.member.serving().wait() != "primary":
+            message = f"the next member does not serve: {backup.member.stopped}"
+            raise outlive.Closed(message)
 
 
 def check_snapshots(service: Callable[[], outlive.Service], requests: Iterable[bytes]) -> None:

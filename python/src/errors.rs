@@ -1,6 +1,7 @@
 //! The library's errors as exceptions of `outlive.errors`.
 
 use outlive::Error;
+use outlive_pair::CallError;
 use pyo3::prelude::*;
 
 /// An exception, for calls of the library that pass on the errors of a callback.
@@ -85,6 +86,33 @@ pub(crate) fn of_heap_with(error: outlive_heap::Error, message: &str) -> PyErr {
         _ => "Error",
     };
     raise(class, message, |_| Ok(()))
+}
+
+/// The error of a call to a member.
+pub(crate) fn refused(error: CallError) -> PyErr {
+    let class = match &error {
+        CallError::NotPrimary { .. } => "NotPrimary",
+        CallError::OutcomeUnknown { .. } => "OutcomeUnknown",
+        CallError::TooLarge { .. } => "TooLarge",
+        CallError::Full { .. } => "Full",
+        CallError::RegionMissing { .. } => "Unreachable",
+        CallError::Stopped { .. } => "Closed",
+        CallError::Failed { .. } => "ServiceError",
+        CallError::KeyReused => "KeyReused",
+        CallError::BadKey { .. } => "BadKey",
+        CallError::EventsGone { .. } => "EventsGone",
+        _ => "Invalid",
+    };
+    raise(class, &error.to_string(), |raised| match &error {
+        CallError::NotPrimary { primary } | CallError::OutcomeUnknown { primary } => {
+            raised.setattr("primary", primary)
+        }
+        CallError::TooLarge { bytes, limit_bytes } => {
+            raised.setattr("bytes", bytes)?;
+            raised.setattr("limit", limit_bytes)
+        }
+        _ => Ok(()),
+    })
 }
 
 pub(crate) fn warn(py: Python<'_>, text: &str) -> PyResult<()> {

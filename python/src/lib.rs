@@ -14,6 +14,7 @@ mod following;
 mod forking;
 mod group;
 mod heap;
+mod ledger;
 mod lending;
 mod local;
 mod member;
@@ -55,6 +56,7 @@ fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<lending::Registered>()?;
     module.add_class::<call::Call>()?;
     module.add_class::<member::Member>()?;
+    module.add_class::<ledger::Ledger>()?;
     module.add_class::<reader::Reader>()?;
     module.add_class::<reader::Updates>()?;
     module.add_class::<reader::TakenOver>()?;

@@ -2,14 +2,18 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
-use outlive_pair::{CallError, PairConfig, Request, Role, RoleView, SessionId};
+use outlive_pair::ledger::Handle;
+use outlive_pair::{PairConfig, Request, Role, RoleView, SessionId};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
 use crate::call::{Answer, Call};
-use crate::errors::raise;
+use crate::callback::Callbacks;
+use crate::errors::{raise, refused};
+use crate::ledger::Ledger;
 use crate::local::Local;
 use crate::service::{REPLY, Service};
 
@@ -19,19 +23,24 @@ use crate::service::{REPLY, Service};
 pub(crate) struct Member(Local<Arc<Joined>>);
 
 /// Leaves when it is dropped, as when `main` returns.
-struct Joined(outlive_pair::Member);
+struct Joined {
+    member: outlive_pair::Member,
+    /// Only a typed state has one.
+    ledger: Option<Handle>,
+    callbacks: Callbacks,
+}
 
 impl Deref for Joined {
     type Target = outlive_pair::Member;
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.member
     }
 }
 
 impl Drop for Joined {
     fn drop(&mut self) {
-        self.0.leave_in_background();
+        self.member.leave_in_background();
     }
 }
 
@@ -54,22 +63,33 @@ impl Member {
     pub(crate) fn start(
         py: Python<'_>,
         session: outlive::Session,
-        config: PairConfig,
+        mut config: PairConfig,
         make: Py<PyAny>,
     ) -> PyResult<Self> {
-        let service = Service::new(make.bind(py), &config.pair)?;
-        let member = py.detach(|| outlive_pair::Member::start(session, config, service));
-        member
-            .map(|member| Self(Local::new(Arc::new(Joined(member)))))
-            .map_err(|error| PyValueError::new_err(error.to_string()))
+        let callbacks = Callbacks::of_member();
+        let service = Service::new(make.bind(py), &config.pair, callbacks)?;
+        if service.is_rehearsed(py)? {
+            // A test may kill as often as it likes.
+            config.crash_loop.window = Duration::ZERO;
+        }
+        let started = match service.retention(py)? {
+            None => py.detach(|| outlive_pair::Member::start(session, config, service).map(|it| (it, None))),
+            Some(retention) => py
+                .detach(|| Handle::start(session, config, service, retention))
+                .map(|handle| (handle.member().clone(), Some(handle))),
+        };
+        let (member, ledger) = started.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        Ok(Self(Local::new(Arc::new(Joined {
+            member,
+            ledger,
+            callbacks,
+        }))))
     }
 
     fn role_when(&self, wanted: fn(&RoleView) -> bool) -> PyResult<Call> {
         let member = self.0.get()?.clone();
-        Ok(Call::new(async move {
-            let view = member.wait_until(wanted).await;
-            Box::new(move |py: Python<'_>| Ok(name_of(view.role).into_pyobject(py)?.unbind().into()))
-                as Answer
+        Ok(Call::of(async move {
+            Ok(name_of(member.wait_until(wanted).await.role))
         }))
     }
 }
@@ -80,9 +100,16 @@ impl Member {
     /// says outlives this process.
     ///
     /// A request with a `session` and a `number`, counted from 1 in that session, is carried out
-    /// once, however often it is sent and to which member.
-    #[pyo3(signature = (request, *, session=None, number=None))]
-    fn call(&self, request: Vec<u8>, session: Option<&str>, number: Option<u64>) -> PyResult<Call> {
+    /// once, however often it is sent and to which member. After `timeout` seconds, the call
+    /// raises `NoReply`.
+    #[pyo3(signature = (request, *, session=None, number=None, timeout=None))]
+    fn call(
+        &self,
+        request: Vec<u8>,
+        session: Option<&str>,
+        number: Option<u64>,
+        timeout: Option<f64>,
+    ) -> PyResult<Call> {
         let request = match (session, number) {
             (None, None) => Request::plain(request),
             (Some(session), Some(number)) => {
@@ -97,22 +124,19 @@ impl Member {
             _ => return Err(PyValueError::new_err("a session and a number go together")),
         };
         let member = self.0.get()?.clone();
-        Ok(Call::new(async move {
+        let callbacks = member.callbacks;
+        let call = Call::new(async move {
             let reply = member.call(request).await;
             Box::new(move |py: Python<'_>| unpack(py, &reply.map_err(refused)?)) as Answer
-        }))
+        });
+        call.outside(callbacks).within(timeout)
     }
 
     /// Opens a session for numbered requests, and returns its id.
     fn open_session(&self) -> PyResult<Call> {
         let member = self.0.get()?.clone();
-        Ok(Call::new(async move {
-            let opened = member.open_session().await;
-            Box::new(move |py: Python<'_>| {
-                let id = opened.map_err(refused)?.to_string();
-                Ok(id.into_pyobject(py)?.unbind().into())
-            }) as Answer
-        }))
+        let callbacks = member.callbacks;
+        Ok(Call::of(async move { Ok(member.open_session().await?.to_string()) }).outside(callbacks))
     }
 
     /// "primary" serves, "backup" follows. Others: "starting", "suspecting", "taking over",
@@ -147,7 +171,8 @@ impl Member {
 
     /// Returns when this member has stopped, as after `outlive stop`. `stopped` names a failure.
     fn ended(&self) -> PyResult<Call> {
-        self.role_when(|view| view.role == Role::Stopped)
+        let call = self.role_when(|view| view.role == Role::Stopped)?;
+        Ok(call.outside(self.0.get()?.callbacks))
     }
 
     /// Ends this member. A primary first answers what it has accepted and saves a snapshot, and
@@ -155,13 +180,45 @@ impl Member {
     /// SIGTERM that the program does not handle.
     fn leave(&self) -> Call {
         // A forked child has no member to end.
-        let member = self.0.here().cloned();
-        Call::new(async move {
-            if let Some(member) = member {
-                member.leave().await;
-            }
-            Box::new(|py: Python<'_>| Ok(py.None())) as Answer
-        })
+        let Some(member) = self.0.here().cloned() else {
+            return Call::done(async { Ok(()) });
+        };
+        let callbacks = member.callbacks;
+        let leave = async move {
+            member.leave().await;
+            Ok(())
+        };
+        Call::done(leave).outside(callbacks)
+    }
+
+    fn _crash(&self) -> PyResult<Call> {
+        let member = self.0.get()?.clone();
+        Ok(Call::done(async move {
+            member.crash().await;
+            Ok(())
+        }))
+    }
+
+    fn _tenure(&self) -> PyResult<Call> {
+        let member = self.0.get()?.clone();
+        Ok(Call::of(async move { Ok(member.tenure().await) }))
+    }
+
+    fn _end_of_tenure(&self, generation: u64) -> PyResult<Call> {
+        let member = self.0.get()?.clone();
+        Ok(Call::done(async move {
+            member.end_of_tenure(generation).await;
+            Ok(())
+        }))
+    }
+
+    fn _ledger(&self) -> PyResult<Ledger> {
+        let member = self.0.get()?;
+        let handle = member.ledger.clone().ok_or_else(|| {
+            let text = "this needs a typed state: an `outlive.Service` takes its requests from `Member.call`";
+            raise("Invalid", text, |_| Ok(()))
+        })?;
+        Ok(Ledger::new(handle, member.callbacks))
     }
 
     fn __repr__(&self) -> String {
@@ -183,7 +240,7 @@ fn name_of(role: Role) -> &'static str {
 }
 
 /// The service's reply, or its exception.
-fn unpack(py: Python<'_>, reply: &[u8]) -> PyResult<Py<PyAny>> {
+pub(crate) fn unpack(py: Python<'_>, reply: &[u8]) -> PyResult<Py<PyAny>> {
     match reply {
         [REPLY, reply @ ..] => Ok(PyBytes::new(py, reply).unbind().into()),
         [_, text @ ..] => Err(raise("ServiceError", &String::from_utf8_lossy(text), |_| Ok(()))),
@@ -193,27 +250,4 @@ fn unpack(py: Python<'_>, reply: &[u8]) -> PyResult<Py<PyAny>> {
             |_| Ok(()),
         )),
     }
-}
-
-fn refused(error: CallError) -> PyErr {
-    let class = match &error {
-        CallError::NotPrimary { .. } => "NotPrimary",
-        CallError::OutcomeUnknown { .. } => "OutcomeUnknown",
-        CallError::TooLarge { .. } => "TooLarge",
-        CallError::Full { .. } => "Full",
-        CallError::RegionMissing { .. } => "Unreachable",
-        CallError::Stopped { .. } => "Closed",
-        CallError::Failed { .. } => "ServiceError",
-        _ => "Invalid",
-    };
-    raise(class, &error.to_string(), |raised| match &error {
-        CallError::NotPrimary { primary } | CallError::OutcomeUnknown { primary } => {
-            raised.setattr("primary", primary)
-        }
-        CallError::TooLarge { bytes, limit_bytes } => {
-            raised.setattr("bytes", bytes)?;
-            raised.setattr("limit", limit_bytes)
-        }
-        _ => Ok(()),
-    })
 }

@@ -45,7 +45,7 @@ impl Region {
             session: Local::new(session.clone()),
             primary: Local::new(RwLock::new(Some(primary))),
             spare: Spare::default(),
-            callbacks: Callbacks::new(),
+            callbacks: Callbacks::of_saves(),
         }
     }
 

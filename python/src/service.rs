@@ -3,10 +3,14 @@
 use std::cell::RefCell;
 use std::panic::resume_unwind;
 
+use outlive_pair::ledger::{Effect, Program, Retention};
 use outlive_pair::{Journalled, Led, Moment, RestoreError, Trials, Turn};
 use pyo3::exceptions::{PyException, PyMemoryError};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+
+use crate::arguments::duration;
+use crate::callback::Callbacks;
 
 /// First byte of a reply: what follows is the service's reply, or the text of its exception.
 pub(crate) const REPLY: u8 = 0;
@@ -32,11 +36,12 @@ pub(crate) struct Service {
     /// The request for which `is_read_only` has just raised, and the reply that says so.
     refused: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
     edition: u32,
+    callbacks: Callbacks,
 }
 
 impl Service {
     /// `make` makes the state before the first request.
-    pub(crate) fn new(make: &Bound<'_, PyAny>, pair: &str) -> PyResult<Self> {
+    pub(crate) fn new(make: &Bound<'_, PyAny>, pair: &str, callbacks: Callbacks) -> PyResult<Self> {
         let (py, state) = (make.py(), make.call0()?);
         let flag = |name, default| {
             state
@@ -62,7 +67,29 @@ impl Service {
             refused: RefCell::default(),
             snapshots: snapshots.unbind(),
             state: state.unbind(),
+            callbacks,
         })
+    }
+
+    /// `Some` if the object is an `outlive._typed.program.Program`, and so needs a ledger.
+    pub(crate) fn retention(&self, py: Python<'_>) -> PyResult<Option<Retention>> {
+        let Some(retention) = self.state.bind(py).getattr_opt("outlive_retention")? else {
+            return Ok(None);
+        };
+        let (seconds, key_bytes, event_bytes): (Option<f64>, Option<usize>, Option<usize>) =
+            retention.extract()?;
+        let default = Retention::DEFAULT;
+        Ok(Some(Retention {
+            keys_kept_for: seconds.map_or(Ok(default.keys_kept_for), duration)?,
+            key_bytes: key_bytes.unwrap_or(default.key_bytes),
+            event_bytes: event_bytes.unwrap_or(default.event_bytes),
+        }))
+    }
+
+    /// Whether it belongs to an `outlive.testing.Rehearsal`.
+    pub(crate) fn is_rehearsed(&self, py: Python<'_>) -> PyResult<bool> {
+        let flag = self.state.bind(py).getattr_opt("outlive_is_rehearsed")?;
+        flag.map_or(Ok(false), |flag| flag.is_truthy())
     }
 
     /// Calls a method of the state. What it raises becomes the reply, since the other member meets
@@ -71,9 +98,10 @@ impl Service {
         #[allow(clippy::cast_precision_loss, reason = "exact for the next 200,000 years")]
         let at = at.unix_ms as f64 / 1000.0;
         Python::attach(|py| {
+            let arguments = (PyBytes::new(py, request), at);
             let reply = self
-                .state
-                .call_method1(py, method, (PyBytes::new(py, request), at));
+                .callbacks
+                .run(|| self.state.call_method1(py, method, arguments));
             let reply = reply.and_then(|reply| Ok(reply.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
             match reply {
                 Ok(reply) => [&[REPLY], &reply[..]].concat(),
@@ -184,7 +212,8 @@ impl outlive_pair::Service for Service {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        let snapshot = Python::attach(|py| as_snapshot(&self.state.bind(py).call_method0("snapshot")?));
+        let take = |py: Python<'_>| as_snapshot(&self.state.bind(py).call_method0("snapshot")?);
+        let snapshot = self.callbacks.run(|| Python::attach(take));
         snapshot.unwrap_or_else(|error| fail(&error))
     }
 
@@ -201,6 +230,39 @@ impl outlive_pair::Service for Service {
             self.state = state.unbind();
             Ok(())
         })
+    }
+}
+
+impl Program for Service {
+    fn take_effects(&mut self) -> Vec<Effect> {
+        let taken = Python::attach(|py| self.state.bind(py).call_method0("take_effects")?.extract());
+        let taken: Vec<(Option<String>, u64, Option<Vec<u8>>)> =
+            taken.unwrap_or_else(|error: PyErr| fail(&error));
+        let effect = |(timer, after_ms, bytes): (_, _, Option<_>)| match (timer, bytes) {
+            (None, event) => Effect::Emit(event.unwrap_or_default()),
+            (Some(name), None) => Effect::Cancel(name),
+            (Some(name), Some(command)) => Effect::Schedule {
+                name,
+                after_ms,
+                command,
+            },
+        };
+        taken.into_iter().map(effect).collect()
+    }
+
+    fn can_read(&self, command: &[u8]) -> bool {
+        let answer = Python::attach(|py| {
+            self.state
+                .bind(py)
+                .call_method1("can_read", (command,))?
+                .is_truthy()
+        });
+        answer.unwrap_or(false)
+    }
+
+    /// A typed state tries each snapshot while it writes that.
+    fn blank(&self) -> Option<Self> {
+        None
     }
 }
 

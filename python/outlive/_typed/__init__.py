@@ -1,0 +1,1 @@
+"""A dataclass or a pydantic model as the service of a pair."""

@@ -1,0 +1,279 @@
+"""A pair of processes that keeps a dataclass or a pydantic model.
+
+@dataclass
+class Tally:
+    votes: int = 0
+
+    @outlive.command
+    def vote(self, count: int) -> int:
+        self.votes += count
+        return self.votes
+
+async with outlive.Pair("tally", Tally, address="10.0.0.1:7000") as tally:
+    print(await tally.call(Tally.vote, 3, key="ballot 17"))
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, TypeVarTuple, cast
+
+from outlive._outlive import connect
+from outlive.errors import Closed, EventsGone, Invalid, NotPrimary, OutcomeUnknown
+from outlive.service import Service
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from outlive._outlive import Call, Ledger, Member, Session
+    from outlive._typed.schema import Schema
+
+    _Page = tuple[int, list[tuple[int, bytes]]]
+
+_State = TypeVar("_State")
+_Data_co = TypeVar("_Data_co", covariant=True)
+_Reply = TypeVar("_Reply")
+_Arguments = TypeVarTuple("_Arguments")
+_Task = TypeVar("_Task", bound=Callable[[], Awaitable[object]])
+_Handler = TypeVar("_Handler", bound=Callable[[list[Any]], Awaitable[object]])
+
+# First and longest wait before a task that has raised is started again; it doubles in between.
+_RETRY_S = (0.1, 10.0)
+_IN_CONSUMER = ContextVar("outlive_in_consumer", default=False)
+
+
+@dataclass(frozen=True)
+class Event(Generic[_Data_co]):
+    """An event that is committed."""
+
+    id: int
+    """Counted from 1 without gaps, and the same at every primary."""
+    data: _Data_co
+    """What the command has emitted. It has the type that the state names as `EVENT`."""
+
+
+class Pair(Generic[_State]):
+    """One process's part in a pair. It joins in `async with` or `with`, and leaves at the end.
+
+    For a web application, `outlive.PairMiddleware` does that instead.
+    """
+
+    _is_rehearsed = False
+
+    def __init__(
+        self,
+        name: str,
+        state: type[_State],
+        *,
+        address: str,
+        size: int | str = "64MiB",
+        session: Session | None = None,
+        **options: Any,  # noqa: ANN401
+    ) -> None:
+        """Describe the pair, without joining it yet.
+
+        `state` is a dataclass or a pydantic model, whose fields all have defaults. An
+        `outlive.Service` works too, but takes its requests from `member.call`. `session` defaults
+        to `outlive.connect()`. The rest is as for `Session.join`.
+        """
+        self._schema: Schema | None = None
+        if issubclass(state, Service):
+            service: Callable[[], Service] = state
+        else:
+            # Only a typed state needs pydantic.
+            from outlive._typed import program, schema  # noqa: PLC0415
+
+            self._schema = schema.Schema(state)
+            service = program.Program.of(self._schema, is_rehearsed=self._is_rehearsed)
+        self._join: Callable[[], Member] = lambda: (session or connect()).join(
+            name, service, address=address, size=size, **options
+        )
+        self._member: Member | None = None
+        self._tasks: list[tuple[str, Callable[[], Awaitable[object]], bool]] = []
+        self._running: list[asyncio.Task[None]] = []
+
+    @property
+    def member(self) -> Member:
+        """The member, which knows its `role` and the `primary`, and can wait for a role."""
+        if self._member is None:
+            message = (
+                "the pair is not joined yet: enter it with `async with`, or a `PairMiddleware`"
+            )
+            raise Closed(message)
+        return self._member
+
+    def call(
+        self,
+        method: Callable[[_State, *_Arguments], _Reply],
+        *arguments: *_Arguments,
+        key: str | None = None,
+        timeout: float | None = None,
+    ) -> Call[_Reply]:
+        """Call a command or a query of the state. Await the result, or use its method `wait`.
+
+        With a `key`, such as an `Idempotency-Key`, a command is carried out at most once. For the
+        state's `KEYS_KEPT_FOR`, every primary repeats its first reply, and raises `KeyReused` for
+        other arguments. After `timeout` seconds, the call raises `NoReply`. A command whose call
+        has timed out or was cancelled is carried out either whole or not at all.
+        """
+        ledger, found = self._ledger(), self._typed().method(method)
+        if found.is_query and key is not None:
+            message = f"the query `{found.name}` changes nothing, so it takes no key"
+            raise Invalid(message)
+        is_exempt = _IN_CONSUMER.get() and not found.is_query
+        return ledger.submit(found.request(arguments), key, is_exempt, found.reply.read, timeout)
+
+    async def events(self, after: int | None = None) -> AsyncIterator[Event[Any]]:
+        """Return the committed events behind the id `after`, in order.
+
+        With 0 they begin at the oldest event that is kept, and with None at the next new one. They
+        end when this member stops being primary: pass the last id to the next primary. The call or
+        the iteration raises `EventsGone` if the next event is no longer kept.
+        """
+        if after is not None and not 0 <= after < 2**64:
+            message = f"no event has the id {after}"
+            raise EventsGone(message)
+        ledger = self._ledger()
+
+        async def following(page: _Page | None) -> AsyncIterator[Event[Any]]:
+            while page is not None:
+                for event in self._decode(page):
+                    yield event
+                page = await ledger.next_page(page[0])
+
+        return following(await ledger.first_page(after))
+
+    def consumer(self, name: str) -> Callable[[_Handler], _Handler]:
+        """Decorate an async function that gets each event at least once, in lists of up to 100.
+
+        It runs in the primary. Its position is part of the state, and advances when it returns. If
+        it raises, or is cancelled because the role ends, it gets the same events again. While it is
+        behind by the state's `EVENT_BYTES`, timers wait, and only consumers can call commands.
+        """
+
+        def register(handle: _Handler) -> _Handler:
+            async def deliver() -> None:
+                _IN_CONSUMER.set(True)
+                page = await self._ledger().unhandled(name)
+                await handle(self._decode(page))
+                await self._ledger().note_handled(name, page[0])
+
+            self._add_task(f"the consumer {name!r}", deliver, repeats=True)
+            return handle
+
+        return register
+
+    def forget_consumer(self, name: str) -> Call[None]:
+        """Keep no more events for a consumer that the program no longer has."""
+        return self._ledger().forget_consumer(name)
+
+    def while_primary(self, task: _Task) -> _Task:
+        """Decorate an async function that starts each time that this member becomes primary.
+
+        It is cancelled when that role ends, and started again if it raises. A primary learns only
+        afterwards that it was replaced, so the tasks of two members can overlap for a while.
+        """
+        self._add_task(f"the task {getattr(task, '__name__', task)!r}", task, repeats=False)
+        return task
+
+    async def __aenter__(self) -> Self:
+        """Join, wait for the role of primary or backup, and start the tasks and consumers."""
+        self._check_not_joined()
+        self._member = await asyncio.to_thread(self._join)
+        try:
+            self._check_role(await self._member.settled())
+        except BaseException:
+            await self._member.leave()
+            raise
+        self._running = [asyncio.create_task(self._in_each_tenure(*it)) for it in self._tasks]
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Leave, so that the other member takes over. That cancels the tasks and consumers."""
+        await self.member.leave()
+        await asyncio.gather(*self._running)
+
+    def __enter__(self) -> Self:
+        """Join, and wait for the role of primary or backup."""
+        self._check_not_joined()
+        if self._tasks:
+            message = "tasks and consumers need an event loop: enter the pair with `async with`"
+            raise Invalid(message)
+        self._member = self._join()
+        self._check_role(self._member.settled().wait())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Leave, so that the other member takes over."""
+        self.member.leave().wait()
+
+    def _is_joined(self) -> bool:
+        return self._member is not None and self._member.role != "stopped"
+
+    def _check_not_joined(self) -> None:
+        if self._is_joined():
+            message = "the pair is joined already"
+            raise Invalid(message)
+
+    def _check_role(self, role: str) -> None:
+        if role == "stopped":
+            message = f"cannot join the pair: {self.member.stopped or 'it left'}"
+            raise Closed(message)
+
+    def _ledger(self) -> Ledger:
+        return self.member._ledger()  # noqa: SLF001
+
+    def _typed(self) -> Schema:
+        """Return the schema. Call `_ledger` first, which raises if there is none."""
+        return cast("Schema", self._schema)
+
+    def _decode(self, page: _Page) -> list[Event[Any]]:
+        return [Event(number, self._typed().event.read(data)) for number, data in page[1]]
+
+    def _add_task(self, name: str, task: Callable[[], Awaitable[object]], *, repeats: bool) -> None:
+        if self._is_joined():
+            running = asyncio.get_running_loop().create_task(
+                self._in_each_tenure(name, task, repeats)
+            )
+            self._running.append(running)
+        self._tasks.append((name, task, repeats))
+
+    async def _in_each_tenure(
+        self,
+        name: str,
+        task: Callable[[], Awaitable[object]],
+        repeats: bool,  # noqa: FBT001
+    ) -> None:
+        member = self.member
+        while (generation := await member._tenure()) is not None:  # noqa: SLF001
+            running = asyncio.create_task(_run(name, task, repeats=repeats))
+            try:
+                await member._end_of_tenure(generation)  # noqa: SLF001
+            finally:
+                running.cancel()
+                await asyncio.wait([running])
+
+
+async def _run(name: str, task: Callable[[], Awaitable[object]], *, repeats: bool) -> None:
+    """Run a task until it has succeeded, or again and again."""
+    wait = _RETRY_S[0]
+    while True:
+        try:
+            await task()
+        except Exception as error:
+            # A task may turn its cancellation into another exception.
+            if cast("asyncio.Task[None]", asyncio.current_task()).cancelling():
+                raise
+            # These only say that the role is about to end.
+            if not isinstance(error, NotPrimary | OutcomeUnknown) or wait > _RETRY_S[0]:
+                logging.getLogger("outlive").exception("%s has failed, and is tried again", name)
+            await asyncio.sleep(wait)
+            wait = min(2 * wait, _RETRY_S[1])
+        else:
+            if not repeats or cast("asyncio.Task[None]", asyncio.current_task()).cancelling():
+                return
+            wait = _RETRY_S[0]
