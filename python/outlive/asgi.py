@@ -117,7 +117,7 @@ class PairMiddleware:
         """Leave at a signal, since a server ends the lifespan only after its last connection."""
         async with self._pair:
             member, loop = self._pair.member, asyncio.get_running_loop()
-            if state := getattr(scope.get("app"), "state", None):
+            if (state := getattr(scope.get("app"), "state", None)) is not None:
                 state.member = member
             tasks: list[asyncio.Task[None]] = []
 

@@ -12,7 +12,8 @@ BLOCK = re.compile(r"^```python\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.DOTAL
 def test_its_examples_work(server, monkeypatch, capsys):
     """All blocks run in turn, as in one program, and print what the page shows."""
     monkeypatch.setenv("OUTLIVE_CONTEXT", str(server.context))
-    names = {}
+    monkeypatch.setenv("ADDRESS", "10.0.0.1:8000")
+    names = {"__name__": "__main__"}
     text = "".join(page.read_text() for page in PAGES)
     blocks = BLOCK.findall(text)
     assert len(blocks) > 5

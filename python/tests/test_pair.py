@@ -2,6 +2,7 @@ import asyncio
 import enum
 import logging
 import math
+import subprocess
 import threading
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -12,6 +13,7 @@ import pytest
 from pydantic import BaseModel, Field
 
 import outlive
+from outlive import _command
 from outlive.testing import Rehearsal
 
 HOUR = 3600
@@ -91,6 +93,35 @@ def test_keys_timers_and_events_survive_kills_and_deploys():
             till.kill()
         till.advance(24.5 * HOUR)
         assert till.call(Till.read) == 18 + 25
+
+
+def test_a_copy_and_a_restored_backup_have_the_keys_timers_and_events(server, tmp_path):
+    def command(*words):
+        line = [_command.find(), *words, "--context", server.context]
+        subprocess.run(line, check=True, capture_output=True)
+
+    def member(name):
+        return outlive.Pair(name, Till, address="a", size="4MiB", session=server.connect())
+
+    async def check(name):
+        async with member(name) as till:
+            assert await till.call(Till.add, 5, key="k") == 5
+            await till._ledger().advance(HOUR)  # noqa: SLF001
+            events = await till.events(0)
+            assert [(await anext(events)).data for _ in "12"] == [Added(5), Added(7)]
+
+    # The key and the event are in a snapshot, and the timer is in the journal.
+    with member("till") as till:
+        till.call(Till.add, 5, key="k").wait()
+    with member("till") as till:
+        till.call(Till.later, "t", HOUR, 7).wait()
+        command("copy", "till", "till-copy")
+        command("backup", "till", "--to", tmp_path / "backup")
+    command("restore", tmp_path / "backup", "--as", "till-restored")
+    for name in "till-copy", "till-restored":
+        run(check(name))
+    for name in "till", "till-copy", "till-restored":
+        server.connect().delete(name)
 
 
 def test_concurrent_and_cancelled_calls_get_their_own_replies(member):
@@ -315,7 +346,7 @@ def test_mistakes_are_named(caplog):
         ]:
             with pytest.raises(error, match=text):
                 call()
-        pair.call(Careless.fail, True)  # noqa: FBT003
+        pair.call(Careless.fail, True)
         pair.advance(HOUR)
         assert "the command of a timer has raised" in caplog.text
         pair.kill()

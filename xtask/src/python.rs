@@ -25,10 +25,11 @@ const GROWTH: &str = "../xtask/growth";
 const QUEUES: &str = "../testing/queues";
 const MODULE: &str = "python/outlive/_outlive.abi3.so";
 /// The tests of the quick tier. All others belong to the long tier.
-const QUICK_TESTS: [&str; 5] = [
+const QUICK_TESTS: [&str; 6] = [
     "tests/test_correct_services.py::test_it_serves_switches_over_and_survives[Closures]",
     "tests/test_documentation.py",
     "tests/test_heap.py",
+    "tests/test_pair.py::test_keys_timers_and_events_survive_kills_and_deploys",
     "tests/test_regions.py",
     "tests/test_trials.py",
 ];

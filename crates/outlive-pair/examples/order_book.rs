@@ -7,10 +7,12 @@
 //! cargo run -p outlive-pair --example order_book 127.0.0.1:7002
 //! ```
 //!
-//! Talk to the primary with `nc 127.0.0.1 7001`. `hello` opens a session; then
-//! `SESSION 1 {"Buy":{"price":101,"quantity":5}}` is its first order. `book` shows the open orders.
-//! Kill the primary in any way: the other member has every order. It answers an order that is sent
-//! again without carrying it out twice.
+//! Talk to the primary with `nc 127.0.0.1 7001`. `once KEY {"Buy":{"price":101,"quantity":5}}`
+//! places an order, and `book` shows the open ones. Kill the primary in any way: the other member
+//! has every order. It answers a key that is sent again without carrying its order out twice.
+//!
+//! A client can also number its orders: `hello` opens a session, and `SESSION 1 ORDER` is the
+//! first.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -71,13 +73,17 @@ impl State for Book {
 async fn answer(book: &Pair<Book>, line: &str) -> Result<String, Box<dyn Error + Send + Sync>> {
     let words: Vec<&str> = line.splitn(3, ' ').collect();
     let reply = match words[..] {
-        ["hello"] => return Ok(book.open_session().await?.to_string()),
         ["book"] => book.query(()).await?,
+        ["once", key, command] => {
+            let command: Command = serde_json::from_str(command)?;
+            book.submit_once(key, command).await?
+        }
+        ["hello"] => return Ok(book.open_session().await?.to_string()),
         [session, number, command] => {
             let command: Command = serde_json::from_str(command)?;
             book.call(session.parse()?, number.parse()?, command).await?
         }
-        _ => return Err("say `hello`, `book` or `SESSION NUMBER ORDER`".into()),
+        _ => return Err("say `book`, `once KEY ORDER`, `hello` or `SESSION NUMBER ORDER`".into()),
     };
     Ok(serde_json::to_string(&reply)?)
 }

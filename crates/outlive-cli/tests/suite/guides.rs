@@ -26,7 +26,10 @@ use self::page::{Block, NOT_RUN, blocks, docs, read};
 use self::shell::Shell;
 use crate::run::can_run_programs;
 
-const RUST_SOURCES: [&str; 4] = [
+const RUST_SOURCES: [&str; 7] = [
+    include_str!("../../../outlive-pair/examples/box_office/hall.rs"),
+    include_str!("../../../outlive-pair/examples/box_office/main.rs"),
+    include_str!("../../../outlive-pair/tests/suite/box_office.rs"),
     include_str!("../../../outlive-pair/examples/order_book.rs"),
     include_str!("../../../outlive-testing/tests/deploy.rs"),
     include_str!("guides/checkpoints.rs"),

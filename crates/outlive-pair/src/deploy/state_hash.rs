@@ -103,10 +103,10 @@ impl StateHash {
 
     /// A hash of one value, in which only the order of a map's entries does not count.
     pub(crate) fn of_value(bytes: &[u8]) -> u64 {
-        match Self::of_payload(bytes, Keys::Exact) {
-            Self::ExactKeys { ordered, .. } | Self::Structure { ordered, .. } => ordered,
-            Self::Bytes(checksum) | Self::Supplied(checksum) => checksum.into(),
-        }
+        // JSON would take some small numbers of MessagePack for digits.
+        let mut formats = [Format::MessagePack, Format::Json].into_iter();
+        let value = formats.find_map(|format| format.walk(bytes, Hasher(Keys::Exact)));
+        value.map_or_else(|| crc32c::crc32c(bytes).into(), |value| value.ordered)
     }
 
     /// Compares the state of this hash with the present one.

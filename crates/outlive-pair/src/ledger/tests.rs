@@ -190,6 +190,13 @@ fn a_key_gives_its_first_reply_for_exactly_its_time() {
 }
 
 #[test]
+fn a_number_is_not_taken_for_its_digit() {
+    let mut two = Two::new();
+    two.once("k", "\u{1}").unwrap();
+    assert_eq!(two.once("k", "1"), Err(CallError::KeyReused));
+}
+
+#[test]
 fn new_keys_are_refused_rather_than_old_ones_forgotten() {
     let mut two = Two::new();
     for key in ["a", "b", "c"] {

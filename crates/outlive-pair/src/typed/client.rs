@@ -18,7 +18,7 @@ const WAIT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_mil
 ///
 /// async fn ask(address: String) -> Result<String, Elsewhere> {
 ///     let mut member = TcpStream::connect(address).await?;
-///     member.write_all(b"SESSION 17 buy\n").await?;
+///     member.write_all(b"KEY buy\n").await?;
 ///     let mut reply = String::new();
 ///     member.read_to_string(&mut reply).await?;
 ///     match reply.strip_prefix("the primary is ") {
@@ -60,9 +60,9 @@ impl PairClient {
 
     /// Calls `attempt` with the address of one member after another until one answers.
     ///
-    /// An attempt may have been carried out even if its connection broke. So send commands under a
-    /// session and a number, and use the same in each attempt. This method waits until a member
-    /// answers: put a [`timeout`](tokio::time::timeout) around it.
+    /// An attempt may have been carried out even if its connection broke. So give each command a
+    /// key, or a session and a number, and use the same in each attempt. This method waits until a
+    /// member answers: put a [`timeout`](tokio::time::timeout) around it.
     pub async fn ask<T, F>(&mut self, mut attempt: impl FnMut(String) -> F) -> T
     where
         F: Future<Output = Result<T, Elsewhere>>,

@@ -1,5 +1,6 @@
 //! The readers and consumers of a state's events.
 
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -35,24 +36,24 @@ impl<S: Emits> Pair<S> {
     ) -> Result<impl Stream<Item = Result<Event<S::Event>, PairError>> + Send + Unpin + use<S>, PairError>
     {
         let first = self.handle.first_page(after).await?;
-        let later = stream::try_unfold((self.handle.clone(), first.end()), async |(handle, after)| {
-            let page = handle.next_page(after).await?;
-            Ok(page
-                .map(|page| (page.end(), page))
-                .map(|(end, page)| (page, (handle, end))))
+        let reader = (
+            self.handle.clone(),
+            first.end(),
+            VecDeque::from_iter(decode::<S>(&first)),
+        );
+        let events = stream::unfold(Some(reader), async |reader| {
+            let (handle, mut after, mut ready) = reader?;
+            if ready.is_empty() {
+                match handle.next_page(after).await.transpose()? {
+                    Ok(page) => (after, ready) = (page.end(), decode::<S>(&page).collect()),
+                    Err(error) => return Some((Err(error.into()), None)),
+                }
+            }
+            let event = ready.pop_front()?;
+            let reader = event.is_ok().then_some((handle, after, ready));
+            Some((event, reader))
         });
-        let pages = stream::iter([Ok::<_, CallError>(first)]).chain(later);
-        let events = pages.flat_map(|page| match page {
-            Ok(page) => stream::iter(decode::<S>(&page).collect::<Vec<_>>()),
-            Err(error) => stream::iter(vec![Err(error.into())]),
-        });
-        let until_error = stream::unfold(Some(Box::pin(events)), async |events| {
-            let mut events = events?;
-            let event = events.next().await?;
-            let rest = event.is_ok().then_some(events);
-            Some((event, rest))
-        });
-        Ok(Box::pin(until_error))
+        Ok(Box::pin(events.fuse()))
     }
 
     /// Runs the consumer with this name whenever this member is primary. It passes each event to
