@@ -16,14 +16,14 @@ async with outlive.Pair("tally", Tally, address="10.0.0.1:7000") as tally:
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, TypeVarTuple, cast
 
 from outlive._outlive import connect
-from outlive.errors import Closed, EventsGone, Invalid, NotPrimary, OutcomeUnknown
+from outlive._tasks import PrimaryTask
+from outlive.errors import Closed, EventsGone, Invalid
 from outlive.service import Service
 
 if TYPE_CHECKING:
@@ -41,8 +41,6 @@ _Arguments = TypeVarTuple("_Arguments")
 _Task = TypeVar("_Task", bound=Callable[[], Awaitable[object]])
 _Handler = TypeVar("_Handler", bound=Callable[[list[Any]], Awaitable[object]])
 
-# First and longest wait before a task that has raised is started again; it doubles in between.
-_RETRY_S = (0.1, 10.0)
 _IN_CONSUMER = ContextVar("outlive_in_consumer", default=False)
 
 
@@ -93,7 +91,7 @@ class Pair(Generic[_State]):
             name, service, address=address, size=size, **options
         )
         self._member: Member | None = None
-        self._tasks: list[tuple[str, Callable[[], Awaitable[object]], bool]] = []
+        self._tasks: list[PrimaryTask] = []
         self._running: list[asyncio.Task[None]] = []
 
     @property
@@ -162,7 +160,7 @@ class Pair(Generic[_State]):
                 await handle(self._decode(page))
                 await self._ledger().note_handled(name, page[0])
 
-            self._add_task(f"the consumer {name!r}", deliver, repeats=True)
+            self._add_task(PrimaryTask(f"the consumer {name!r}", deliver, repeats=True))
             return handle
 
         return register
@@ -177,7 +175,8 @@ class Pair(Generic[_State]):
         It is cancelled when that role ends, and started again if it raises. A primary learns only
         afterwards that it was replaced, so the tasks of two members can overlap for a while.
         """
-        self._add_task(f"the task {getattr(task, '__name__', task)!r}", task, repeats=False)
+        name = getattr(task, "__name__", task)
+        self._add_task(PrimaryTask(f"the task {name!r}", task, repeats=False))
         return task
 
     async def __aenter__(self) -> Self:
@@ -189,7 +188,7 @@ class Pair(Generic[_State]):
         except BaseException:
             await self._member.leave()
             raise
-        self._running = [asyncio.create_task(self._in_each_tenure(*it)) for it in self._tasks]
+        self._running = [asyncio.create_task(it.run(self._member)) for it in self._tasks]
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -234,46 +233,7 @@ class Pair(Generic[_State]):
     def _decode(self, page: _Page) -> list[Event[Any]]:
         return [Event(number, self._typed().event.read(data)) for number, data in page[1]]
 
-    def _add_task(self, name: str, task: Callable[[], Awaitable[object]], *, repeats: bool) -> None:
+    def _add_task(self, task: PrimaryTask) -> None:
         if self._is_joined():
-            running = asyncio.get_running_loop().create_task(
-                self._in_each_tenure(name, task, repeats)
-            )
-            self._running.append(running)
-        self._tasks.append((name, task, repeats))
-
-    async def _in_each_tenure(
-        self,
-        name: str,
-        task: Callable[[], Awaitable[object]],
-        repeats: bool,  # noqa: FBT001
-    ) -> None:
-        member = self.member
-        while (generation := await member._tenure()) is not None:  # noqa: SLF001
-            running = asyncio.create_task(_run(name, task, repeats=repeats))
-            try:
-                await member._end_of_tenure(generation)  # noqa: SLF001
-            finally:
-                running.cancel()
-                await asyncio.wait([running])
-
-
-async def _run(name: str, task: Callable[[], Awaitable[object]], *, repeats: bool) -> None:
-    """Run a task until it has succeeded, or again and again."""
-    wait = _RETRY_S[0]
-    while True:
-        try:
-            await task()
-        except Exception as error:
-            # A task may turn its cancellation into another exception.
-            if cast("asyncio.Task[None]", asyncio.current_task()).cancelling():
-                raise
-            # These only say that the role is about to end.
-            if not isinstance(error, NotPrimary | OutcomeUnknown) or wait > _RETRY_S[0]:
-                logging.getLogger("outlive").exception("%s has failed, and is tried again", name)
-            await asyncio.sleep(wait)
-            wait = min(2 * wait, _RETRY_S[1])
-        else:
-            if not repeats or cast("asyncio.Task[None]", asyncio.current_task()).cancelling():
-                return
-            wait = _RETRY_S[0]
+            self._running.append(asyncio.get_running_loop().create_task(task.run(self.member)))
+        self._tasks.append(task)

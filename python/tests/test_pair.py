@@ -243,6 +243,22 @@ def test_tasks_and_consumers_move_with_the_role(member, caplog):
     run(test())
 
 
+def test_a_task_that_meets_a_cancellation_of_its_own_starts_again(member):
+    async def test():
+        attempts = asyncio.Queue()
+        async with member("a") as till:
+
+            @till.while_primary
+            async def task():
+                attempts.put_nowait(None)
+                raise asyncio.CancelledError
+
+            for _ in range(2):
+                await asyncio.wait_for(attempts.get(), 20)
+
+    run(test())
+
+
 def test_only_a_consumer_can_call_commands_while_it_is_too_far_behind(member):
     @dataclass
     class Small(Till):

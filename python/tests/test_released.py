@@ -7,7 +7,9 @@ import os
 import runpy
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -145,3 +147,32 @@ def test_a_lora_run_ends_like_one_that_was_not_killed(
     expected = files.load_file(tmp_path / "tuned.safetensors")
     # Another processor rounds differently. A step moves a weight by 0.02 or more.
     torch.testing.assert_close(trainer.model.state_dict(), expected, rtol=0, atol=1e-3)
+
+
+@dataclass
+class Bell:
+    rings: int = 0
+
+    @outlive.command
+    def ring(self, is_heard: bool) -> int:
+        self.rings += 1
+        if is_heard:
+            outlive.emit(self.rings)
+        return self.rings
+
+
+@pytest.mark.parametrize("release", ["c3a05017"])
+def test_keys_and_events_wait_for_the_end_of_the_upgrade(layers: outlive.testing.Server) -> None:
+    with outlive.Pair("bell", Bell, address="a", size="1MiB", session=layers.connect()) as bell:
+        assert bell.call(Bell.ring, False).wait() == 1
+        for call in bell.call(Bell.ring, True), bell.call(Bell.ring, False, key="k"):
+            with pytest.raises(outlive.Invalid, match=r"level 3: .* `outlive upgrade finish`"):
+                call.wait()
+        assert bell.call(Bell.ring, False).wait() == 2
+        command(layers, "upgrade", "finish")
+        # The member asks for the level every second.
+        reply, end = None, time.monotonic() + 60
+        while reply is None and time.monotonic() < end:
+            with contextlib.suppress(outlive.Invalid):
+                reply = bell.call(Bell.ring, True, key="k").wait()
+        assert reply == 3

@@ -100,9 +100,10 @@ impl Led {
         }
     }
 
-    /// The result of a request that was not carried out.
+    /// The result of a request that was not carried out. It needs no write to a disk.
     pub(crate) fn refused(error: CallError) -> Self {
         Self {
+            valid_since: Some(Moment::default()),
             refusal: Some(Box::new(error)),
             ..Self::new(Vec::new(), Journalled::Nothing)
         }
