@@ -78,12 +78,11 @@ impl Service {
         };
         let (seconds, key_bytes, event_bytes): (Option<f64>, Option<usize>, Option<usize>) =
             retention.extract()?;
-        let default = Retention::DEFAULT;
-        Ok(Some(Retention {
-            keys_kept_for: seconds.map_or(Ok(default.keys_kept_for), duration)?,
-            key_bytes: key_bytes.unwrap_or(default.key_bytes),
-            event_bytes: event_bytes.unwrap_or(default.event_bytes),
-        }))
+        let mut kept = Retention::DEFAULT;
+        kept.keys_kept_for = seconds.map_or(Ok(kept.keys_kept_for), duration)?;
+        kept.key_bytes = key_bytes.unwrap_or(kept.key_bytes);
+        kept.event_bytes = event_bytes.unwrap_or(kept.event_bytes);
+        Ok(Some(kept))
     }
 
     /// Whether it belongs to an `outlive.testing.Rehearsal`.

@@ -169,7 +169,7 @@ def test_keys_and_events_wait_for_the_end_of_the_upgrade(layers: outlive.testing
             with pytest.raises(outlive.Invalid, match=r"level 3: .* `outlive upgrade finish`"):
                 call.wait()
         assert bell.call(Bell.ring, False).wait() == 2
-        command(layers, "upgrade", "finish")
+        command(layers, "upgrade", "finish", "--yes")
         # The member asks for the level every second.
         reply, end = None, time.monotonic() + 60
         while reply is None and time.monotonic() < end:

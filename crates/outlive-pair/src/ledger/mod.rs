@@ -74,8 +74,9 @@ pub enum Effect {
     Cancel(String),
 }
 
-/// How much the ledger keeps. [`State`](crate::State) describes the fields.
+/// How much the ledger keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Retention {
     /// See [`State::KEYS_KEPT_FOR`](crate::State::KEYS_KEPT_FOR).
     pub keys_kept_for: Duration,

@@ -86,18 +86,18 @@ async fn the_bookings_of_version_1_are_converted() {
 }
 
 async fn send(address: &str, head: &str, body: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut stream = TcpStream::connect(address).await.expect("it listens");
     let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.write_all(request.as_bytes()).await.expect("sent");
     stream
 }
 
 async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     let mut bytes = Vec::new();
     while !bytes.ends_with(end.as_bytes()) {
-        bytes.push(within(stream.read_u8()).await.unwrap());
+        bytes.push(within(stream.read_u8()).await.expect("more bytes"));
     }
-    String::from_utf8(bytes).unwrap()
+    String::from_utf8(bytes).expect("text")
 }
 
 /// The status and the body of the response.
@@ -105,7 +105,7 @@ async fn order(address: &str, for_ms: u64) -> (String, String) {
     let body = json!({"Hold": {"seat": 1, "customer": "ann", "for_ms": for_ms}}).to_string();
     let mut stream = send(address, "POST /orders HTTP/1.0\r\nIdempotency-Key: k", &body).await;
     let (head, mut body) = (read_until(&mut stream, "\r\n\r\n").await, String::new());
-    within(stream.read_to_string(&mut body)).await.unwrap();
+    within(stream.read_to_string(&mut body)).await.expect("a body");
     (head[9..12].to_owned(), body)
 }
 

@@ -57,7 +57,7 @@ impl<const EVENTS: usize> State for Till<EVENTS> {
                 effects.emit(100);
                 assert!(self.total >= least + 100, "on purpose");
             }
-            EmitClock => effects.emit(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()),
+            EmitClock => effects.emit(std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs()),
         }
         self.total
     }
@@ -74,7 +74,7 @@ impl<const EVENTS: usize> Emits for Till<EVENTS> {
 async fn join<S: State>(session: Session, address: &str) -> Pair<S> {
     within(Pair::join_with(session, config("till", address)))
         .await
-        .unwrap()
+        .expect("it joins")
 }
 
 async fn serving<S: State>(pair: &Pair<S>) {
@@ -88,7 +88,7 @@ fn amounts(events: &[Event<u64>]) -> Vec<(u64, u64)> {
 
 /// What `outlive status` says about the members.
 fn status(server: &Server) -> String {
-    format!("{:?}", server.session().status().unwrap())
+    format!("{:?}", server.session().status().expect("a status"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
