@@ -109,6 +109,7 @@ class Session:
         min_copies: int = 0,
         level: _Level | None = None,
         suspect_after: float | None = None,
+        leased_reads: bool = False,
     ) -> Member: ...
     def heap(
         self,

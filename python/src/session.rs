@@ -247,9 +247,11 @@ impl Session {
     /// Joins a process pair, whose state lies in the region of this name. `service` makes an
     /// `outlive.Service` in the state before the first request. `address` is where clients reach
     /// this member. With a `size`, makes the region if there is none. As backup, it replaces a
-    /// primary that has been silent for `suspect_after` seconds, by default 0.2.
+    /// primary that has been silent for `suspect_after` seconds, by default 0.2. With
+    /// `leased_reads`, it answers reads as primary from memory during a short lease.
     #[pyo3(signature = (
-        name, service, *, address, size=None, copies=0, min_copies=0, level=None, suspect_after=None
+        name, service, *, address, size=None, copies=0, min_copies=0, level=None, suspect_after=None,
+        leased_reads=false
     ))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn join(
@@ -263,11 +265,13 @@ impl Session {
         min_copies: u32,
         level: Option<LevelName>,
         suspect_after: Option<f64>,
+        leased_reads: bool,
     ) -> PyResult<Member> {
         self.warn_of_other_copies(py, name, copies, min_copies)?;
         let region = size.map(|size| spec(&size, 0, None, copies).min_copies(min_copies));
         let mut config = PairConfig::new(name, address, region);
         config.level = level.map(|level| level.0);
+        config.leased_reads = leased_reads;
         if let Some(time) = suspect_after {
             config.suspect_after = duration(time)?;
         }

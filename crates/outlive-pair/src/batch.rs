@@ -20,7 +20,8 @@ const VERSION_OF_LEVEL_2: u8 = 3;
 const VERSION_OF_LEVEL_3: u8 = 5;
 /// A check that release 0.3.0 does not know.
 pub(crate) const VERSION_OF_LEVEL_4: u8 = 6;
-/// A record again, with requests that change a [ledger](crate::ledger).
+/// A record again: requests that change a [ledger](crate::ledger), or the beginning of a primary
+/// that takes [leases](crate::lease).
 pub(crate) const RECORD_VERSION_OF_LEVEL_4: u8 = 7;
 
 /// Upper bound on the bytes of an entry beside its body: tag, session, number, length.

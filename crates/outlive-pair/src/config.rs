@@ -36,6 +36,11 @@ pub struct PairConfig {
     /// it [polls less often](outlive::Backup::next_pause), down to every 100 ms. Sets that it has
     /// not read when the primary fails are read by the takeover.
     pub follow_every: Duration,
+    /// As primary, answer reads from memory during a short lease, and not after a round trip to the
+    /// units. A takeover then takes 45 ms longer, and a read can be stale if this host is paused
+    /// together with its clock. The region records the choice, so members may differ. It has no
+    /// effect below format level 4.
+    pub leased_reads: bool,
     /// How long a backup waits for the primary to reconnect after the unit itself was restarted.
     pub restart_grace: Duration,
     /// Bounds on remembered replies.
@@ -84,6 +89,7 @@ impl PairConfig {
             heartbeat: timing::HEARTBEAT,
             suspect_after: timing::SUSPECT_AFTER,
             follow_every: Duration::from_millis(5),
+            leased_reads: false,
             restart_grace: timing::RECONNECT_GRACE,
             replies: ReplyBounds::default(),
             flow: FlowBounds::default(),

@@ -13,6 +13,9 @@ use crate::tenure::Tenure;
 
 /// Version of the snapshot encoding.
 pub(crate) const VERSION: u8 = 1;
+/// The same encoding, if the last primary takes leases. A build that would not wait for their end
+/// refuses it.
+const VERSION_WITH_LEASES: u8 = 2;
 
 /// A measurement asks after so many bytes whether it is still wanted. Otherwise each handover could
 /// leave a thread behind that holds a frozen state.
@@ -68,7 +71,12 @@ impl FrozenReplica {
             }
             Err(snapshot) => snapshot.len() as u64,
         };
-        let before = postcard::to_extend(&(&self.head, service_bytes), vec![VERSION]);
+        let version = if self.head.1.is_leased {
+            VERSION_WITH_LEASES
+        } else {
+            VERSION
+        };
+        let before = postcard::to_extend(&(&self.head, service_bytes), vec![version]);
         Ok(Measured {
             before: before.map_err(io::Error::other)?,
             service: self.service,
@@ -103,15 +111,14 @@ impl Saved<u64> {
     pub(crate) fn read(snapshot: &mut Take<impl Read>) -> Result<Self, BatchError> {
         let mut version = [0];
         snapshot.read_exact(&mut version).map_err(|_| BatchError::Empty)?;
-        if version != [VERSION] {
-            return Err(BatchError::Version(version[0]));
-        }
-        let (saved, _): (Self, _) =
+        let is_leased = has_leases(version[0])?;
+        let (mut saved, _): (Self, _) =
             postcard::from_io((&mut *snapshot, &mut [])).map_err(BatchError::Malformed)?;
         if saved.service > snapshot.limit() {
             return Err(BatchError::Malformed(postcard::Error::DeserializeUnexpectedEnd));
         }
         snapshot.set_limit(saved.service);
+        saved.tenure.is_leased = is_leased;
         Ok(saved)
     }
 }
@@ -119,10 +126,17 @@ impl Saved<u64> {
 impl<'a> Saved<Body<'a>> {
     pub(crate) fn decode(snapshot: &'a [u8]) -> Result<Self, BatchError> {
         let (&version, rest) = snapshot.split_first().ok_or(BatchError::Empty)?;
-        if version != VERSION {
-            return Err(BatchError::Version(version));
-        }
-        postcard::from_bytes(rest).map_err(BatchError::Malformed)
+        let is_leased = has_leases(version)?;
+        let mut saved: Self = postcard::from_bytes(rest).map_err(BatchError::Malformed)?;
+        saved.tenure.is_leased = is_leased;
+        Ok(saved)
+    }
+}
+
+fn has_leases(version: u8) -> Result<bool, BatchError> {
+    match version {
+        VERSION | VERSION_WITH_LEASES => Ok(version == VERSION_WITH_LEASES),
+        other => Err(BatchError::Version(other)),
     }
 }
 

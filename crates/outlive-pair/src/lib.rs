@@ -126,6 +126,7 @@ mod guard;
 #[cfg(target_os = "linux")]
 mod keeper;
 mod lead;
+mod lease;
 #[doc(hidden)]
 pub mod ledger;
 #[doc(hidden)]

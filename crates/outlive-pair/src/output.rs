@@ -3,7 +3,8 @@
 //! A reply leaves only when two conditions hold. Every set that it may reflect is committed. And an
 //! operation on the write connection that began after the request arrived has succeeded, which
 //! proves ownership. A commit is such an operation; a batch with only reads asks for a
-//! confirmation. Replies leave in the order in which their requests were carried out.
+//! confirmation, unless a lease covers it. Replies leave in the order in which their requests were
+//! carried out.
 
 use std::collections::VecDeque;
 
@@ -68,6 +69,13 @@ impl Output {
             answers,
         });
         self.next_confirm
+    }
+
+    /// Holds `answers` only until every appended set is committed, because a lease covers them.
+    /// Returns those that may leave now.
+    pub(crate) fn hold_leased(&mut self, answers: Vec<Answer>) -> Vec<Answer> {
+        self.hold_for_commit(self.last_appended, answers);
+        self.release()
     }
 
     /// Every set up to `sequence` is committed. Returns the answers that may leave now.

@@ -367,6 +367,7 @@ impl<S: Service> Replica<S> {
                 self.replay.next_tenure(is_anew);
                 self.basis.is_sample_typical.take_if(|_| !is_anew);
                 self.begin(at_ms, generation, bounds.into());
+                self.set_leased(set[0] == batch::RECORD_VERSION_OF_LEVEL_4);
             }
             Record::Requests { at_ms, entries } => {
                 self.advance(at_ms);
@@ -391,6 +392,16 @@ impl<S: Service> Replica<S> {
         self.is_first_tenure = self.tenure.generation() == 0;
         self.tenure.begin(at_ms, generation);
         self.replies.rebound(bounds);
+    }
+
+    /// Records whether the primary that has just begun takes leases.
+    pub(crate) fn set_leased(&mut self, is_leased: bool) {
+        self.tenure.is_leased = is_leased;
+    }
+
+    /// Whether the last primary takes leases, and has not ended.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.tenure.is_leased
     }
 
     /// Lets the service drop what it no longer needs. Returns the journalled time.

@@ -93,7 +93,7 @@ pub struct MemberMetrics {
     pub reads: u64,
     /// Sets appended as primary.
     pub batches: u64,
-    /// Ownership confirmations posted for reads.
+    /// Ownership confirmations posted for reads, or for their lease.
     pub confirms: u64,
     /// Replies released.
     pub replies: u64,

@@ -37,6 +37,9 @@ pub(crate) struct Tenure {
     /// When members began to serve although the previous primary had not ended, in milliseconds
     /// since 1970.
     unclean_ms: VecDeque<u64>,
+    /// Whether that primary takes [leases](crate::lease). The snapshot's version says that.
+    #[serde(skip)]
+    pub(crate) is_leased: bool,
 }
 
 impl Tenure {
@@ -49,7 +52,7 @@ impl Tenure {
             }
         }
         self.generation = generation.min(MAX_GENERATION);
-        self.ended = false;
+        (self.ended, self.is_leased) = (false, false);
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -67,7 +70,7 @@ impl Tenure {
         Self {
             generation: self.generation | STAMPED | strict | u64::from(stamp.edition) << EDITION_SHIFT,
             ended: !self.is_open(),
-            unclean_ms: self.unclean_ms.clone(),
+            ..self.clone()
         }
     }
 
@@ -87,7 +90,7 @@ impl Tenure {
 
     /// The primary hands over.
     pub(crate) fn end(&mut self) {
-        self.ended = true;
+        (self.ended, self.is_leased) = (true, false);
     }
 
     /// Whether there was a primary that has not ended.

@@ -13,6 +13,7 @@
 //! | [`returning`] | What may an owner take a returning mirror to have? |
 //! | [`repairing`] | Does a resync ever overwrite what verifies with what does not? |
 //! | [`reverting`] | Which mirror may a client read after a member has returned with an older medium? |
+//! | [`leasing`] | When may a pair's new primary serve, if the last one answers reads during a lease? |
 //!
 //! The models rely on each other: `views` assumes what `record`, `resyncing` and `returning`
 //! prove.
@@ -28,6 +29,7 @@
 mod case;
 mod growing;
 mod hearing;
+mod leasing;
 mod members;
 mod reading;
 mod record;
@@ -102,6 +104,7 @@ fn cases() -> Vec<Case> {
         repairing::cases,
         growing::cases,
         hearing::cases,
+        leasing::cases,
         reverting::cases,
         members::cases,
         views::cases,

@@ -73,6 +73,11 @@ pub(crate) struct Kv {
     /// How long the primary may send no heartbeat before the backup process takes over
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = parse_time)]
     suspect_after: Duration,
+    /// As primary, answer reads from memory during a short lease, and not after a round trip to the
+    /// units. A takeover takes 45 ms longer, and a read can be stale if this host is paused together
+    /// with its clock
+    #[arg(long)]
+    leased_reads: bool,
     /// Takeovers within a minute after which the pair stops instead of retrying forever
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     crash_loop: u32,
@@ -296,6 +301,7 @@ impl Kv {
         pair.level = self.level.map(Level::from);
         pair.heartbeat = self.heartbeat;
         pair.suspect_after = self.suspect_after;
+        pair.leased_reads = self.leased_reads;
         pair.crash_loop.takeovers = self.crash_loop;
         pair.crash_loop.window = Duration::from_secs(60);
         pair.rehome = self.discard_state;

@@ -212,7 +212,7 @@ fn no_element_is_lost_to_a_timeout_a_switchover_or_a_stop() {
 #[test]
 fn a_primary_that_is_cut_off_shows_nothing_uncommitted_and_keeps_no_client() {
     let lab = Lab::start();
-    let (primary, process) = lab.member_in_process();
+    let (primary, process) = lab.member_in_process(|_| {});
     let backup = lab.member();
     let (served, idle) = (
         Wire::blocked(&primary, "BLPOP q 0"),

@@ -8,6 +8,7 @@ mod effects;
 mod following;
 mod full;
 mod info;
+mod leases;
 mod long_requests;
 mod members;
 mod password;

@@ -43,9 +43,12 @@ impl Lab {
     }
 
     /// Killing the process cuts this member off from unit and manager, but not from its clients.
-    pub(crate) fn member_in_process(&self) -> (Member, outlive_testing::Process) {
+    pub(crate) fn member_in_process(
+        &self,
+        change: impl FnOnce(&mut KvOptions),
+    ) -> (Member, outlive_testing::Process) {
         let process = self.0.process();
-        (Self::member_of(process.session(), |_| {}), process)
+        (Self::member_of(process.session(), change), process)
     }
 
     fn member_of(session: outlive::Session, change: impl FnOnce(&mut KvOptions)) -> Member {
@@ -82,6 +85,10 @@ impl Member {
 
     fn server(&self) -> &Server {
         &self.running.as_ref().expect("it runs").1
+    }
+
+    pub(crate) fn metrics(&self) -> outlive_pair::MemberMetrics {
+        self.server().member().metrics()
     }
 
     pub(crate) fn role(&self) -> Role {

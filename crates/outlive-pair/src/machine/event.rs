@@ -227,8 +227,8 @@ pub enum Effect {
         /// The answers of both sets.
         answers: Vec<Answer>,
     },
-    /// Confirm ownership of the region. Hold the answers until this has succeeded and every
-    /// appended set is committed.
+    /// Confirm ownership of the region, unless a lease shows it. Hold the answers until this has
+    /// succeeded and every appended set is committed.
     Confirm {
         /// The answers.
         answers: Vec<Answer>,

@@ -28,6 +28,7 @@ mod fingerprints;
 mod fitness;
 mod handover;
 mod kept;
+mod leases;
 mod part;
 mod reading;
 mod refresh;
@@ -90,6 +91,7 @@ pub struct Node<S> {
     limits: Limits,
     /// See [`PairConfig::long_request_bytes`].
     long_request_bytes: usize,
+    wants_leases: bool,
     /// The site's format level, as the driver has last heard it.
     pub(crate) format_level: u32,
     replica: Replica<S>,
@@ -145,6 +147,7 @@ impl<S: Service> Node<S> {
             room: Room::default(),
             prospect: 0,
             long_request_bytes: 0,
+            wants_leases: false,
             format_level: NEWEST_LEVEL,
             state_bytes: 0,
             accepted_replay: None,
@@ -343,6 +346,7 @@ impl<S: Service> Node<S> {
                 ms: self.retry_at_ms - now.mono_ms,
             }],
             Role::Primary => self.serve_on(now),
+            Role::TakingOver => self.begin_deferred(now),
             _ => vec![],
         }
     }
@@ -406,6 +410,9 @@ impl<S: Service> Node<S> {
 
     /// Begins to serve. `anew`: from a snapshot that was saved for this purpose.
     fn begin(&mut self, now: Clock, anew: bool) -> Vec<Effect> {
+        if let Some(rest) = self.await_lease(now, anew) {
+            return vec![rest];
+        }
         self.pair_clock.go_on_from(self.replica.at_ms());
         self.enter_role(Role::Primary);
         self.part.holds = Some(Holds::Served);
@@ -421,19 +428,28 @@ impl<S: Service> Node<S> {
             .begin(now.unix_ms, self.generation, self.limits.replies);
         let (at_ms, generation) = (self.replica.at_ms(), self.generation);
         let bounds = self.limits.replies.into();
-        let set = batch::encode(&if anew {
-            Record::BeganAnew {
-                at_ms,
-                generation,
-                bounds,
-            }
+        self.replica.set_leased(self.takes_leases());
+        let version = if self.takes_leases() {
+            batch::RECORD_VERSION_OF_LEVEL_4
         } else {
-            Record::Began {
-                at_ms,
-                generation,
-                bounds,
-            }
-        });
+            1
+        };
+        let set = batch::encode_as(
+            version,
+            &if anew {
+                Record::BeganAnew {
+                    at_ms,
+                    generation,
+                    bounds,
+                }
+            } else {
+                Record::Began {
+                    at_ms,
+                    generation,
+                    bounds,
+                }
+            },
+        );
         let effect = Effect::Append { set, answers: vec![] };
         self.room.note(&effect);
         let mut effects = vec![effect];

@@ -138,6 +138,7 @@ impl<S: Service> Core<S> {
         Ok(Self {
             node: Node::new(service, Limits::from(&config))
                 .accepting(config.accept_replay)
+                .with_leases(config.leased_reads)
                 .with_long_requests(config.long_request_bytes),
             growth: Grower::new(&session, &config, &shared),
             paced_until: None,
@@ -475,6 +476,9 @@ impl<S: Service> Core<S> {
         // The region grows on other threads.
         self.publish_size();
         self.publish_service();
+        if let Some(lost) = self.renew_lease() {
+            return Some(lost);
+        }
         if let Link::Primary(primary, flights) = &self.link {
             let held = flights.held() as u64;
             self.shared.counters.held_replies.store(held, Ordering::Relaxed);

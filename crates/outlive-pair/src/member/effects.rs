@@ -13,12 +13,13 @@ use outlive::{Commit, Primary, bugs};
 use outlive_layout::set::SET_HEADER_BYTES;
 use tracing::{info, warn};
 
+use crate::lease::Lease;
 use crate::machine::{Effect, Event, Journal, Place};
 use crate::output::Answer;
 use crate::{CallError, Service};
 
 use super::core::{Core, Link};
-use super::flights::Flights;
+use super::flights::{Flights, lease_clock};
 use super::region::{self, fed, journal};
 use super::shared::Input;
 
@@ -36,7 +37,7 @@ impl<S: Service> Core<S> {
                 self.append(&set, answers)
             }
             Effect::AppendDigest { set, answers } => self.append(&set, answers),
-            Effect::Confirm { answers } => self.confirm(answers),
+            Effect::Confirm { answers } => self.answer_reads(answers),
             Effect::Save { snapshot } => self.save(snapshot),
             Effect::SaveFrozen if self.postpone_save() => None,
             Effect::SaveFrozen => self.save_frozen(),
@@ -145,23 +146,54 @@ impl<S: Service> Core<S> {
         }
     }
 
-    fn confirm(&mut self, answers: Vec<Answer>) -> Option<Event> {
-        let Link::Primary(primary, flights) = &mut self.link else {
+    fn answer_reads(&mut self, answers: Vec<Answer>) -> Option<Event> {
+        let Link::Primary(_, flights) = &mut self.link else {
             return self.lost_before(answers);
         };
         if flights.is_lost() {
             return self.lost_before(answers);
         }
-        self.shared.counters.confirms.fetch_add(1, Ordering::Relaxed);
         self.shared
             .counters
             .reads
             .fetch_add(answers.len() as u64, Ordering::Relaxed);
+        if !(self.node.replica().is_leased() && flights.lease.covers_reads(lease_clock())) {
+            return self.confirm(answers);
+        }
+        let free = flights.hold_leased(answers);
+        self.node.act_on(&free);
+        self.shared.answer(free);
+        self.renew_lease()
+    }
+
+    pub(super) fn renew_lease(&mut self) -> Option<Event> {
+        let is_due = self.lease().is_some_and(|lease| lease.is_due(lease_clock()));
+        is_due.then(|| self.confirm(Vec::new())).flatten()
+    }
+
+    /// The lease of a primary that takes any.
+    pub(super) fn lease(&self) -> Option<&Lease> {
+        match &self.link {
+            Link::Primary(_, flights) if self.node.replica().is_leased() && !flights.is_lost() => {
+                Some(&flights.lease)
+            }
+            _ => None,
+        }
+    }
+
+    fn confirm(&mut self, answers: Vec<Answer>) -> Option<Event> {
+        let Link::Primary(primary, flights) = &mut self.link else {
+            return self.lost_before(answers);
+        };
+        self.shared.counters.confirms.fetch_add(1, Ordering::Relaxed);
         if bugs::is_made("read-unconfirmed") {
             self.shared.answer(answers);
             return None;
         }
         let number = flights.hold_for_confirm(answers);
+        if self.node.replica().is_leased() {
+            flights.lease.asks(number, lease_clock());
+        }
         match primary.confirm() {
             Ok(confirm) => {
                 flights.confirming(confirm, number);

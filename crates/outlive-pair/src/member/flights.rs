@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use outlive::{Commit, Confirm, Error};
 use tracing::warn;
 
+use crate::lease::Lease;
 use crate::machine::Event;
 use crate::output::{Answer, Output};
 
@@ -31,6 +32,7 @@ enum Flight {
 pub(super) struct Flights {
     shared: Arc<Shared>,
     output: Output,
+    pub(super) lease: Lease,
     /// In the order in which they were sent, each with its start.
     on_their_way: VecDeque<(Instant, Flight)>,
     /// Typical time to completion.
@@ -45,6 +47,7 @@ impl Flights {
         Self {
             shared,
             output: Output::default(),
+            lease: Lease::default(),
             on_their_way: VecDeque::new(),
             usual: LOOK_LONGEST / 2,
             lull: Lull::default(),
@@ -63,6 +66,11 @@ impl Flights {
     /// [`confirming`](Self::confirming).
     pub(super) fn hold_for_confirm(&mut self, answers: Vec<Answer>) -> u64 {
         self.output.hold_for_confirm(answers)
+    }
+
+    /// See [`Output::hold_leased`].
+    pub(super) fn hold_leased(&mut self, answers: Vec<Answer>) -> Vec<Answer> {
+        self.output.hold_leased(answers)
     }
 
     /// Adds the posted confirmation with this number.
@@ -140,9 +148,12 @@ impl Flights {
                         self.output.committed(receipt.sequence)
                     })
                 }),
-                Flight::Confirm(confirm, number) => confirm
-                    .wait_for(Duration::ZERO)
-                    .map(|done| done.map(|()| self.output.confirmed(*number))),
+                Flight::Confirm(confirm, number) => confirm.wait_for(Duration::ZERO).map(|done| {
+                    done.map(|()| {
+                        self.lease.confirmed(*number);
+                        self.output.confirmed(*number)
+                    })
+                }),
                 Flight::Drain => {
                     self.on_their_way.pop_front();
                     return Some(Event::Drained);
@@ -195,4 +206,18 @@ impl Flights {
 fn may_poll() -> bool {
     static CORES: OnceLock<usize> = OnceLock::new();
     *CORES.get_or_init(|| available_parallelism().map_or(1, usize::from)) > 1
+}
+
+/// The clock of leases. It goes on while the host is suspended.
+#[cfg(target_os = "linux")]
+pub(super) fn lease_clock() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    Duration::try_from(time).expect("the host has started before now")
+}
+
+/// The clock of leases.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn lease_clock() -> Duration {
+    static START: OnceLock<Instant> = OnceLock::new();
+    START.get_or_init(Instant::now).elapsed()
 }

@@ -14,10 +14,12 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep_until, timeout};
 
+use crate::lease::RENEW_EVERY;
 use crate::machine::{Ask, Effect, Event};
 use crate::{Role, Service};
 
 use super::core::{Core, Due, Link};
+use super::flights::lease_clock;
 use super::shared::{Input, Queued};
 use super::turns::Turns;
 
@@ -153,7 +155,11 @@ impl<S: Service> Core<S> {
     }
 
     fn deadline(&self) -> Instant {
-        self.tick_at.unwrap_or_else(|| Instant::now() + IDLE_CHECK)
+        let deadline = self.tick_at.unwrap_or_else(|| Instant::now() + IDLE_CHECK);
+        match self.lease().is_some_and(|lease| lease.is_wanted(lease_clock())) {
+            true => deadline.min(Instant::now() + RENEW_EVERY),
+            false => deadline,
+        }
     }
 
     async fn wait(&mut self, alarm: Pin<&mut Sleep>, rests: bool) -> Woken {

@@ -43,6 +43,9 @@ const REPLIES: ReplyBounds = ReplyBounds {
 /// Seeds per test run.
 const SEEDS: u64 = 1500;
 
+/// The first seed with leases, partitions and clocks of different rates.
+const LEASES: u64 = 125_000_000;
+
 /// The first seed with handovers during snapshots.
 const HANDOVERS: u64 = 250_000_000;
 
@@ -79,6 +82,8 @@ enum Bug {
     ReplayUnverified,
     /// A replaced primary keeps its state although some of its sets were not committed.
     KeepUncommitted,
+    /// A successor begins to serve while the last primary may have a lease.
+    LeaseNotAwaited,
 }
 
 /// Events of a run, to verify that faults and recoveries really happen.
@@ -106,6 +111,8 @@ struct Summary {
     deferred_switchovers: u64,
     kept_after_handover: u64,
     kept_after_fence: u64,
+    leased_reads: u64,
+    leased_reads_after_fence: u64,
 }
 
 impl Summary {
@@ -132,6 +139,8 @@ impl Summary {
         self.deferred_switchovers += other.deferred_switchovers;
         self.kept_after_handover += other.kept_after_handover;
         self.kept_after_fence += other.kept_after_fence;
+        self.leased_reads += other.leased_reads;
+        self.leased_reads_after_fence += other.leased_reads_after_fence;
     }
 }
 
@@ -250,6 +259,23 @@ fn handovers_during_snapshots_lose_nothing_and_kept_states_are_exact() {
 }
 
 #[test]
+fn leased_reads_never_go_back() {
+    let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
+    let (sum, failed) = run_seeds(LEASES..LEASES + seeds, Bug::None);
+    if let Some((seed, violation)) = failed {
+        panic!("seed {seed}: {violation}\nreplay with OUTLIVE_SEED={seed}");
+    }
+    eprintln!("{seeds} seeds: {sum:?}");
+    let rarest = sum.leased_reads_after_fence.min(sum.leased_reads / 10);
+    assert!(rarest >= seeds / 10, "too few to prove anything: {sum:?}");
+}
+
+#[test]
+fn a_successor_that_does_not_await_the_lease_is_caught() {
+    caught(Bug::LeaseNotAwaited, "went back");
+}
+
+#[test]
 fn a_kept_state_with_uncommitted_sets_is_caught() {
     caught(Bug::KeepUncommitted, "kept a state");
 }
@@ -296,7 +322,11 @@ fn a_member_that_takes_what_is_there_is_caught() {
 }
 
 fn caught(bug: Bug, how: &str) {
-    let first = if bug == Bug::ReplayUnverified { DEPLOYS } else { 0 };
+    let first = match bug {
+        Bug::ReplayUnverified => DEPLOYS,
+        Bug::LeaseNotAwaited => LEASES,
+        _ => 0,
+    };
     let (_, failed) = run_seeds(first..first + BUG_SEEDS, bug);
     let (seed, violation) = failed.unwrap_or_else(|| panic!("{bug:?} was not caught in {BUG_SEEDS} seeds"));
     assert!(

@@ -193,7 +193,7 @@ fn long_pipelines_of_many_clients_go_through_kills_switchovers_and_broken_links(
 fn clients_leave_a_primary_that_is_silent_and_still_believes_in_its_role() {
     let mut rig = Rig::start();
     rig.members.clear();
-    let (first, process) = rig.lab.member_in_process();
+    let (first, process) = rig.lab.member_in_process(|_| {});
     first.wait_for(Role::Primary);
     rig.add(first);
     rig.add_member();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::leases::Deferred;
 use super::{Handover, Refresh, Saving};
 use crate::frozen::FrozenReplica;
 use crate::lead::Action;
@@ -32,6 +33,7 @@ pub(super) struct Leading {
     pub(super) fingerprinted_ms: u64,
     /// Serving begins when the snapshot in progress is saved.
     pub(super) begin_after_save: bool,
+    pub(super) deferred: Option<Deferred>,
 }
 
 /// The state of a member that reads the region, until it serves what it has read.

@@ -85,7 +85,9 @@ impl World {
                     tenure.is_fenced = true;
                 }
                 let life = (owner, self.members[owner].life);
-                self.after((50, 30_000), Action::Stopped(life, before));
+                // It may be cut off from the unit, but not from its clients.
+                let latest_us = if self.has_leases { 200_000 } else { 30_000 };
+                self.after((50, latest_us), Action::Stopped(life, before));
             }
         }
         conn
@@ -212,6 +214,7 @@ impl World {
             is_fenced: false,
             next_sequence,
             output: Output::default(),
+            lease: Lease::default(),
             unacknowledged: VecDeque::new(),
             reader,
             draining: false,

@@ -6,6 +6,8 @@ use crate::ReplyBounds;
 impl World {
     pub(super) fn start(&mut self, index: usize) {
         let service = self.service();
+        // Members may differ in that, too.
+        let takes_leases = self.has_leases && self.random.chance(800);
         let member = &mut self.members[index];
         if member.node.is_some() {
             return;
@@ -22,9 +24,11 @@ impl World {
             takeovers: 200,
             window_ms: 1_000_000,
         };
-        let mut node = Node::new(service, limits);
+        let mut node = Node::new(service, limits).with_leases(takes_leases);
         // With each of its first restarts, a member hears that one more upgrade is finished.
-        node.format_level -= u32::from(member.life <= 1) + u32::from(member.life <= 2);
+        if !self.has_leases {
+            node.format_level -= u32::from(member.life <= 1) + u32::from(member.life <= 2);
+        }
         member.node = Some(node);
         let life = (index, member.life);
         member.events.push_back(Event::Start);
@@ -140,10 +144,14 @@ impl World {
                 self.append(life, set, answers)
             }
             Effect::Confirm { answers } => {
+                let (now, Some(answers)) = (self.lease_clock(life.0), self.read_leased(life, answers)) else {
+                    return;
+                };
                 let Link::Primary(tenure) = &mut self.members[life.0].link else {
                     return;
                 };
                 let number = tenure.output.hold_for_confirm(answers);
+                tenure.lease.asks(number, now);
                 if self.bug == Bug::ReadUnconfirmed {
                     let answers = tenure.output.confirmed(number);
                     return self.release(life, answers);
@@ -175,7 +183,7 @@ impl World {
             }
             Effect::Abandon => self.drop_link(life),
             Effect::Rest { ms } => {
-                let at_us = self.now_us + ms * 1000;
+                let at_us = self.now_us + self.rest_us(life, ms);
                 self.at(at_us, Action::Tell(life, Event::Tick));
             }
         }
@@ -317,7 +325,13 @@ impl World {
             Some(Cause::Closed)
         } else if self.region.writer.is_none() && self.now_us >= self.grace_until_us {
             Some(Cause::OwnerLost)
-        } else if self.random.chance(if paused_owner { 100 } else { 2 }) {
+        } else if self.random.chance(if paused_owner {
+            100
+        } else if self.has_leases && self.faulty() {
+            20
+        } else {
+            2
+        }) {
             Some(Cause::Silent)
         } else {
             None

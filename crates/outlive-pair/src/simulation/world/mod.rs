@@ -3,6 +3,7 @@
 mod clients;
 mod deploys;
 mod handovers;
+mod leases;
 mod manager;
 mod medium;
 mod members;
@@ -11,6 +12,7 @@ mod unit;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
+use crate::lease::Lease;
 use crate::machine::{Call, Cause, Clock, Effect, Event, Holds, Journal, Limits, Node};
 use crate::output::{Answer, CallId, Output};
 use crate::{CallError, Role};
@@ -20,7 +22,7 @@ use super::client::{Client, Doing, Heard};
 use super::random::Random;
 use super::region::{Conn, Fenced, Name, Reader, Region, Snapshot};
 use super::tally::Tally;
-use super::{Bug, DEPLOYS, EFFECTS, HANDOVERS, MEMBERS, REPLIES, Summary};
+use super::{Bug, DEPLOYS, EFFECTS, HANDOVERS, LEASES, MEMBERS, REPLIES, Summary};
 use medium::Kept;
 
 const CLIENTS: usize = 5;
@@ -147,6 +149,7 @@ struct Tenure {
     is_fenced: bool,
     next_sequence: u64,
     output: Output,
+    lease: Lease,
     unacknowledged: VecDeque<Op>,
     /// What the member had read as backup. The unit may have lost some of it.
     reader: Reader,
@@ -161,6 +164,9 @@ pub(in crate::simulation) struct World {
     has_deploys: bool,
     has_effects: bool,
     has_handovers: bool,
+    has_leases: bool,
+    /// How many thousandths each member's monotonic clock gains, and how far it has jumped.
+    drifts: [(u64, u64); MEMBERS],
     /// The snapshots that were dropped before their seal.
     withdrawn: Vec<Name>,
     /// The edition of each generation.
@@ -209,6 +215,8 @@ impl World {
             has_deploys: seed >= DEPLOYS,
             has_effects: (EFFECTS..DEPLOYS).contains(&seed),
             has_handovers: (HANDOVERS..EFFECTS).contains(&seed),
+            has_leases: (LEASES..HANDOVERS).contains(&seed),
+            drifts: Default::default(),
             withdrawn: Vec::new(),
             editions: BTreeMap::new(),
             max_snapshot,
@@ -301,6 +309,9 @@ impl World {
         }
         if self.has_deploys {
             return self.plan_deploys();
+        }
+        if self.has_leases {
+            return self.plan_drifts();
         }
         // A state that has outgrown its snapshots could not be written back, and a rollback needs
         // the medium.
@@ -418,7 +429,7 @@ impl World {
             EPOCH_MS
         };
         Clock {
-            mono_ms: now_ms + member as u64,
+            mono_ms: self.mono_us(member) / 1000 + member as u64,
             unix_ms: epoch_ms + now_ms + self.members[member].skew_ms,
         }
     }

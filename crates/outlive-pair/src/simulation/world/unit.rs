@@ -72,7 +72,10 @@ impl World {
                     .retain(|other| !matches!(other, Op::Append { sequence: s, .. } if s <= sequence));
                 tenure.output.committed(*sequence)
             }
-            Op::Confirm { number } => tenure.output.confirmed(*number),
+            Op::Confirm { number } => {
+                tenure.lease.confirmed(*number);
+                tenure.output.confirmed(*number)
+            }
             Op::Save { .. } => {
                 let (generation, event) = (
                     tenure.generation,
