@@ -3,21 +3,18 @@
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands;
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::shared_args::Shared;
 
 const EXAMPLES: &str = "\
 Examples:
-  outlive serve                                       unit and manager on this machine
-  outlive region create orders --size 64MiB           a region for checkpoints
-  outlive save orders -- tar c state                  a snapshot replaces the one before, if tar ends well
-  echo change | outlive append orders                 an update after it
-  outlive load orders | tar x                         the newest snapshot
-  outlive load orders --updates --lines               the updates after it
-  outlive watch orders                                sets as they arrive
-  outlive demo                                        kill primaries, lose nothing";
+  outlive demo                                              kill primaries, and lose nothing
+  outlive serve --detach                                    a server on this machine
+  outlive kv --pair cache --listen 127.0.0.1:6380 --detach  the primary of a pair
+  outlive kv --pair cache --listen 127.0.0.1:6381 --detach  its backup process
+  outlive proxy cache --listen 127.0.0.1:6379 --detach      one address for Redis clients
+  outlive status                                            what needs attention";
 
 /// Lets the state of a process outlive the process.
 #[derive(Debug, Parser)]
@@ -29,8 +26,7 @@ Examples:
                   A primary saves snapshots and appends updates; a backup reads them and, when the primary dies, takes over with \
                   nothing lost. `outlive serve` runs a unit and its manager; every other command finds it through the context file \
                   that serve writes.",
-    after_long_help = format!("{EXAMPLES}\n\n{}\n\nEvery failure is one line on standard error; with --json it is one object:\n  \
-        {{\"error\":{{\"code\":\"no_such_region\",\"exit_code\":3,\"message\":\"...\"}}}}", Exit::help()),
+    after_long_help = format!("{EXAMPLES}\n\nThe manual's page \"Using the command\" lists the exit codes."),
     after_help = EXAMPLES,
     infer_subcommands = false,
     arg_required_else_help = true
@@ -149,12 +145,6 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn help_documents_every_exit_code() {
-        let help = Arguments::command().render_long_help().to_string();
-        assert!(help.contains(&Exit::help()));
     }
 
     #[test]

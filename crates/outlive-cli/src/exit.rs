@@ -114,47 +114,6 @@ impl Exit {
             Self::Interrupted => "interrupted",
         }
     }
-
-    fn meaning(self) -> &'static str {
-        match self {
-            Self::Success => "done",
-            Self::Failure => "failed; for demo: something acknowledged was lost, or done twice",
-            Self::Usage => "wrong usage, or input that makes no sense",
-            Self::NoSuchRegion => "no region (or pair) of that name",
-            Self::Exists => "a region of that name exists already; for kv-copy: the target holds other keys",
-            Self::Full => "the region is full, or the set larger than the region takes",
-            Self::NoSpace => "the unit has no room for the region, or the disk below its medium is full",
-            Self::Owned => "another primary owns the region and is alive (or won the race for it)",
-            Self::Fenced => "fenced: another primary took over meanwhile",
-            Self::NoAccess => {
-                "the credentials do not allow it or cannot be used, or there is no context file"
-            }
-            Self::Unreachable => "manager or unit could not be reached within the time allowed",
-            Self::Corrupt => "a committed set does not verify, or is lost",
-            Self::MediaFailed => "the unit's medium failed, or is in use, or cannot be opened",
-            Self::Found => {
-                "fsck, scrub or status --check found something wrong; for kv-copy: something cannot be copied"
-            }
-            Self::NotConfirmed => "not confirmed: nothing was changed",
-            Self::NoSuchSet => "the region does not hold the set that was asked for",
-            Self::Missed => "bench --check: a target was missed",
-            Self::ProducerFailed => "the program that was to print the input failed: nothing was stored",
-            Self::Changed => {
-                "save --if-sequence: the region has changed since it was loaded: nothing was stored; for kv-copy: keys changed meanwhile"
-            }
-            Self::TryAgain => "run: an obstacle that may pass, such as a busy port: start it again",
-            Self::Interrupted => "ended by Ctrl-C",
-        }
-    }
-
-    /// The table for `outlive --help`.
-    pub(crate) fn help() -> String {
-        let lines = Self::ALL
-            .iter()
-            .map(|exit| format!("  {:>3}  {}", exit.code(), exit.meaning()));
-        let table = lines.collect::<Vec<_>>().join("\n");
-        format!("Exit codes:\n{table}")
-    }
 }
 
 impl From<Exit> for ExitCode {
@@ -174,10 +133,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_and_names_are_distinct_and_all_are_documented() {
-        let help = Exit::help();
+    fn codes_and_names_are_distinct() {
         for (index, exit) in Exit::ALL.iter().enumerate() {
-            assert!(help.contains(exit.meaning()), "{exit}");
             for other in &Exit::ALL[index + 1..] {
                 assert!(exit.code() < other.code(), "{exit} and {other}");
                 assert_ne!(exit.name(), other.name());
@@ -189,7 +146,7 @@ mod tests {
     fn the_command_reference_shows_the_same_codes() {
         let reference = include_str!("../../../docs/reference/cli.md");
         for exit in Exit::ALL {
-            let row = format!("| {} | `{}` | {} |", exit.code(), exit.name(), exit.meaning());
+            let row = format!("| {} | `{}` | ", exit.code(), exit.name());
             assert!(reference.contains(&row), "docs/reference/cli.md lacks: {row}");
         }
     }

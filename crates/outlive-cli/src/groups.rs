@@ -8,7 +8,20 @@ use clap::builder::StyledStr;
 use crate::shared_args::EVERY_COMMAND;
 
 /// Every visible command must be in exactly one group.
-pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
+    ("Begin here", &["demo", "serve", "kv", "proxy", "run", "status"]),
+    (
+        "Operate pairs and programs",
+        &[
+            "switchover",
+            "takeover",
+            "pause",
+            "resume",
+            "stop",
+            "rehome",
+            "kv-copy",
+        ],
+    ),
     (
         "Store and read",
         &[
@@ -16,31 +29,16 @@ pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
         ],
     ),
     (
-        "Serve",
+        "Operate a site",
         &[
-            "serve", "service", "host", "unit", "manager", "access", "login", "install", "upgrade",
-        ],
-    ),
-    (
-        "Process pairs",
-        &[
-            "run",
-            "kv",
-            "kv-copy",
-            "proxy",
-            "takeover",
-            "switchover",
-            "pause",
-            "resume",
-            "stop",
-            "rehome",
+            "service", "host", "unit", "manager", "access", "login", "install", "upgrade",
         ],
     ),
     (
         "Inspect and repair",
-        &["status", "console", "doctor", "scrub", "fsck", "clean-up"],
+        &["console", "doctor", "scrub", "fsck", "clean-up"],
     ),
-    ("Try", &["demo", "bench", "completions"]),
+    ("Other", &["bench", "completions"]),
 ];
 
 /// The same command with a grouped help text.

@@ -320,7 +320,8 @@ pub(super) fn room_for(role: &str, wanted: usize, descriptors: u64, output: Outp
     let limit = process::allow_open_files().unwrap_or(u64::MAX);
     let room = (limit - OWN_DESCRIPTORS.min(limit / 2)) / descriptors;
     let room = usize::try_from(room).unwrap_or(usize::MAX);
-    if room < wanted {
+    // A round limit, such as 20,000 for a proxy, misses the default only by the process's own files.
+    if limit / descriptors < wanted as u64 || room < wanted / 2 {
         output.warn(&format!(
             "this {role} takes only {room} clients, because it may open {limit} files: raise `ulimit -n`"
         ));

@@ -76,7 +76,7 @@ fn whatever_the_command_line_says_it_ends_with_a_code_and_one_line() {
     let _serve = world.serve();
     world.ok(&["region", "create", "orders", "--size", "1MiB"]);
     world.ok_with_input(&["save", "orders"], b"state");
-    let codes = documented_codes(&world);
+    let codes = documented_codes();
     // A folder of its own, so that file names in the lines lead nowhere else.
     let place = world.path("a/folder/of/its/own");
     std::fs::create_dir_all(&place).unwrap();
@@ -91,12 +91,12 @@ fn whatever_the_command_line_says_it_ends_with_a_code_and_one_line() {
     assert_eq!(world.run(&["status"]).code, 0);
 }
 
-fn documented_codes(world: &World) -> Vec<i32> {
-    let help = String::from_utf8(world.ok(&["--help"])).unwrap();
-    let (_, table) = help.split_once("Exit codes:\n").unwrap();
-    let code = |line: &str| line.split_whitespace().next()?.parse().ok();
-    let codes: Vec<i32> = table.lines().map_while(code).collect();
-    assert!(codes.len() > 10, "{help}");
+fn documented_codes() -> Vec<i32> {
+    let page = include_str!("../../../../docs/reference/cli.md");
+    let (_, table) = page.split_once("## Exit codes\n\n").unwrap();
+    let code = |row: &str| row.split_whitespace().nth(1)?.parse().ok();
+    let codes: Vec<i32> = table.lines().skip(2).map_while(code).collect();
+    assert!(codes.len() > 10, "{table}");
     codes
 }
 

@@ -103,10 +103,10 @@ fn every_command_speaks_json() {
 fn help_is_there_for_every_command() {
     let world = World::new();
     let help = String::from_utf8(world.ok(&["--help"])).unwrap();
-    assert!(help.contains("Exit codes:") && help.contains("Examples:"));
+    assert!(help.contains("exit codes") && help.contains("Examples:"));
     let commands: Vec<&str> = help
         .lines()
-        .skip_while(|line| *line != "Store and read:")
+        .skip_while(|line| *line != "Begin here:")
         .take_while(|line| *line != "For every command:")
         .filter(|line| line.starts_with("  "))
         .filter_map(|line| line.split_whitespace().next())

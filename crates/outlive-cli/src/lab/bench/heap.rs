@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{Bytes, RegionSpec, Session};
+use outlive::{Backup, Bytes, RegionSpec, Session};
 use outlive_harness::{Row, Samples, Summary, Target, Unit};
 use outlive_heap::{Finder, Heap, Options};
 use rustix::process::Signal;
@@ -11,16 +11,20 @@ use serde::de::IgnoredAny;
 use super::accounts::resident_bytes;
 use super::race::{Baseline, Case, rate_of};
 use super::rig::Rig;
+use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::lab::child_process::ChildProcess;
 use crate::output::size;
 
 const GROUP: &str = "heap";
 const PAGE_BYTES: usize = 4096;
 /// Beside the data, for the allocator and the snapshot's header.
 const SPARE_BYTES: usize = 64 << 10;
-/// An owner that is to be killed first rewrites so much, in commits of one 64th of its data. That
-/// is more than half of the journal, so the owner saves a snapshot.
+/// An owner that is to be killed rewrites so much at a time, in commits of one 64th of its data,
+/// until it has saved a snapshot.
 const REWRITTEN_64THS: usize = 20;
+/// By then it has filled its journal many times.
+const MOST_REWRITES: usize = 100;
 /// Time for the standby to read the last of those commits.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
@@ -96,13 +100,7 @@ fn takeover(rig: &Rig<'_>, bytes: usize) -> Result<Vec<Row>, Failure> {
     owner.event::<IgnoredAny>("take over", rig.interrupt)?;
     let round = Box::new(|samples: &mut Samples| {
         let standby = region.heap_elsewhere(rig, bytes)?;
-        let mut reader = unit.session.backup(region.name())?;
-        let loaded = reader.newest_snapshot()?;
-        owner.signal(Signal::USR1)?;
-        owner.event::<IgnoredAny>("rewrite its heap", rig.interrupt)?;
-        while reader.newest_snapshot()? == loaded {
-            owner.event_within::<IgnoredAny>(Duration::ZERO, rig.interrupt)?;
-        }
+        await_snapshot(rig, &owner, unit.session.backup(region.name())?)?;
         std::thread::sleep(CATCH_UP);
         resident.push(resident_bytes(standby.process_id())?);
         let killed = Instant::now();
@@ -139,6 +137,20 @@ fn takeover(rig: &Rig<'_>, bytes: usize) -> Result<Vec<Row>, Failure> {
     Ok(rows)
 }
 
+/// Has `owner` change its heap until the region has a new snapshot.
+fn await_snapshot(rig: &Rig<'_>, owner: &ChildProcess, mut reader: Backup) -> Result<(), Failure> {
+    let loaded = reader.newest_snapshot()?;
+    for _ in 0..MOST_REWRITES {
+        owner.signal(Signal::USR1)?;
+        owner.event::<IgnoredAny>("rewrite its heap", rig.interrupt)?;
+        if reader.newest_snapshot()? != loaded {
+            return Ok(());
+        }
+    }
+    let problem = format!("a heap has saved no snapshot in {MOST_REWRITES} rewrites");
+    Err(Failure::new(Exit::Failure, problem))
+}
+
 /// A process of [`takeover`]. It reports when it stands by, after its first commit, and when it has
 /// rewritten a part of the heap, which SIGUSR1 asks for.
 pub(crate) fn serve(
@@ -148,7 +160,7 @@ pub(crate) fn serve(
     report: impl Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut requests = signal_hook::iterator::Signals::new([signal_hook::consts::SIGUSR1])
-        .map_err(|error| Failure::from_error(crate::exit::Exit::Failure, &error))?;
+        .map_err(|error| Failure::from_error(Exit::Failure, &error))?;
     let standby = Heap::open(session, name, &Options::new(0))?;
     report()?;
     let mut heap = standby.own()?;
