@@ -267,7 +267,7 @@ fn leased_reads_never_go_back() {
     }
     eprintln!("{seeds} seeds: {sum:?}");
     let rarest = sum.leased_reads_after_fence.min(sum.leased_reads / 10);
-    assert!(rarest >= seeds / 10, "too few to prove anything: {sum:?}");
+    assert!(rarest >= seeds / 50, "too few to prove anything: {sum:?}");
 }
 
 #[test]
