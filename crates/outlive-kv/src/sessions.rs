@@ -45,8 +45,8 @@ pub(crate) const SUPERSEDED: &[u8] = b"-SUPERSEDED\r\n";
 /// ran.
 const MAX_SESSION_BYTES: usize = 64 << 20;
 
-/// Replies that their proxy has are dropped by an entry of their own if they take this much. Smaller
-/// ones stay until the client's next write.
+/// Replies that their proxy has are dropped by an entry of their own if they take this much.
+/// Smaller ones stay until the client's next write.
 pub(crate) const WORTH_RELEASING_BYTES: usize = 128;
 
 /// Identifies a client of a proxy, which draws it at random.

@@ -74,8 +74,8 @@ pub(crate) struct Kv {
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = parse_time)]
     suspect_after: Duration,
     /// As primary, answer reads from memory during a short lease, and not after a round trip to the
-    /// units. A takeover takes 45 ms longer, and a read can be stale if this host is paused together
-    /// with its clock
+    /// units. A takeover takes 45 ms longer, and a read can be stale if this host is paused
+    /// together with its clock
     #[arg(long)]
     leased_reads: bool,
     /// Takeovers within a minute after which the pair stops instead of retrying forever
@@ -320,7 +320,7 @@ pub(super) fn room_for(role: &str, wanted: usize, descriptors: u64, output: Outp
     let limit = process::allow_open_files().unwrap_or(u64::MAX);
     let room = (limit - OWN_DESCRIPTORS.min(limit / 2)) / descriptors;
     let room = usize::try_from(room).unwrap_or(usize::MAX);
-    // A round limit, such as 20,000 for a proxy, misses the default only by the process's own files.
+    // A limit of 20,000 misses a proxy's default only by the process's own files.
     if limit / descriptors < wanted as u64 || room < wanted / 2 {
         output.warn(&format!(
             "this {role} takes only {room} clients, because it may open {limit} files: raise `ulimit -n`"

@@ -1,4 +1,5 @@
-//! `PUBLISH`, `SPUBLISH` and `PUBSUB`. Subscriptions belong to connections: see `server/subscribe.rs`.
+//! `PUBLISH`, `SPUBLISH` and `PUBSUB`. Subscriptions belong to connections: see
+//! `server/subscribe.rs`.
 
 use bytes::Bytes;
 

@@ -10,7 +10,7 @@ pub(crate) const TARGET: Target = Target {
     about: "the link between a proxy and a member of the key-value service",
     run: decode_link,
     seeds,
-    // A list reserves up to a mebibyte at each level of nesting before it knows that a count is true.
+    // A list reserves up to a mebibyte at each level of nesting before its count is proven.
     allowance_bytes: 4 << 20,
 };
 

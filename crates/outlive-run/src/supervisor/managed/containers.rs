@@ -59,7 +59,7 @@ impl Engine {
         parse(&call(self.command("inspect", containers), patience)?)
     }
 
-    /// The folder of the host that a named volume is bound to. `None` if the engine keeps the files.
+    /// The host's folder that a named volume is bound to. `None` if the engine keeps the files.
     pub(super) fn bound_folder(
         self,
         volume: &str,

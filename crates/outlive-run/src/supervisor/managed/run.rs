@@ -47,7 +47,7 @@ struct Shared {
     is_dropped: AtomicBool,
     /// Names the volumes that are not kept.
     warning: Mutex<Option<String>>,
-    /// Failures from before the start. One that stays is of a container that the project has dropped.
+    /// Failures from before the start. Those that stay are of services that a project has lost.
     earlier: OnceLock<Vec<Failure>>,
     /// The failure that has ended this run.
     fatal: OnceLock<Failure>,
