@@ -102,7 +102,10 @@ fn a_volume_that_is_not_kept_and_a_missing_container_are_named() {
         &format!("docker rm shop; {}", create.replace("shop/logs", "logs")),
     );
     site.await_status("do not survive this host: /logs of shop (from /srv/logs)");
-    site.on('b', &format!("docker rm shop; {create}"));
+    site.on(
+        'b',
+        &format!("docker rm shop; {create}; systemctl restart outlive-run@shop"),
+    );
     site.await_pair();
 }
 
