@@ -53,11 +53,12 @@ def differing(service: object, other: object, ignored: Container[str] = ()) -> l
         for name, value in of(service).items()
         if name not in ignored
         and name not in getattr(service, "transient", ())
-        and _differs(value, getattr(other, name, _MISSING), service)
+        and differs(value, getattr(other, name, _MISSING), service)
     ]
 
 
-def _differs(before: object, after: object, service: object) -> bool:
+def differs(before: object, after: object, service: object) -> bool:
+    """Compare two values, but do not follow their references to `service`."""
     # It holds the objects, so that no later one gets the same id.
     due, seen = [(before, after)], {id(service): service}
     while due:

@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any, ClassVar
 
 import pytest
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, SecretStr, field_validator
 
 import outlive
 from outlive import _command
@@ -330,6 +330,14 @@ class Careless(Till):
         self.notes[1] = "its key comes back as a string"
 
     @outlive.command
+    def scribble(self) -> None:
+        self.margin = "it is no field"
+
+    @outlive.command
+    def forget_reply(self) -> int:
+        self.total += 1
+
+    @outlive.command
     def spoil(self) -> None:
         self.total = None
 
@@ -367,18 +375,77 @@ def test_mistakes_are_named(caplog):
         assert "the command of a timer has raised" in caplog.text
         pair.kill()
         assert (pair.call(Till.read), len(pair.events())) == (2, 2), "nothing is undone or repeated"
-        with pytest.raises(outlive.ServiceError, match="loses or changes the value of `notes`"):
+        with pytest.raises(outlive.ServiceError, match="the reply of `forget_reply`"):
+            pair.call(Careless.forget_reply)
+        with pytest.raises(outlive.ServiceError, match="a snapshot loses `margin`"):
+            pair.call(Careless.scribble)
+        with pytest.raises(outlive.ServiceError, match="JSON changes the state in `notes`"):
             pair.call(Careless.note)
 
 
-def test_a_state_that_no_member_could_load_does_not_replace_the_journal(member, caplog):
-    with member("a", Careless) as first:
-        first.call(Careless.note).wait()
-    assert "loses or changes the value of `notes`" in caplog.text
+def test_a_state_that_no_member_could_load_does_not_replace_the_journal(member):
     with member("a", Careless) as first:
         first.call(Careless.spoil).wait()
     with member("b", Careless) as second, pytest.raises(outlive.ServiceError, match="NoneType"):
         second.call(Till.add, 1).wait()
+
+
+class Price(BaseModel):
+    cents: int
+
+    @field_validator("cents")
+    @classmethod
+    def from_euros(cls, euros):
+        return euros * 100
+
+
+class Shop(BaseModel):
+    secret: SecretStr | None = None
+    price: Price | None = None
+
+    @outlive.command
+    def take(self, secret: SecretStr | None, price: Price | None) -> None:
+        self.secret, self.price = secret, price
+
+    @outlive.command
+    def make(self, secret: str | None, euros: int | None) -> None:
+        self.take(secret and SecretStr(secret), euros and Price(cents=euros))
+
+    @outlive.query
+    def show(self) -> str | int:
+        return self.secret.get_secret_value() if self.secret else self.price.cents
+
+
+@pytest.mark.parametrize(
+    ("field", "plain", "typed", "shown"),
+    [
+        ("secret", ("key", None), (SecretStr("key"), None), "key"),
+        ("price", (None, 5), (None, Price(cents=5)), 500),
+    ],
+)
+def test_a_value_that_json_changes_is_never_stored_so(member, field, plain, typed, shown):
+    with member("a", Shop) as first:
+        with pytest.raises(TypeError, match=f"changes the arguments of `take` in `{field}`"):
+            first.call(Shop.take, *typed)
+        first.call(Shop.make, *plain).wait()
+    with member("b", Shop) as second:
+        assert second.call(Shop.show).wait() == shown
+
+
+def test_a_conversion_that_fails_is_logged_with_its_line(caplog):
+    @dataclass
+    class Later(Till):
+        VERSION = 2
+
+        @staticmethod
+        def from_previous(_version, old):
+            return old["mistyped"]
+
+    with Rehearsal(Till) as till:
+        till.call(Till.add, 1)
+        with pytest.raises(outlive.Closed):
+            till.deploy(Later)
+    assert 'return old["mistyped"]' in caplog.text
 
 
 def test_an_exception_can_undo_its_command_with_its_events():

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from outlive import _attributes
+
 try:
     from pydantic import ConfigDict, TypeAdapter, ValidationError
     from typing_extensions import TypedDict
@@ -21,6 +23,8 @@ class Codec:
 
     def __init__(self, kind: Any, what: str) -> None:  # noqa: ANN401
         self._what = what
+        # The keys of another map are data, which no message may show.
+        self._has_fields = hasattr(kind, "__annotations__")
         # Pydantic takes no settings for a dataclass itself, but passes on those of a tuple.
         self._adapter: TypeAdapter[tuple[Any]] = TypeAdapter(tuple[kind], config=_CONFIG)
 
@@ -40,14 +44,30 @@ class Codec:
         return json.dumps(plain, separators=(",", ":")).encode()
 
     def write_checked(self, value: object) -> bytes:
-        """Convert a value to the type, encode it, and make sure that it can be read again."""
+        """Convert a value to the type, encode it, and make sure that it is read again as it is."""
         try:
             (converted,) = self._adapter.validate_python((value,))
         except ValidationError as error:
             raise self._misfit(error) from None
         written = self.write(converted)
-        self.read(written)
+        self.check_kept(converted, self.read(written))
         return written
+
+    def check_kept(self, value: object, read: object) -> None:
+        """Raise if a field of `value` has come back changed. Private attributes are no fields."""
+        before, after = (
+            self._adapter.dump_python((it,), round_trip=True, warnings=False)[0]
+            for it in (value, read)
+        )
+        if _attributes.differs(before, after, value):
+            fields = before if isinstance(before, dict) and isinstance(after, dict) else {}
+            names = [it for it in fields if _attributes.differs(before[it], after.get(it), value)]
+            place = f" in `{names[0]}`" if names and self._has_fields else ""
+            message = (
+                f"JSON changes {self._what}{place}: annotate exact types, and use no secret "
+                "type, or validator that changes a value again"
+            )
+            raise TypeError(message)
 
     def read(self, written: bytes) -> Any:  # noqa: ANN401
         """Decode a value."""

@@ -54,7 +54,6 @@ class Program(Service):
     def __init__(self) -> None:
         self._state = self.schema.state()
         self._effects: list[Effect] = []
-        self._lost: list[str] = []
 
     def is_read_only(self, request: bytes) -> bool:
         return request.startswith(QUERY)
@@ -66,8 +65,8 @@ class Program(Service):
             if request.startswith(TIMER):
                 _LOG.exception("the command of a timer has raised an exception")
             raise
-        if self.outlive_is_rehearsed and (lost := self._write()[1]):
-            raise AssertionError(_describe(lost))
+        if self.outlive_is_rehearsed:
+            self._check_attributes()
         return reply
 
     def query(self, request: bytes, at: float) -> bytes:
@@ -87,35 +86,42 @@ class Program(Service):
         return True
 
     def snapshot(self) -> bytes:
-        snapshot, lost = self._write()
-        if lost and lost != self._lost:
-            _LOG.warning(_describe(lost))
-        self._lost = lost
-        return snapshot
+        return self._write()[0]
 
     def restore(self, snapshot: bytes) -> None:
-        self._state = self.schema.read_state(snapshot)
+        try:
+            self._state = self.schema.read_state(snapshot)
+        except Exception:
+            # The member's own message names no line of `from_previous`.
+            _LOG.exception("the state cannot be restored")
+            raise
 
     def _call(self, request: bytes, turn: Turn) -> bytes:
         method, arguments = self.schema.read_request(request)
         token = TURN.set(turn)
         try:
-            return method.reply.write(getattr(self._state, method.name)(**arguments))
+            reply = method.reply.write(getattr(self._state, method.name)(**arguments))
         finally:
             TURN.reset(token)
+        if not method.is_query:
+            # Raised only in the caller, a misfit would look like a command that was refused.
+            method.reply.read(reply)
+        return reply
 
-    def _write(self) -> tuple[bytes, list[str]]:
-        """Return a snapshot, and the attributes that it changes.
+    def _write(self) -> tuple[bytes, object]:
+        """Return a snapshot, and the state that it restores.
 
         Python does not enforce annotations. So this raises for a snapshot that no member could
-        load, before that replaces the journal.
+        load, or that changes a field, before that replaces the journal.
         """
         snapshot = self.schema.write_state(self._state)
         restored = self.schema.read_state(snapshot)
-        is_equal = not self.outlive_is_rehearsed and restored == self._state
-        return snapshot, [] if is_equal else _attributes.differing(self._state, restored)
+        if restored != self._state:
+            self.schema.check_kept(self._state, restored)
+        return snapshot, restored
 
-
-def _describe(lost: list[str]) -> str:
-    names = ", ".join(f"`{name}`" for name in lost)
-    return f"a snapshot loses or changes the value of {names}: make it a field with its exact type"
+    def _check_attributes(self) -> None:
+        if lost := _attributes.differing(self._state, self._write()[1]):
+            names = ", ".join(f"`{name}`" for name in lost)
+            message = f"a snapshot loses {names}, or a part of that: keep the state in fields"
+            raise AssertionError(message)

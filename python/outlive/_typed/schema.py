@@ -93,6 +93,10 @@ class Schema:
         """Encode a snapshot."""
         return b'{"version":%d,"state":%b}' % (self.version, self._codec.write(state))
 
+    def check_kept(self, state: object, restored: object) -> None:
+        """Raise if a snapshot has changed one of the state's fields."""
+        self._codec.check_kept(state, restored)
+
     def read_state(self, snapshot: bytes) -> Any:  # noqa: ANN401
         """Decode a snapshot, and convert that of an earlier version."""
         name = self.state.__name__
