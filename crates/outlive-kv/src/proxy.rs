@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -100,6 +100,8 @@ struct Shared {
     members: watch::Receiver<Vec<String>>,
     finding: watch::Sender<Finding>,
     idle_dials: Semaphore,
+    /// It reads from no client any more, so each of them counts as gone.
+    is_stopping: AtomicBool,
     clients: AtomicU64,
     connections: AtomicU64,
     primary_changes: AtomicU64,
@@ -115,6 +117,7 @@ impl Proxy {
             members,
             finding: watch::Sender::new(Err("no member has answered yet".into())),
             idle_dials: Semaphore::new(IDLE_DIALS),
+            is_stopping: AtomicBool::default(),
             clients: AtomicU64::default(),
             connections: AtomicU64::default(),
             primary_changes: AtomicU64::default(),
@@ -159,6 +162,7 @@ impl Proxy {
             }
         }
         drop(listener);
+        self.0.is_stopping.store(true, Relaxed);
         inputs.into_values().for_each(|input| input.stop_reading());
         let finished = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_GRACE, finished).await.is_err() {

@@ -229,6 +229,9 @@ impl Search<'_> {
                 (self.findings.borrow().as_ref().err()).map_or(&self.failure[..], |why| why)
             ),
             Failure::Overlong => "The primary changed during a request that is too long".to_owned(),
+            Failure::Gone if self.shared.is_stopping.load(Relaxed) => {
+                "The proxy was stopped before a primary had answered".to_owned()
+            }
             Failure::Gone => "The client closed its connection before a primary had answered".to_owned(),
         };
         let unanswered = client.tape.unanswered();

@@ -208,7 +208,7 @@ impl World {
         let known = reader.last.sequence.max(self.members[life.0].kept.sequence());
         let next_sequence = self.region.last_sequence().max(known) + 1;
         self.belongs(life.0);
-        self.members[life.0].link = Link::Primary(Tenure {
+        self.members[life.0].link = Link::Primary(Box::new(Tenure {
             generation,
             conn,
             is_fenced: false,
@@ -219,6 +219,6 @@ impl World {
             reader,
             draining: false,
             last_arrival_us: self.now_us,
-        });
+        }));
     }
 }

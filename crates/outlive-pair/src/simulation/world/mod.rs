@@ -139,7 +139,7 @@ struct Member {
 enum Link {
     None,
     Backup(Reader, u64),
-    Primary(Tenure),
+    Primary(Box<Tenure>),
 }
 
 struct Tenure {
