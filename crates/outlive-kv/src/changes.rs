@@ -43,8 +43,11 @@ impl Changes {
     /// For a state that has this time.
     pub(crate) fn after(state_ms: u64) -> Self {
         let position = (state_ms == 0).then(Position::default);
+        // It never moves, so no request waits for that. Unused pages take no memory.
+        let mut log = VecDeque::with_capacity(MAX_KEYS);
+        log.extend(position.map(|start| (start, EVERY_KEY)));
         Self {
-            log: position.map(|start| (start, EVERY_KEY)).into_iter().collect(),
+            log,
             hasher: RandomState::new(),
             counts_from_ms: state_ms.saturating_add(1),
             entry_ms: None,

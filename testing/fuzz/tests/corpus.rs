@@ -64,6 +64,7 @@ replays!(
     resp_requests,
     resp_replies,
     kv_commands,
+    kv_link,
     kv_snapshot,
     certificates,
     settings,

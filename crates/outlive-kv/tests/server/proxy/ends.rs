@@ -187,15 +187,14 @@ fn a_proxy_that_stops_delivers_the_pops_that_were_made() {
 #[test]
 fn a_proxy_that_stops_during_a_takeover_names_that_as_the_cause() {
     let mut rig = Rig::start();
-    let (mut idle, mut busy) = (rig.client(), rig.client());
-    idle.ask("PING");
+    let mut busy = rig.client();
     busy.ask("SET n 0");
     rig.cable(0).hold_replies(true);
     busy.send("INCR n");
     rig.await_reply("GET n", "1");
     rig.stop.take();
-    assert_eq!(idle.receive(), None);
-    // The cable goes first, which takes no time from the proxy's last two seconds.
+    eventually(|| std::net::TcpStream::connect(rig.address).err());
+    // Only the cable ends now, because the proxy has two seconds left.
     let (_primary, _) = rig.members.remove(0);
     let error = busy.receive().expect("an error");
     assert!(
