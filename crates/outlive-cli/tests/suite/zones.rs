@@ -87,7 +87,10 @@ fn a_mirror_changes_places_with_the_witness_although_the_command_and_the_manager
         UNREACHABLE,
         "the move goes on",
     );
-    assert!(site.status().contains("region orders: a member is moving"));
+    assert!(
+        site.status()
+            .contains("MOVING      region orders: a member is moving")
+    );
     manager.kill();
     let manager = site.manager();
     assert_eq!(manager.json_line()["event"], "ready");

@@ -121,6 +121,9 @@ pub enum Kind {
     Unverified,
     /// The manager has not learnt something yet that `ok` depends on.
     Unknown,
+    /// A member of a region is moving, and the next step can take a vote away at any moment. It
+    /// has the name of [`Self::Unknown`], which released alert rules select.
+    Moving,
     /// One standby manager is missing or unfit, and another one is ready.
     StandbyLost,
     /// A unit has little room for new regions.
@@ -149,7 +152,7 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
@@ -158,8 +161,8 @@ impl Kind {
         Self::WentBack, Self::Restoring, Self::NoStandby,
         Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::AccessEnding,
         Self::Untrusted, Self::PrimaryUnheard,
-        Self::Unverified, Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull,
-        Self::Repaired, Self::Expiring, Self::UpgradeUnfinished,
+        Self::Unverified, Self::Unknown, Self::Moving, Self::StandbyLost, Self::UnitNearlyFull,
+        Self::PairNearlyFull, Self::Repaired, Self::Expiring, Self::UpgradeUnfinished,
     ];
 
     /// Its name in JSON and in metrics.
@@ -294,6 +297,9 @@ impl Kind {
                 "Wait for it. The unit's --scrub-rate sets the pace"),
             Self::Unknown => row("unknown", "UNKNOWN", Unknown, "OutliveProblem",
                 "Look again").at(Time(MEMBERS_FIND_MANAGER)),
+            Self::Moving => row("unknown", "MOVING", Unknown, "OutliveProblem",
+                "Wait for it")
+                .run("outlive region move NAME"),
             Self::StandbyLost => row("standby_lost", "STANDBY", Notice, "OutliveProblem",
                 "Start it, or read its log").at(Time(SILENT)),
             Self::UnitNearlyFull => row("unit_nearly_full", "NEARLY FULL", Notice, "OutliveUnitNearlyFull",

@@ -56,13 +56,12 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
             let lost = lost.or_else(|| it.short_mirror(kind, status));
             Some(lost.unwrap_or_else(|| it.explain(kind)))
         });
-        // The next step of a move can take a vote away at any moment.
-        let moving = region.moving.as_ref().map(|_| Need {
-            command: Some("outlive region move NAME".to_owned()),
-            ..Need::new(
-                Kind::Unknown,
+        let moving = region.moving.as_ref();
+        let moving = moving.map(|_| {
+            Need::new(
+                Kind::Moving,
                 "a member is moving to another unit".to_owned(),
-                Some("Wait for it"),
+                None,
             )
         });
         let of_bytes = mirrored.and_then(|it| it.damage());
