@@ -1,12 +1,14 @@
-//! Finds the servers on this machine: to end one, or to help a user whose command looked in the
-//! wrong place.
+//! Finds the servers and members on this machine: to end one, or to help a user whose command
+//! looked in the wrong place.
 
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use outlive::{MemberKind, MemberView};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
@@ -86,16 +88,49 @@ fn listener(line: &str, addresses: &[SocketAddr]) -> Option<PathBuf> {
     Some(format!("socket:[{inode}]").into())
 }
 
-/// Asks a process to end. Returns whether it has, within `timeout`.
-pub(crate) fn end(process: u32, timeout: Duration) -> io::Result<bool> {
-    let process = Pid::from_raw(process.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?;
-    let process = pidfd_open(process, PidfdFlags::empty())?;
-    pidfd_send_signal(&process, Signal::TERM)?;
-    let (mut ended, timeout) = (
-        [PollFd::new(&process, PollFlags::IN)],
-        Timespec::try_from(timeout).ok(),
-    );
-    Ok(rustix::io::retry_on_intr(|| poll(&mut ended, timeout.as_ref()))? > 0)
+/// A process of this machine. Another one that gets its id later is not mistaken for it.
+pub(crate) struct Process(OwnedFd);
+
+impl Process {
+    pub(crate) fn open(id: u32) -> io::Result<Self> {
+        let id = Pid::from_raw(id.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Self(pidfd_open(id, PidfdFlags::empty())?))
+    }
+
+    /// The process of a member of this pair, if that is an `outlive kv` or `outlive run` here. A
+    /// user's own program may go on when its member has stopped.
+    pub(crate) fn of_member(pair: &str, member: &MemberView) -> Option<Self> {
+        let id = u32::try_from(member.process_id).ok()?;
+        let process = Self::open(id).ok()?;
+        // The id may be one of a container that has this machine's name.
+        let arguments = words(Path::new(&format!("/proc/{id}/cmdline")));
+        let is_named = ["--pair", "--name"]
+            .map(|flag| option(&arguments, flag))
+            .contains(&Some(pair));
+        let is_command = matches!(member.kind, Some(MemberKind::KeyValue | MemberKind::Program));
+        (is_this_host(&member.host_name) && is_command && is_named).then_some(process)
+    }
+
+    /// Asks it to end. Returns whether it has, within `timeout`.
+    pub(crate) fn end(&self, timeout: Duration) -> io::Result<bool> {
+        pidfd_send_signal(&self.0, Signal::TERM)?;
+        self.ends_within(timeout)
+    }
+
+    pub(crate) fn ends_within(&self, timeout: Duration) -> io::Result<bool> {
+        let mut ended = [PollFd::new(&self.0, PollFlags::IN)];
+        let timeout = Timespec::try_from(timeout).ok();
+        Ok(rustix::io::retry_on_intr(|| poll(&mut ended, timeout.as_ref()))? > 0)
+    }
+}
+
+/// Members report at most 64 printable characters of their host's name.
+pub(crate) fn is_this_host(name: &str) -> bool {
+    let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    own.chars()
+        .filter(char::is_ascii_graphic)
+        .take(64)
+        .eq(name.chars())
 }
 
 /// The strings in a file of `/proc`, each ended by a zero byte.

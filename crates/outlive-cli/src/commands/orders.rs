@@ -1,17 +1,18 @@
 //! `outlive pause`, `resume` and `stop`: orders to all members of a pair.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::{Directed, MemberState, PairOrder, Session};
 use outlive_server::health::views::members;
 use serde_json::json;
 
+use crate::compat;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::{compat, running};
+use crate::running::{self, Process};
 
 /// Members report several times a second.
 const OBEYS_WITHIN: Duration = Duration::from_secs(10);
@@ -36,8 +37,9 @@ pub(crate) struct Resume {
 
 /// End a pair or program on all its hosts, or the server on this one
 ///
-/// The backup processes exit first, so that none takes over. The region keeps the state. An
-/// `outlive backup --follow` keeps running.
+/// The backup processes exit first, so that none takes over. The command returns when all members
+/// have stopped, and each `outlive kv` or `outlive run` among them on this machine has exited. The
+/// region keeps the state. An `outlive backup --follow` keeps running.
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
     /// The name of the pair or program
@@ -89,7 +91,7 @@ impl Stop {
             );
             return Err(Failure::new(Exit::Unreachable, message));
         };
-        match running::end(process, self.timeout) {
+        match Process::open(process).and_then(|process| process.end(self.timeout)) {
             Ok(true) => invocation.output.result(&json!({"stopped": process}), || {
                 format!("stopped process {process}")
             }),
@@ -125,7 +127,25 @@ impl Stop {
             compat::ask_or_warn(&what, &way_out, invocation.output)?;
         }
         let primary = all().find(|it| it.state == MemberState::Primary);
+        let local = all().filter_map(|member| Some((member, Process::of_member(name, member)?)));
+        let (local, began) = (Vec::from_iter(local), Instant::now());
         let mut directed = direct(&session, name, PairOrder::Stop, self.timeout)?;
+        // A member reports its end just before it exits, and may hold its port until then.
+        for (member, process) in local
+            .iter()
+            .filter(|(it, _)| directed.obeyed.contains(&it.address))
+        {
+            if !process
+                .ends_within(self.timeout.saturating_sub(began.elapsed()))
+                .is_ok_and(|ends| ends)
+            {
+                let message = format!(
+                    "{} has stopped, but process {} still runs: its log says what it waits for",
+                    member.address, member.process_id
+                );
+                return Err(Failure::new(Exit::Failure, message));
+            }
+        }
         // Once the primary has obeyed, a silent member is an earlier one, or a backup.
         let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
         if !has_ended

@@ -9,6 +9,7 @@ use super::reports::Report;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::listening::check_contact;
+use crate::running::is_this_host;
 
 /// The kind of the service. `None` until one of its members reports.
 pub(crate) fn of(report: &Report) -> Result<Option<MemberKind>, Failure> {
@@ -107,15 +108,6 @@ fn literal(address: &str) -> Option<SocketAddr> {
 
 fn is_local(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback() || ip.is_unspecified()
-}
-
-/// Members report at most 64 printable characters of their host's name.
-fn is_this_host(name: &str) -> bool {
-    let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    own.chars()
-        .filter(char::is_ascii_graphic)
-        .take(64)
-        .eq(name.chars())
 }
 
 fn leads_to(address: SocketAddr, listen: SocketAddr) -> bool {

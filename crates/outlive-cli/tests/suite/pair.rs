@@ -231,6 +231,7 @@ fn an_operator_pauses_a_pair_moves_it_to_a_named_member_and_stops_it() {
     let mut fourth = pair.member("backup");
     pair.status(|pair| roles(pair).iter().any(|(_, role)| *role == "backup"));
     pair.world.ok(&["stop", "cache"]);
+    assert!(second.has_ended() && fourth.has_ended());
     assert_eq!((second.wait(), fourth.wait()), (0, 0));
     assert_eq!(pair.world.json(&["region", "show", "cache"])[0]["generation"], 3);
     pair.world.ok(&["stop", "--server"]);
