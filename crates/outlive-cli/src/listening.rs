@@ -14,14 +14,16 @@ pub(crate) fn listening_address(text: &str) -> Result<SocketAddr, String> {
     if let Ok(IpAddr::V6(ip)) = text.parse() {
         return Err(format!("an IPv6 address needs brackets and a port: [{ip}]:7780"));
     }
+    if let Ok(port) = text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
+        return Err(format!(
+            "write HOST:PORT, for example 127.0.0.1:{port} to listen for this machine only"
+        ));
+    }
     let form = "write HOST:PORT, for example 127.0.0.1:7780 or localhost:7780";
     let (host, port) = text.rsplit_once(':').ok_or(form)?;
     let port: u16 = port
         .parse()
         .map_err(|_| format!("{port:?} is not a port; {form}"))?;
-    if host.is_empty() {
-        return Err(form.to_owned());
-    }
     let found = (host, port).to_socket_addrs();
     let found: Vec<SocketAddr> = found
         .map_err(|error| format!("no address of the host {host:?} is known here ({error})"))?
@@ -66,11 +68,11 @@ mod tests {
     fn what_is_no_address_says_what_to_write() {
         for (text, said) in [
             ("localhost", "HOST:PORT"),
-            ("7780", "HOST:PORT"),
+            ("6379", "HOST:PORT, for example 127.0.0.1:6379"),
             ("::1", "[::1]:7780"),
             ("localhost:http", "not a port"),
             ("localhost:65536", "not a port"),
-            (":7780", "HOST:PORT"),
+            (":6379", "HOST:PORT, for example 127.0.0.1:6379"),
             ("", "HOST:PORT"),
         ] {
             let error = listening_address(text).unwrap_err();

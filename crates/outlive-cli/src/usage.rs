@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::arguments::Arguments;
@@ -38,7 +38,9 @@ pub(crate) fn parse(line: &[OsString]) -> Result<Arguments, Unparsed> {
         if shown {
             return Unparsed::Shown(error);
         }
-        let message = format!("{} (see '{} --help')", reason(&error), command_path(line));
+        let mut command = named_command(line);
+        let path = command.get_bin_name().unwrap_or("outlive").to_owned();
+        let message = format!("{} (see '{path} --help')", reason(&error, &mut command));
         Unparsed::Wrong {
             failure: Failure::usage(message),
             json,
@@ -66,47 +68,59 @@ fn asks_for_json(line: &[OsString]) -> bool {
         .any(|word| word == "--json")
 }
 
-/// The first paragraph of the error, which may list missing arguments on separate lines, and the
-/// tips, but not the usage.
-fn reason(error: &clap::Error) -> String {
+/// The first paragraph of the error, which may list missing arguments on separate lines, and what
+/// helps: clap's tips, or the usage if the command takes such an argument in another way.
+fn reason(error: &clap::Error, command: &mut clap::Command) -> String {
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return "a command is missing".to_owned();
     }
     let text = error.to_string();
     let mut paragraphs = text.split("\n\n").map(str::trim);
     let first = paragraphs.next().unwrap_or_default();
-    let mut reason = first.strip_prefix("error: ").unwrap_or(first).to_owned();
-    for tip in paragraphs.filter(|paragraph| paragraph.starts_with("tip: ")) {
-        reason.push_str("; ");
-        reason.push_str(tip);
+    let first = first.strip_prefix("error: ").unwrap_or(first);
+    if let (ErrorKind::UnknownArgument, Some(ContextValue::String(word))) =
+        (error.kind(), error.get(ContextKind::InvalidArg))
+        && (word.strip_prefix("--")).is_none_or(|long| has_flag(&Arguments::command(), long))
+    {
+        return format!(
+            "{first}; {}",
+            command.render_usage().to_string().replacen("Usage", "usage", 1)
+        );
     }
-    reason
+    let tips = paragraphs.filter(|paragraph| paragraph.starts_with("tip: "));
+    Vec::from_iter([first].into_iter().chain(tips)).join("; ")
 }
 
-/// `outlive` followed by the commands in the line.
-fn command_path(line: &[OsString]) -> String {
-    let root = Arguments::command();
+/// Whether any command has this flag. It is then no typing error, and a similar one would mislead.
+fn has_flag(command: &clap::Command, long: &str) -> bool {
+    command
+        .get_arguments()
+        .any(|argument| argument.get_long() == Some(long))
+        || command.get_subcommands().any(|below| has_flag(below, long))
+}
+
+/// The innermost command in the line.
+fn named_command(line: &[OsString]) -> clap::Command {
+    let mut root = Arguments::command();
+    root.build();
     let takes_value = |word: &OsStr| {
         let long = word.to_str().and_then(|word| word.strip_prefix("--"));
         root.get_arguments().any(|argument| {
             long.is_some() && argument.get_long() == long && argument.get_action().takes_values()
         })
     };
-    let mut path = root.get_name().to_owned();
     let mut command = &root;
     let mut words = line.iter().skip(1);
     while let Some(word) = words.next() {
         if takes_value(word) {
             words.next();
         } else if let Some(next) = command.find_subcommand(word) {
-            path.push(' ');
-            path.push_str(next.get_name());
             command = next;
         } else if !word.to_string_lossy().starts_with('-') {
             break;
         }
     }
-    path
+    command.clone()
 }
 
 #[cfg(test)]
@@ -145,6 +159,23 @@ mod tests {
             "{message}"
         );
         assert!(json);
+    }
+
+    #[test]
+    fn an_argument_of_another_command_is_answered_with_the_usage() {
+        for (words, usage) in [
+            (
+                ["outlive", "proxy", "--pair"],
+                "usage: outlive proxy [OPTIONS] --listen <ADDR> <NAME>",
+            ),
+            (
+                ["outlive", "kv", "cache"],
+                "usage: outlive kv [OPTIONS] --pair <NAME>",
+            ),
+        ] {
+            let (message, _) = wrong(&words);
+            assert!(message.contains(usage) && !message.contains("tip"), "{message}");
+        }
     }
 
     #[test]

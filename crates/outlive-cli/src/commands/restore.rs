@@ -26,6 +26,8 @@ use crate::progress;
 /// site's backup, it also gets the original's rights.
 #[derive(Debug, Args)]
 #[command(after_long_help = PLACES)]
+#[command(mut_arg("copies", |it| it.help("Mirrors of the new region; default: as the original")))]
+#[command(mut_arg("min_copies", |it| it.help("Let its commits wait while fewer mirrors are in sync; default: as the original")))]
 pub(crate) struct RestoreCommand {
     /// The backup's folder or URL
     place: String,
