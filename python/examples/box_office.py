@@ -55,7 +55,7 @@ class Hall(BaseModel):
 
     @outlive.command
     def pay(self, seat: int, customer: str) -> dict[str, Any]:
-        """Keep a held seat for good."""
+        """Keep a held seat permanently."""
         booking = self.seats.get(seat)
         if not booking or booking.customer != customer or booking.until is None:
             return {"Refused": "not held"}

@@ -12,6 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use outlive::Backup;
+use outlive::reading::Step;
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 
@@ -129,10 +130,18 @@ pub fn is_current(dir: &Path, region: &mut Backup) -> outlive::Result<bool> {
     let Some(reached) = reached_in(dir, region.region().id) else {
         return Ok(false);
     };
-    let outline = region.outline()?;
-    let changes = outline.updates.iter().filter(|it| has_changes(&it.bytes));
-    let last = changes.map(|it| it.sequence).next_back();
-    Ok(last.or(outline.snapshot.map(|it| it.sequence)) <= Some(reached))
+    let mut last = None;
+    while let Some(step) = region.next_step()? {
+        last = match step {
+            Step::Restart(_) => None,
+            Step::Snapshot(snapshot) => Some(snapshot.info().sequence),
+            Step::Updates(sets) => {
+                let change = sets.iter().rfind(|set| has_changes(&set.bytes));
+                change.map(|set| set.sequence).or(last)
+            }
+        };
+    }
+    Ok(last <= Some(reached))
 }
 
 fn has_files(dir: &Path) -> io::Result<bool> {

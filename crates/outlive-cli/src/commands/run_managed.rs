@@ -88,7 +88,7 @@ pub(super) fn put_back(name: &str, dir: &Path, invocation: &Invocation) -> Resul
     })
 }
 
-/// Why the files in `dir` may not be the service's newest. The site may be gone for good, so it is
+/// Why the files in `dir` may not be the service's newest. The site may be lost, so it is
 /// only asked.
 fn doubt_of(name: &str, dir: &Path, invocation: &Invocation) -> Option<String> {
     let compare = || -> Result<bool, Failure> {

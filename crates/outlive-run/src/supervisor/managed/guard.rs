@@ -30,7 +30,7 @@ use crate::stage;
 const TURNS: &str = "/run/outlive/guards";
 /// Interval between two attempts to take the turn.
 const TURN_LOOK: Duration = Duration::from_millis(10);
-/// Members, and mounts, that a guard remembers. Only a container that is created anew adds one.
+/// Members, and mounts, that a guard remembers. Only a recreated container adds one.
 const MOST_MEMBERS: usize = 1024;
 
 #[derive(Serialize, Deserialize)]

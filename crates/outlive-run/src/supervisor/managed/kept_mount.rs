@@ -1,4 +1,4 @@
-//! Recognises a container that was created anew, before its engine has named it.
+//! Recognises a recreated container before its engine has named it.
 //!
 //! It has the directory mounted where its predecessor had. The place matters, because a monitor
 //! that mounts the host's root has the directory too, and does not belong to the service.
