@@ -16,6 +16,8 @@ use crate::stage::{Stage, output};
 /// The pair's name.
 pub(crate) const PAIR: &str = "state";
 
+pub(crate) const LEASED_READS: &str = "--leased-reads";
+
 /// What `outlive run` says when it begins to follow another host.
 pub(crate) const STANDS_BY: &str = "stands by";
 
@@ -31,6 +33,8 @@ pub(crate) struct Unit {
     context: PathBuf,
     /// Size of a pair's region, in the form that the command takes.
     region: &'static str,
+    /// Further options of a pair's members.
+    options: &'static [&'static str],
     pub(crate) hosts: Vec<Server>,
 }
 
@@ -103,6 +107,7 @@ impl Unit {
             folder: stage.folder_of(name)?,
             context: PathBuf::new(),
             region: "512MiB",
+            options: &[],
             hosts: Vec::new(),
         })
     }
@@ -140,6 +145,11 @@ impl Unit {
     /// The same unit, with another size of the pair's region.
     pub(crate) fn with_pairs_of(self, region: &'static str) -> Self {
         Self { region, ..self }
+    }
+
+    /// The same unit, whose pair has these options.
+    pub(crate) fn with_options(self, options: &'static [&'static str]) -> Self {
+        Self { options, ..self }
     }
 
     /// The same program under `outlive run`, which keeps its directory in a region. That is `data`
@@ -214,6 +224,7 @@ impl Unit {
             .arg("--json")
             .args(member(PAIR, self.region, &listens.clients.to_string()))
             .args(["--level", level, "--sentinel", &listens.sentinel.to_string()])
+            .args(self.options)
             .env("OUTLIVE_CONTEXT", &self.context);
         let server = Server::start(name, &self.folder, &command, &format!(r#""role":"{role}""#))?;
         Ok(Member { server, listens })

@@ -15,20 +15,21 @@ use crate::error::Result;
 use crate::redis_server::{Load, RedisServer};
 use crate::replicated::Burst;
 use crate::stage::Stage;
-use crate::unit::{Listens, Member, Unit};
+use crate::unit::{LEASED_READS, Listens, Member, Unit};
 
 /// Room for the pair's region. Each snapshot frees the journal's space for new sets.
 const MEDIUM: &str = "600MiB";
 
 pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let mut rows = persistent(stage)?;
+    rows.extend(leased(stage)?);
     rows.extend(mirrored(stage)?);
     rows.extend(placed(stage)?);
     Ok(rows)
 }
 
 fn persistent(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let (_unit, ours) = member(stage, "persistent")?;
+    let (_unit, ours) = member(stage, "persistent", &[])?;
     let relay = Relay::start(stage.folder, 1)?;
     let theirs = RedisServer::start(stage, "always", "always", &[])?;
     let mut rows = Vec::new();
@@ -44,6 +45,28 @@ fn persistent(stage: &Stage<'_>) -> Result<Vec<Row>> {
         let sides = compare(stage, load, [ours.listens.clients, relay.address, theirs.address])?;
         let case = format!("{load}, persistent");
         rows.extend(with_relay(&case, sides, "Redis, appendfsync always", target));
+    }
+    Ok(rows)
+}
+
+fn leased(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let (_unit, ours) = member(stage, "persistent", &[LEASED_READS])?;
+    let theirs = RedisServer::start(stage, "beside-leases", "always", &[])?;
+    let mut rows = Vec::new();
+    // The first load creates the keys that the others use.
+    for (load, target) in [
+        (load("SET", 50, 32), None),
+        (load("GET", 1, 1), Some(0.9)),
+        (load("GET", 50, 1), None),
+        (load("GET", 50, 32), None),
+    ] {
+        let sides = compare(stage, load, [ours.listens.clients, theirs.address])?;
+        rows.push(row(
+            format!("{load}, leased"),
+            sides,
+            "Redis, appendfsync always",
+            target,
+        ));
     }
     Ok(rows)
 }
@@ -107,7 +130,7 @@ fn mirrored(stage: &Stage<'_>) -> Result<Vec<Row>> {
 }
 
 fn placed(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let (_unit, ours) = member(stage, "placed")?;
+    let (_unit, ours) = member(stage, "placed", &[])?;
     let theirs = RedisServer::start(stage, "everysec", "everysec", &[])?;
     let mut rows = Vec::new();
     for (load, target) in [(load("SET", 1, 1), 0.5), (load("SET", 50, 1), 0.8)] {
@@ -144,8 +167,8 @@ pub(super) fn compare<const N: usize>(
     )
 }
 
-fn member(stage: &Stage<'_>, level: &str) -> Result<(Unit, Member)> {
-    let unit = Unit::start(stage, level, MEDIUM)?;
+fn member(stage: &Stage<'_>, level: &str, options: &'static [&'static str]) -> Result<(Unit, Member)> {
+    let unit = Unit::start(stage, &(level.to_owned() + &options.concat()), MEDIUM)?.with_options(options);
     let member = unit.member("member", Listens::somewhere()?, level, "primary")?;
     unit.await_zeroed()?;
     Ok((unit, member))

@@ -64,23 +64,22 @@ impl Throughput {
 }
 
 pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
-    let mut pair = Service::start(zones, Kind::Pair, REGION_MIB, 0)?;
-    let [owner, _] = pair.await_health()?;
-    let writes = loads(zones, pair.address(owner), Request::Set)?;
-    let reads = loads(zones, pair.address(owner), Request::Get)?;
-    drop(pair);
+    let [writes, reads] = pair(zones, Kind::Pair)?;
+    let [leased_writes, leased_reads] = pair(zones, Kind::LeasedPair)?;
     let mut compare = |peer, address, request| -> Result<()> {
-        let (name, ours) = if request == Request::Get {
-            ("GET", &reads)
-        } else {
-            ("SET", &writes)
+        let cases = match request {
+            Request::Get => vec![("GET", &reads), ("leased GET", &leased_reads)],
+            Request::Set => vec![("SET", &writes), ("SET with leases", &leased_writes)],
+            _ => vec![("SET", &writes)],
         };
         for (at, theirs) in loads(zones, address, request)?.into_iter().enumerate() {
-            let case = format!("{name}, clients: {}", CLIENTS[at]);
-            let [rate, mut traffic] = ours[at].rows("redis", &case, peer, theirs);
-            // A read of Redis causes no traffic, so there is no ratio.
-            traffic.baseline.take_if(|_| request == Request::Get);
-            rows.extend([rate, traffic]);
+            for (name, ours) in &cases {
+                let case = format!("{name}, clients: {}", CLIENTS[at]);
+                let [rate, mut traffic] = ours[at].rows("redis", &case, peer, theirs);
+                // A read of Redis causes no traffic, so there is no ratio.
+                traffic.baseline.take_if(|_| request == Request::Get);
+                rows.extend([rate, traffic]);
+            }
         }
         Ok(())
     };
@@ -107,6 +106,17 @@ pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
         members[leader].clients,
         Request::Put,
     )
+}
+
+/// The figures of a new pair's writes, and those of its reads.
+fn pair(zones: &Zones<'_>, kind: Kind) -> Result<[Vec<Throughput>; 2]> {
+    let mut pair = Service::start(zones, kind, REGION_MIB, 0)?;
+    let [owner, _] = pair.await_health()?;
+    let address = pair.address(owner);
+    Ok([
+        loads(zones, address, Request::Set)?,
+        loads(zones, address, Request::Get)?,
+    ])
 }
 
 /// Starts a primary and a replica on the first two of the emptied hosts. Both flush each write.

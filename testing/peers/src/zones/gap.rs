@@ -23,6 +23,7 @@ const HEARTBEAT_CYCLE: Duration = Duration::from_millis(100);
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 /// Sentinel also pings at this interval.
 const DOWN_AFTER: Duration = Duration::from_secs(1);
+const LEASED: &str = "Outlive with leased reads";
 /// The heartbeat and the timeout that `outlive kv` has by default.
 const ETCD_TUNED: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];
 
@@ -52,7 +53,7 @@ impl Failure {
 }
 
 pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
-    let ours = pair(zones)?;
+    let ours = pair(zones, "Outlive", Kind::Pair)?;
     let mut compare = |peer, theirs: Vec<Summary>| {
         rows.extend(Failure::ALL.iter().enumerate().map(|(at, failure)| Row {
             group: "failover",
@@ -63,6 +64,7 @@ pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
             target: None,
         }));
     };
+    compare(LEASED, pair(zones, LEASED, Kind::LeasedPair)?);
     compare("etcd, timeout 1 s (default)", etcd(zones, &[])?);
     compare("etcd, timeout 200 ms", etcd(zones, &ETCD_TUNED)?);
     compare("Redis Sentinel, down-after 1 s", sentinel(zones)?);
@@ -89,9 +91,9 @@ fn trials(
     Failure::ALL.into_iter().map(measure).collect()
 }
 
-fn pair(zones: &Zones<'_>) -> Result<Vec<Summary>> {
-    let mut pair = Service::start(zones, Kind::Pair, REGION_MIB, 0)?;
-    trials(zones, "Outlive", HEARTBEAT_CYCLE, |failure, wait| {
+fn pair(zones: &Zones<'_>, system: &str, kind: Kind) -> Result<Vec<Summary>> {
+    let mut pair = Service::start(zones, kind, REGION_MIB, 0)?;
+    trials(zones, system, HEARTBEAT_CYCLE, |failure, wait| {
         let [owner, standby] = pair.await_health()?;
         zones.rig.apply_conditions()?;
         Request::Set.once(pair.address(owner))?;

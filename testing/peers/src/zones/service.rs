@@ -15,7 +15,7 @@ use crate::error::{PeerError, Result};
 use crate::postgres::Database;
 use crate::server::Server;
 use crate::stage::output;
-use crate::unit::PAIR;
+use crate::unit::{LEASED_READS, PAIR};
 
 /// Short, so that the pauses between retries add little to a measured time.
 const RETRY_FOR: Duration = Duration::from_millis(300);
@@ -28,6 +28,8 @@ const FILLER_BYTES: usize = 10_000;
 pub(super) enum Kind {
     /// `outlive kv`.
     Pair,
+    /// `outlive kv --leased-reads`.
+    LeasedPair,
     /// PostgreSQL under `outlive run`.
     Program,
     /// `outlive run` with a program that does nothing. The driver writes its files.
@@ -92,7 +94,7 @@ impl<'a> Service<'a> {
 
     pub(super) fn write(&self) -> Request {
         match self.kind {
-            Kind::Pair | Kind::Heap => Request::Set,
+            Kind::Pair | Kind::LeasedPair | Kind::Heap => Request::Set,
             Kind::Program => Request::Insert,
             Kind::Directory => unreachable!("a directory has no clients"),
         }
@@ -170,9 +172,10 @@ impl<'a> Service<'a> {
         let (stage, size) = (self.zones.on(host), format!("{region_mib}MiB"));
         let (mut address, mut command) = (stage.address()?, Command::new(stage.outlive));
         match self.kind {
-            Kind::Pair => {
+            Kind::Pair | Kind::LeasedPair => {
                 command
                     .args(outlive_harness::member(PAIR, &size, &address.to_string()))
+                    .args((self.kind == Kind::LeasedPair).then_some(LEASED_READS))
                     .arg("--insecure");
             }
             Kind::Heap => command = super::heap::command(address, region_mib, used_mb)?,
@@ -214,7 +217,7 @@ impl<'a> Service<'a> {
 
     fn await_first_member(&mut self) -> Result<()> {
         let ready = match self.kind {
-            Kind::Pair => "primary",
+            Kind::Pair | Kind::LeasedPair => "primary",
             Kind::Program => "ready to accept connections",
             Kind::Directory => "runs the program",
             Kind::Heap => super::heap::SERVES,
