@@ -114,6 +114,10 @@ pub(super) fn status(shared: &Shared) -> Vec<(&'static str, String)> {
         ),
         ("state_bytes", metrics.state_bytes.to_string()),
         ("max_state_bytes", metrics.max_state_bytes.to_string()),
+        (
+            "leased_reads",
+            u8::from(shared.member.has_leased_reads()).to_string(),
+        ),
     ];
     if let Some(missing) = shared.member.missing() {
         fields.push(("missing", missing));

@@ -12,6 +12,7 @@ fn reads_need_fewer_confirmations_only_with_the_option() {
         let member = lab.member_with(|options| options.pair.leased_reads = leased_reads);
         let mut client = Wire::to(&member);
         client.ask("SET k v");
+        assert_eq!(client.info("leased_reads"), u64::from(leased_reads));
         let mut has_confirmed = || {
             let before = member.metrics().confirms;
             assert_eq!(client.ask("GET k"), "v");

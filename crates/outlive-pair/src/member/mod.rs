@@ -28,6 +28,7 @@ mod tasks;
 mod turns;
 
 use std::future::Future;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use outlive::layers::threads;
@@ -323,6 +324,15 @@ impl Member {
     /// Counters since the start.
     pub fn metrics(&self) -> MemberMetrics {
         self.inner.shared.counters.read()
+    }
+
+    /// Whether it is a primary that takes [leases for its reads](PairConfig::leased_reads).
+    pub fn has_leased_reads(&self) -> bool {
+        self.inner
+            .shared
+            .counters
+            .has_leased_reads
+            .load(Ordering::Relaxed)
     }
 
     /// Hands over from this primary to the backup, and becomes backup. Every request accepted

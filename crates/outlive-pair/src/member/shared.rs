@@ -236,6 +236,7 @@ pub(super) struct Counters {
     pub(super) journal_capacity_bytes: AtomicU64,
     pub(super) state_bytes: AtomicU64,
     pub(super) max_state_bytes: AtomicU64,
+    pub(super) has_leased_reads: AtomicBool,
 }
 
 impl Counters {

@@ -232,6 +232,24 @@ fn a_first_write_does_not_wait_for_the_proxy_and_still_runs_once() {
 }
 
 #[test]
+fn a_connection_that_writes_once_takes_two_commits() {
+    let rig = Rig::start();
+    let (mut direct, sets) = (rig.direct(), || rig.primary().metrics().batches);
+    let mut commits = Vec::new();
+    for _ in 0..20 {
+        let (before, mut client) = (sets(), rig.client());
+        assert_eq!(client.ask("SET k v"), "+OK");
+        let awaited = sets() - before;
+        drop(client);
+        direct.await_info("proxy_sessions", 0);
+        direct.ask("GET k");
+        commits.push((awaited, sets() - before));
+    }
+    // On a busy machine, the pair may send the opening before it has seen the write.
+    assert_eq!(commits.iter().min(), Some(&(1, 2)), "{commits:?}");
+}
+
+#[test]
 fn a_read_whose_long_reply_may_have_ended_the_primary_is_not_repeated() {
     let mut rig = Rig::start();
     let (mut client, read) = (rig.client(), format!("MGET{}", " k".repeat(33)));

@@ -74,6 +74,8 @@ impl<S: Service> Core<S> {
     /// Publishes the role when it has changed.
     pub(in crate::member) fn publish(&mut self) {
         self.shared.counters.pulse.fetch_add(1, Ordering::Relaxed);
+        let has_leased_reads = &self.shared.counters.has_leased_reads;
+        has_leased_reads.store(self.lease().is_some(), Ordering::Relaxed);
         self.publish_size();
         self.publish_service();
         let role = if self.is_catching_up() {
