@@ -63,11 +63,14 @@ impl Output {
     pub fn hold_for_confirm(&mut self, answers: Vec<Answer>) -> u64 {
         self.next_confirm += 1;
         self.answers += answers.len();
-        self.held.push_back(Held {
-            after: self.last_appended,
-            confirm: Some(self.next_confirm),
-            answers,
-        });
+        // One that only renews a lease must not hold the later answers back.
+        if !answers.is_empty() {
+            self.held.push_back(Held {
+                after: self.last_appended,
+                confirm: Some(self.next_confirm),
+                answers,
+            });
+        }
         self.next_confirm
     }
 
@@ -159,6 +162,13 @@ mod tests {
 
     fn calls(answers: &[Answer]) -> Vec<u64> {
         answers.iter().map(|answer| answer.call.0).collect()
+    }
+
+    #[test]
+    fn the_renewal_of_a_lease_holds_no_leased_read_back() {
+        let mut output = Output::default();
+        output.hold_for_confirm(Vec::new());
+        assert_eq!(calls(&output.hold_leased(answer(1, false))), [1]);
     }
 
     #[test]

@@ -68,8 +68,13 @@ impl Flights {
         self.output.hold_for_confirm(answers)
     }
 
-    /// See [`Output::hold_leased`].
+    /// See [`Output::hold_leased`]. Reads that leave at once end one lull, and begin the next.
     pub(super) fn hold_leased(&mut self, answers: Vec<Answer>) -> Vec<Answer> {
+        if self.on_their_way.is_empty() {
+            let now = Instant::now();
+            self.lull.end(now);
+            self.lull.begin(now);
+        }
         self.output.hold_leased(answers)
     }
 

@@ -79,7 +79,8 @@ impl<S: Service> Core<S> {
                 checks_left = checks_left.saturating_sub(1);
             }
             self.paced_until.take_if(|until| *until <= Instant::now());
-            if let Some(due) = self.take_waiting() {
+            let has_calls = self.gather_waiting();
+            if let Some(due) = has_calls.then(|| self.carry_out_gathered()).flatten() {
                 return due;
             }
             let in_flight = self.in_flight();
@@ -89,6 +90,8 @@ impl<S: Service> Core<S> {
             if let Some(event) = self.land() {
                 return event.into();
             }
+            // Leased reads are answered without a flight.
+            let has_replies = self.in_flight() < in_flight || has_calls && in_flight == 0;
             let polls = matches!(&self.link, Link::Primary(_, flights)
                 if flights.is_near() || is_among_clients && flights.expects_call());
             if !polls {
@@ -98,8 +101,8 @@ impl<S: Service> Core<S> {
                     Woken::Call(Some(call)) => self.gathered.push(call),
                     Woken::Other => continue,
                 }
-            } else if self.in_flight() == in_flight {
-                // There is no reply to send, and the unit or a client may need this processor.
+            } else if !has_replies {
+                // The unit or a client may need this processor.
                 thread::yield_now();
                 turns.after_sockets().await;
                 continue;
@@ -108,10 +111,10 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Carries out the waiting calls, as far as that does not block.
-    fn take_waiting(&mut self) -> Option<Due> {
+    /// Returns whether there are calls to carry out now.
+    fn gather_waiting(&mut self) -> bool {
         if !self.takes_calls() {
-            return None;
+            return false;
         }
         let flow = self.config.flow;
         let mut bytes: usize = self.gathered.iter().map(Queued::bytes).sum();
@@ -122,9 +125,11 @@ impl<S: Service> Core<S> {
             bytes += call.bytes();
             self.gathered.push(call);
         }
-        if self.gathered.is_empty() {
-            return None;
-        }
+        !self.gathered.is_empty()
+    }
+
+    /// Carries out the calls, as far as that does not block.
+    fn carry_out_gathered(&mut self) -> Option<Due> {
         let event = self.enter_gathered();
         let mut effects = VecDeque::from(self.node.handle(self.clock(), event));
         let mut events = VecDeque::new();
