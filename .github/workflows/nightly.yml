@@ -22,11 +22,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, systemd, upgrade, browser, vm, arm, torch]
+        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, systemd, upgrade, semver, bench, browser, vm, arm, torch]
     steps:
       - uses: actions/checkout@v4
         with:
-          # The part `upgrade` builds earlier releases.
+          # The parts `upgrade` and `semver` build earlier releases.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
       - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring debootstrap python3-venv redis-server

@@ -24,4 +24,4 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
-      - run: cargo verify
+      - run: .ci/run

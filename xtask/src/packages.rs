@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::step::{Failure, captured, cargo, root};
 
 /// With this package, any others get the features that they have in the whole workspace.
-const FEATURES: &str = "outlive-features";
+pub(crate) const FEATURES: &str = "outlive-features";
 
 /// The packages that a check covers.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +31,7 @@ struct Package {
 #[derive(Deserialize)]
 struct Metadata {
     packages: Vec<Package>,
+    workspace_default_members: Vec<String>,
 }
 
 impl Scope {
@@ -83,11 +84,13 @@ pub(crate) fn changed_files(checkout: &Path, revision: &str) -> Result<Vec<PathB
     Ok(listed.split_terminator('\0').map(PathBuf::from).collect())
 }
 
-/// Fails if the tests of one crate, or the demo, would compile a dependency with other features
-/// than the whole workspace does.
+/// Fails if `cargo test`, the tests of one crate, or the demo would compile a dependency with other
+/// features than the whole workspace does.
 pub(crate) fn check_features() -> Result<(), Failure> {
     let (wanted, mut found) = (features(Scope::Workspace.cargo(&["tree"]))?, BTreeSet::new());
     found.extend(features(Scope::Workspace.cargo(&["tree", "--edges=no-dev"]))?);
+    found.extend(features(cargo(&["tree", "--locked"]))?);
+    found.extend(features(cargo(&["tree", "--locked", "--edges=no-dev"]))?);
     for Package {
         name, manifest_path, ..
     } in members()?
@@ -119,12 +122,24 @@ pub(crate) fn published() -> Result<Vec<String>, Failure> {
     Ok(published.map(|it| it.name).collect())
 }
 
+/// The names of the members that a plain `cargo test` covers.
+pub(crate) fn default_members(workspace: &Path) -> Result<Vec<String>, Failure> {
+    let ids = metadata(workspace)?.workspace_default_members;
+    Ok(ids.iter().map(|id| package_name(id).to_owned()).collect())
+}
+
+/// An id ends in `#NAME@VERSION`, or in `/NAME#VERSION` if the folder has the package's name.
+pub(crate) fn package_name(id: &str) -> &str {
+    id.rsplit(['/', '#', '@']).nth(1).unwrap_or(id)
+}
+
 fn members() -> Result<Vec<Package>, Failure> {
-    let output = captured(&mut cargo(&["metadata", "--format-version=1", "--no-deps"]))?;
-    let metadata = serde_json::from_slice::<Metadata>(&output);
-    metadata
-        .map(|metadata| metadata.packages)
-        .map_err(|error| Failure::check("cannot read `cargo metadata`", error))
+    Ok(metadata(root())?.packages)
+}
+
+fn metadata(workspace: &Path) -> Result<Metadata, Failure> {
+    let output = captured(cargo(&["metadata", "--format-version=1", "--no-deps"]).current_dir(workspace))?;
+    serde_json::from_slice(&output).map_err(|error| Failure::check("cannot read `cargo metadata`", error))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! `cargo verify --all queues`: runs real job queues and locks on `outlive kv` while its primary
-//! fails, once through `outlive proxy` and once with Sentinel. The test is in `testing/queues`.
+//! fails, through `outlive proxy` and with Sentinel. The test is in `testing/queues`.
 
 use std::process::Command;
 
@@ -23,8 +23,6 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
     };
     shown(interpreter().args(["-m", "unittest"]))?;
     let server = python::server()?;
-    for route in ["proxy", "sentinel"] {
-        shown(interpreter().args(["run.py", "--route", route]).arg(&server))?;
-    }
+    shown(interpreter().arg("run.py").arg(&server))?;
     Ok(Verdict::Holds)
 }

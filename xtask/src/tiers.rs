@@ -53,7 +53,7 @@ impl Tiers {
             .map_or(Tier::Quick, |(_, tier)| tier)
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (mut entries, mut tier) = (Vec::new(), Tier::Quick);
         for line in text.lines().map(str::trim) {
             match line {

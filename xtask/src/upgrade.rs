@@ -1,4 +1,4 @@
-//! `cargo verify --all upgrade`: tests today's build with the previous release.
+//! `cargo verify --all upgrade semver`: tests today's build with the previous release.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -6,9 +6,13 @@ use std::process::Command;
 use std::{env, fs};
 
 use crate::python;
+use crate::released::FOR_PROGRAMS;
 use crate::step::{self, Failure, Verdict, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::Tier;
+
+/// It must read the documentation's format of our version of Rust.
+const SEMVER_CHECKS: &str = "cargo-semver-checks@0.51.0";
 
 /// A release whose Python tests run against today's package.
 struct Release {
@@ -57,12 +61,8 @@ const RELEASES: [Release; 3] = [PREVIOUS, EARLIER, EARLIEST];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
     let heading = "the previous releases";
-    for Release { commit, .. } in RELEASES {
-        let found = git(&["cat-file", "-e", commit]).output();
-        if !found.is_ok_and(|output| output.status.success()) {
-            let why = format!("git does not have commit {commit} here: use a clone with the whole history");
-            return step::run_if_possible(heading, || Ok(Verdict::Skipped(why)));
-        }
+    if let Some(skipped) = RELEASES.iter().find_map(missing) {
+        return step::run_if_possible(heading, || Ok(skipped));
     }
     step::run(heading, || {
         RELEASES.iter().try_for_each(unpack)?;
@@ -78,6 +78,33 @@ pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
             python::test_from(&root().join(release.folder), release.intended_differences)
         })
     })
+}
+
+/// Compares the crates for programs with those of the previous release. The tool is built on the
+/// first run.
+pub(crate) fn check_signatures() -> Result<Verdict, Failure> {
+    if let Some(skipped) = missing(&PREVIOUS) {
+        return Ok(skipped);
+    }
+    unpack(&PREVIOUS)?;
+    let tool = root().join("target/semver-tool");
+    let mut install = cargo(&["install", "--locked", "--debug", SEMVER_CHECKS, "--root"]);
+    shown(install.arg(&tool))?;
+    // Before 1.0, the version number alone would allow any break.
+    let mut check = Command::new(tool.join("bin/cargo-semver-checks"));
+    check.args(["semver-checks", "--release-type=minor", "--default-features"]);
+    check
+        .args(["--baseline-root", PREVIOUS.folder])
+        .current_dir(root());
+    let libraries = FOR_PROGRAMS.iter().filter(|name| **name != "outlive-c");
+    shown(check.args(libraries.map(|name| format!("--package={name}"))))?;
+    Ok(Verdict::Holds)
+}
+
+fn missing(Release { commit, .. }: &Release) -> Option<Verdict> {
+    let found = git(&["cat-file", "-e", commit]).output();
+    let why = format!("git does not have commit {commit} here: use a clone with the whole history");
+    (!found.is_ok_and(|output| output.status.success())).then_some(Verdict::Skipped(why))
 }
 
 /// The files get the commit's time, so unpacking them again causes no new build.

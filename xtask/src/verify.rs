@@ -26,7 +26,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "quick",
         about: "format, lints, types, tests without real deadlines, and a few end-to-end tests",
-        run: quick,
+        run: |summary| quick(false, summary),
     },
     Part {
         name: "docs",
@@ -65,7 +65,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "queues",
-        about: "Sidekiq, Celery, RQ, BullMQ and locks on `outlive kv`, through 30 kills",
+        about: "Sidekiq, Celery, RQ, arq, BullMQ and locks on `outlive kv`, through 30 kills",
         run: |_| step::run_if_possible("job queues and locks", crate::queues::check),
     },
     Part {
@@ -77,6 +77,16 @@ const PARTS: &[Part] = &[
         name: "upgrade",
         about: "to and from the previous release; OUTLIVE_PREVIOUS may name its built command",
         run: crate::upgrade::verify,
+    },
+    Part {
+        name: "semver",
+        about: "programs that compile with the previous release's crates still do",
+        run: |_| step::run_if_possible("cargo-semver-checks", crate::upgrade::check_signatures),
+    },
+    Part {
+        name: "bench",
+        about: "every group of `outlive bench --quick` ends, in a release build",
+        run: |_| step::run("benchmarks", bench),
     },
     Part {
         name: "browser",
@@ -108,6 +118,9 @@ pub(crate) fn command(arguments: &[&str]) -> ExitCode {
     }
     let (started, mut summary) = (Instant::now(), Summary::default());
     let failures: Vec<_> = match (changed_since(arguments), select(arguments)) {
+        _ if arguments == ["--rest"] => {
+            Vec::from_iter(quick(true, &mut summary).err().map(|it| ("rest", it)))
+        }
         (Some(revision), _) => {
             Vec::from_iter(changed(revision, &mut summary).err().map(|it| ("changed", it)))
         }
@@ -162,7 +175,8 @@ fn help() -> String {
         .map(|part| format!("  {:<11}{}\n", part.name, part.about));
     format!(
         "\
-Usage: cargo verify                 run the quick tier, as CI does
+Usage: cargo verify                 run the quick tier
+       cargo verify --rest          the same without what `cargo test` runs; CI runs both
        cargo verify --changed [REV] check only the crates that differ from REV (default: HEAD)
        cargo verify --all           run all parts
        cargo verify --all PART...   run only these parts, each of which fails if it is skipped
@@ -177,8 +191,8 @@ Exit codes: 0 nothing failed, 1 a check failed, 2 wrong usage
     )
 }
 
-/// Steps that fail fast come first.
-fn quick(summary: &mut Summary) -> Result<(), Failure> {
+/// Steps that fail fast come first. `is_rest` leaves out what a plain `cargo test` runs.
+fn quick(is_rest: bool, summary: &mut Summary) -> Result<(), Failure> {
     format()?;
     sources()?;
     dependencies()?;
@@ -188,13 +202,20 @@ fn quick(summary: &mut Summary) -> Result<(), Failure> {
     console::lint()?;
     lint_and_build(&Scope::Workspace)?;
     step::run("examples in the documentation", || {
-        shown(
-            cargo(&["test", "--workspace", "--doc", "--locked"])
-                .args(["--quiet", "--exclude=outlive-python"]),
-        )
+        let mut examples = Scope::Workspace.cargo(&["test", "--doc", "--quiet", "--exclude=outlive-python"]);
+        if is_rest {
+            let tested = packages::default_members(root())?
+                .into_iter()
+                .filter(|it| it != packages::FEATURES);
+            examples.args(tested.map(|name| format!("--exclude={name}")));
+        }
+        shown(&mut examples)
     })?;
     step::run_if_possible("Python: quick tests", python::test_quickly)?;
-    tests("quick tests", Tier::Quick, summary)
+    match is_rest {
+        true => step::run("quick tests", || test_runner::run_rest(summary)),
+        false => tests("quick tests", Tier::Quick, summary),
+    }
 }
 
 /// The quick tier for the crates that were edited, without the crates that depend on them.
@@ -256,6 +277,12 @@ fn lint_and_build(scope: &Scope) -> Result<(), Failure> {
 
 fn tests(heading: &str, tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
     step::run(heading, || test_runner::run(tier, summary))
+}
+
+/// Each of its waits has a bound, and a group that fails ends the command with an error.
+fn bench() -> Result<(), Failure> {
+    let mut run = cargo(&["run", "--release", "--locked", "--package=outlive-cli"]);
+    shown(run.args(["--", "bench", "--quick"]))
 }
 
 fn documentation() -> Result<(), Failure> {

@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 
 use self::modules::Workspace;
 use self::names::Names;
+pub(crate) use self::rules::FOR_PROGRAMS;
 use crate::step::{Failure, root};
 
 const LISTS: &str = "xtask/released";

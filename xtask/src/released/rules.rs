@@ -9,7 +9,7 @@ use super::names::Names;
 use super::rust::{self, Export};
 
 /// The crates that programs use. All other libraries are internal.
-const FOR_PROGRAMS: [&str; 7] = [
+pub(crate) const FOR_PROGRAMS: [&str; 7] = [
     "outlive",
     "outlive-c",
     "outlive-embedded",

@@ -5,8 +5,9 @@ use std::process::{Command, Stdio};
 
 use serde::Deserialize;
 
-use crate::packages::Scope;
+use crate::packages::{self, Scope, package_name};
 use crate::step::{Failure, captured};
+use crate::tiers::{Tier, Tiers};
 
 /// A built test binary.
 #[derive(Debug)]
@@ -15,8 +16,12 @@ pub(super) struct Binary {
     pub(super) id: String,
     /// Its root source file, relative to the workspace.
     pub(super) source: String,
-    /// The tests to run. Those with `#[ignore]` are started by other tests or tools.
+    /// The tests to run.
     pub(super) tests: Vec<String>,
+    /// Those of them that have `#[ignore]`.
+    pub(super) ignored: Vec<String>,
+    /// Whether a plain `cargo test` runs it.
+    pub(super) is_default: bool,
     executable: PathBuf,
     package_folder: PathBuf,
 }
@@ -36,6 +41,7 @@ struct Target {
     name: String,
     kind: Vec<String>,
     src_path: PathBuf,
+    test: bool,
 }
 
 #[derive(Deserialize)]
@@ -44,19 +50,20 @@ struct Profile {
 }
 
 pub(super) fn build(workspace: &Path, scope: &Scope) -> Result<Vec<Binary>, Failure> {
-    let mut build = scope.cargo(&["build", "--lib", "--examples", "--tests"]);
+    let mut build = scope.cargo(&["build", "--all-targets"]);
     build.arg("--message-format=json-render-diagnostics");
     let messages = captured(build.current_dir(workspace))?;
+    let defaults = packages::default_members(workspace)?;
     String::from_utf8_lossy(&messages)
         .lines()
         .filter_map(|line| serde_json::from_str::<Artifact>(line).ok())
         .filter(|artifact| artifact.profile.test)
-        .map(|artifact| Binary::new(workspace, artifact))
+        .map(|artifact| Binary::new(workspace, artifact, &defaults))
         .collect()
 }
 
 impl Binary {
-    fn new(workspace: &Path, artifact: Artifact) -> Result<Self, Failure> {
+    fn new(workspace: &Path, artifact: Artifact, defaults: &[String]) -> Result<Self, Failure> {
         let (package, target) = (package_name(&artifact.package_id), artifact.target);
         let source = target.src_path.strip_prefix(workspace);
         let source = source.map_err(|error| Failure::check("a test is outside the workspace", error))?;
@@ -68,13 +75,28 @@ impl Binary {
             },
             source: source.to_string_lossy().into_owned(),
             tests: Vec::new(),
+            ignored: Vec::new(),
+            is_default: target.test && defaults.iter().any(|name| name == package),
             executable: artifact.executable,
             package_folder: artifact.manifest_path.with_file_name(""),
         };
-        let ignored = binary.list(&["--ignored"])?;
-        binary.tests = binary.list(&[])?;
-        binary.tests.retain(|test| !ignored.contains(test));
+        (binary.tests, binary.ignored) = (binary.list(&[])?, binary.list(&["--ignored"])?);
         Ok(binary)
+    }
+
+    /// Keeps the tests of this tier. A quick one with `#[ignore]` is started by other tests or
+    /// tools, and a long one has that attribute to stay out of `cargo test`.
+    pub(super) fn select(&mut self, tiers: &Tiers, tier: Tier) -> Result<(), Failure> {
+        let tier_of = |test: &String| tiers.of(&self.source, test);
+        let is_ignored = |test: &String| self.ignored.contains(test);
+        let mut long = self.tests.iter().filter(|test| tier_of(test) != Tier::Quick);
+        if let Some(test) = long.find(|test| self.is_default && !is_ignored(test)) {
+            let what = format!("`cargo test` would run the long test {} {test}", self.id);
+            return Err(Failure::check(what, r#"give it `#[ignore = "long"]`"#));
+        }
+        self.tests
+            .retain(|test| tier_of(test) == tier && (tier != Tier::Quick || !is_ignored(test)));
+        Ok(())
     }
 
     /// Starts the binary in its package's folder, as `cargo test` does.
@@ -91,9 +113,4 @@ impl Binary {
         let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
         Ok(names.map(str::to_owned).collect())
     }
-}
-
-/// An id ends in `#NAME@VERSION`, or in `/NAME#VERSION` if the folder has the package's name.
-pub(super) fn package_name(id: &str) -> &str {
-    id.rsplit(['/', '#', '@']).nth(1).unwrap_or(id)
 }

@@ -10,6 +10,7 @@ mod tests;
 
 use std::time::Instant;
 
+use self::binaries::Binary;
 use crate::packages::Scope;
 use crate::step::{Failure, root};
 use crate::tiers::{Tier, Tiers};
@@ -27,12 +28,31 @@ pub(crate) fn run(tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
 
 /// As [`run`], for some packages. They need not have any test of that tier.
 pub(crate) fn run_within(scope: &Scope, tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
+    run_some(scope, tier, |_| true, summary)
+}
+
+/// Runs the quick tests that a plain `cargo test` leaves out.
+pub(crate) fn run_rest(summary: &mut Summary) -> Result<(), Failure> {
+    run_some(
+        &Scope::Workspace,
+        Tier::Quick,
+        |binary| !binary.is_default,
+        summary,
+    )
+}
+
+fn run_some(
+    scope: &Scope,
+    tier: Tier,
+    is_wanted: fn(&Binary) -> bool,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
     let tiers = Tiers::read()?;
     let mut binaries = binaries::build(root(), scope)?;
     for binary in &mut binaries {
-        binary.tests.retain(|test| tiers.of(&binary.source, test) == tier);
+        binary.select(&tiers, tier)?;
     }
-    binaries.retain(|binary| !binary.tests.is_empty());
+    binaries.retain(|binary| is_wanted(binary) && !binary.tests.is_empty());
     if binaries.is_empty() {
         return match scope {
             Scope::Workspace => Err(Failure::check("cannot run the tests", "this tier has none")),

@@ -32,7 +32,7 @@ pub(super) fn is_installed() -> bool {
 }
 
 pub(super) fn run(workspace: &Path, scope: &Scope, binaries: &[Binary]) -> Result<Vec<TestResult>, Failure> {
-    let mut command = scope.cargo(&["nextest", "run", "--tests"]);
+    let mut command = scope.cargo(&["nextest", "run", "--all-targets", "--run-ignored=all"]);
     command
         .args(["--profile=verify", "--color=never"])
         .current_dir(workspace);

@@ -36,7 +36,7 @@ fn run_one(binary: &Binary, test: &str) -> io::Result<TestResult> {
     // A pipe would stay open for as long as any process that the test has left behind.
     let log = tempfile::NamedTempFile::new()?;
     let mut command = binary.command();
-    command.args(["--exact", test, "--nocapture"]);
+    command.args(["--exact", test, "--include-ignored", "--nocapture"]);
     command.stdout(log.as_file().try_clone()?);
     command.stderr(log.as_file().try_clone()?);
     let started = Instant::now();

@@ -7,13 +7,14 @@ use std::time::Duration;
 use super::binaries::{self, Binary};
 use super::summary::{Outcome, Summary, TestResult};
 use super::{nextest, plain};
-use crate::packages::Scope;
+use crate::packages::{Scope, package_name};
 use crate::step::{Failure, captured, cargo};
+use crate::tiers::{Tier, Tiers};
 
 const MANIFEST: &str = "[workspace]\n[package]\nname = 'sample'\nedition = '2024'\n";
 const LIBRARY: &str = r#"
 #[test] fn passes() { println!("Skipped: a flush. Nothing is SKIPPED: <&> \x1b[1m \0"); }
-#[test] fn passes_in_another_tier() {}
+#[test] #[ignore] fn passes_in_another_tier() {}
 #[test] fn lacks_root() { eprintln!("SKIPPED: it needs root & <more>"); }
 #[test] #[ignore] fn ignored() {}
 "#;
@@ -43,11 +44,31 @@ fn assert_counts(version: &str, run: impl Fn(&Path, &[Binary]) -> Result<Vec<Tes
         fs::write(path, text).unwrap();
     }
     captured(cargo(&["generate-lockfile", "--offline"]).current_dir(&workspace)).unwrap();
-    let mut binaries = binaries::build(&workspace, &Scope::Workspace).unwrap();
+    let tiers = |test| Tiers::parse(&format!("[timing]\nsrc/lib.rs::{test}")).unwrap();
+    let select = |test, tier| {
+        let mut binaries = binaries::build(&workspace, &Scope::Workspace).unwrap();
+        let selected = binaries
+            .iter_mut()
+            .try_for_each(|binary| binary.select(&tiers(test), tier));
+        binaries.retain(|binary| !binary.tests.is_empty());
+        selected.map(|()| binaries)
+    };
+    let refused = select("passes", Tier::Quick).unwrap_err().to_string();
+    assert!(
+        refused.contains("would run the long test sample passes"),
+        "{refused}"
+    );
+    let long = run(
+        &workspace,
+        &select("passes_in_another_tier", Tier::Timing).unwrap(),
+    )
+    .unwrap();
+    assert!(
+        matches!(&long[..], [one] if one.outcome == Outcome::Passed),
+        "{long:?}"
+    );
+    let binaries = select("passes_in_another_tier", Tier::Quick).unwrap();
     assert!(binaries.iter().any(|binary| binary.source == "tests/suite.rs"));
-    for binary in &mut binaries {
-        binary.tests.retain(|test| test != "passes_in_another_tier");
-    }
 
     let mut summary = Summary::default();
     let verdict = summary.add(run(&workspace, &binaries).unwrap(), Duration::ZERO);
@@ -94,6 +115,6 @@ fn both_forms_of_a_package_id_give_the_name() {
         "path+file:///a@b/outlive-kv#0.1.0",
         "path+file:///a/kv#outlive-kv@0.1.0",
     ] {
-        assert_eq!(binaries::package_name(id), "outlive-kv");
+        assert_eq!(package_name(id), "outlive-kv");
     }
 }

@@ -14,6 +14,7 @@ use crate::region::REGION;
 use crate::region::primary::update_payload;
 
 #[test]
+#[ignore = "long"]
 fn a_payload_that_is_not_checked_is_noticed() {
     let model = Model::new();
     let mut noticed = 0;
@@ -43,6 +44,7 @@ fn a_payload_that_is_not_checked_is_noticed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_seal_that_is_not_checked_is_noticed() {
     let model = Model::new();
     let of_newest = &model.newest;
@@ -85,6 +87,7 @@ fn a_seal_that_is_not_checked_is_noticed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_generation_that_is_not_checked_is_noticed() {
     let model = Model::new();
     let (logical, offset) = model.end();

@@ -16,31 +16,37 @@ const MEDIUM: u64 = 96 << 20;
 const RANGE: std::ops::Range<u64> = 16 << 20..80 << 20;
 
 #[test]
+#[ignore = "long"]
 fn a_range_on_xfs_is_zero_immediately() {
     clears(&["mkfs.xfs", "-q"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_range_on_btrfs_is_zero_immediately() {
     clears(&["mkfs.btrfs", "-q"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_range_on_ext4_is_zero_immediately() {
     clears(&["mkfs.ext4", "-q", "-F"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn space_on_xfs_is_given_back_and_taken_again() {
     gives_back(&["mkfs.xfs", "-q"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn space_on_btrfs_is_given_back_and_taken_again() {
     gives_back(&["mkfs.btrfs", "-q"]);
 }
 
 #[test]
+#[ignore = "long"]
 fn space_on_ext4_is_given_back_and_taken_again() {
     gives_back(&["mkfs.ext4", "-q", "-F"]);
 }

@@ -16,6 +16,7 @@ const UUID: &str = "6f75746c-6976-4566-8000-000000000001";
 
 /// After a copy by reference, the next write to each shared block would need free space.
 #[test]
+#[ignore = "long"]
 fn a_medium_that_was_copied_by_reference_owns_its_space_from_its_next_start() {
     let Some(disk) = Disk::mount(&["mkfs.xfs", "-q", "-m", "reflink=1"], 320 << 20) else {
         return;
@@ -40,6 +41,7 @@ fn a_medium_that_was_copied_by_reference_owns_its_space_from_its_next_start() {
 
 /// For a write through the page cache, a full btrfs commits a transaction for each page.
 #[test]
+#[ignore = "long"]
 fn large_writes_on_a_full_btrfs_do_not_look_for_space_page_by_page() {
     let Some(disk) = Disk::mount(&["mkfs.btrfs", "-q", "-U", UUID], 256 << 20) else {
         return;

@@ -183,6 +183,7 @@ fn a_catalog_survives_a_cut_at_every_event() {
 
 /// A campaign without findings proves something only if it finds deliberate bugs.
 #[test]
+#[ignore = "long"]
 fn every_deliberate_bug_is_caught() {
     for bug in Bug::ALL {
         let mut campaign = Campaign::default();

@@ -29,6 +29,7 @@ fn took(work: impl FnOnce()) -> Duration {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flush_takes_its_time_and_that_of_the_bytes() {
     let disk = SlowDisk::new(speed("flush=30ms"));
     let (media, medium) = medium(&disk);
@@ -44,6 +45,7 @@ fn a_flush_takes_its_time_and_that_of_the_bytes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_running_flush_ends_by_the_new_speed_and_stores_wait_only_where_they_are_to() {
     let disk = SlowDisk::new(DiskSpeed {
         flush: LONG,
@@ -69,6 +71,7 @@ fn a_running_flush_ends_by_the_new_speed_and_stores_wait_only_where_they_are_to(
 }
 
 #[test]
+#[ignore = "long"]
 fn the_speed_may_stand_in_a_file_that_changes() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("disk");

@@ -222,6 +222,7 @@ fn pairs_keep_their_promises_in_every_seed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn deploys_change_nothing_that_was_acknowledged() {
     let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
     let (sum, failed) = run_seeds(DEPLOYS..DEPLOYS + seeds, Bug::None);
@@ -234,6 +235,7 @@ fn deploys_change_nothing_that_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "long"]
 fn effects_are_committed_before_their_actions_run() {
     let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
     let (sum, failed) = run_seeds(EFFECTS..EFFECTS + seeds, Bug::None);
@@ -246,6 +248,7 @@ fn effects_are_committed_before_their_actions_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn handovers_during_snapshots_lose_nothing_and_kept_states_are_exact() {
     let seeds = number_from_environment("OUTLIVE_SEEDS").unwrap_or(DEPLOY_SEEDS);
     let (sum, failed) = run_seeds(HANDOVERS..HANDOVERS + seeds, Bug::None);
@@ -276,6 +279,7 @@ fn a_successor_that_does_not_await_the_lease_is_caught() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_kept_state_with_uncommitted_sets_is_caught() {
     caught(Bug::KeepUncommitted, "kept a state");
 }
@@ -297,26 +301,31 @@ fn a_seed_replays_exactly() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reply_before_its_commit_is_caught() {
     caught(Bug::ReplyBeforeCommit, "before its commit");
 }
 
 #[test]
+#[ignore = "long"]
 fn a_grant_before_the_fence_is_caught() {
     caught(Bug::GrantBeforeFence, "");
 }
 
 #[test]
+#[ignore = "long"]
 fn a_read_without_confirmation_is_caught() {
     caught(Bug::ReadUnconfirmed, "went back");
 }
 
 #[test]
+#[ignore = "long"]
 fn a_repeated_request_is_caught() {
     caught(Bug::NotOnce, "twice");
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_takes_what_is_there_is_caught() {
     caught(Bug::TakeWhatIsThere, "");
 }

@@ -33,6 +33,7 @@ async fn work(session: outlive::Session) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn only_a_primary_that_is_killed_or_stopped_is_taken_over() {
     if let Some(session) = child::session() {
         return work(session).await;

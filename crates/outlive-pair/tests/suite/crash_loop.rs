@@ -5,6 +5,7 @@ use outlive_pair::{CallError, CrashLoop, Member, Request, Role};
 use crate::support::{Server, becomes, config, settled, within};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_pair_that_keeps_crashing_stops_with_a_message_and_so_does_a_newcomer() {
     const LIMIT: u32 = 3;
     let server = Server::start();

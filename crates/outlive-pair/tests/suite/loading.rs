@@ -163,6 +163,7 @@ async fn serves(member: &Member, value: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_standby_begins_again_if_its_snapshot_is_overwritten() {
     let (lab, owner) = Lab::start();
     let (closed, member) = (lab.probe.gate.write(), lab.member());
@@ -183,6 +184,7 @@ async fn a_standby_begins_again_if_its_snapshot_is_overwritten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_standby_begins_again_if_the_journal_behind_its_snapshot_is_overwritten() {
     let (lab, owner) = Lab::start();
     let (closed, member) = (lab.probe.gate.write(), lab.member());
@@ -197,6 +199,7 @@ async fn a_standby_begins_again_if_the_journal_behind_its_snapshot_is_overwritte
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_stream_continues_after_a_restart_of_the_server() {
     let (mut lab, owner) = Lab::start();
     add(&owner, 2);
@@ -210,6 +213,7 @@ async fn a_stream_continues_after_a_restart_of_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_standby_whose_stream_is_cut_off_loads_again() {
     let (mut lab, owner) = Lab::start();
     let (closed, member) = (lab.probe.gate.write(), lab.member());
@@ -224,6 +228,7 @@ async fn a_standby_whose_stream_is_cut_off_loads_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_member_leaves_in_the_middle_of_a_load() {
     for is_owner in [false, true] {
         let (lab, owner) = Lab::start();
@@ -239,6 +244,7 @@ async fn a_member_leaves_in_the_middle_of_a_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn an_owner_sends_heartbeats_while_it_loads() {
     let (lab, owner) = Lab::start();
     close(owner);
@@ -256,6 +262,7 @@ async fn an_owner_sends_heartbeats_while_it_loads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn damaged_bytes_reach_no_service_and_are_named_as_damage() {
     let (lab, _owner) = Lab::start();
     lab.damage();
@@ -269,6 +276,7 @@ async fn damaged_bytes_reach_no_service_and_are_named_as_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn an_overrun_standby_keeps_its_state_while_the_newer_snapshot_is_damaged() {
     let (lab, owner) = Lab::start();
     let member = lab.member();
@@ -291,6 +299,7 @@ async fn an_overrun_standby_keeps_its_state_while_the_newer_snapshot_is_damaged(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn an_owner_reads_a_volatile_region_whole_before_it_drops_its_state() {
     let (lab, owner) = Lab::on(outlive_testing::Server::in_memory("80MiB"));
     close(owner);
@@ -303,6 +312,7 @@ async fn an_owner_reads_a_volatile_region_whole_before_it_drops_its_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_snapshot_that_is_refused_stops_the_member_unless_it_was_cleared() {
     let (lab, owner) = Lab::start();
     outside(|| owner.save(vec![0xff; 5 << 20])?.wait()).unwrap();
@@ -315,6 +325,7 @@ async fn a_snapshot_that_is_refused_stops_the_member_unless_it_was_cleared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_takeover_at_a_restarted_server_misses_no_set_and_holds_no_snapshot() {
     let (mut lab, owner) = Lab::start();
     let member = lab.member();
@@ -337,6 +348,7 @@ fn roomy(advertise: &str) -> PairConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_service_that_only_restores_slices_hands_a_large_state_back_and_forth() {
     let server = Server::start();
     let first = server.member_with(roomy("a:1"));
@@ -384,6 +396,7 @@ impl<const BORROWS: bool> State for Text<BORROWS> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_large_typed_state_loads_even_if_it_borrows_from_its_snapshot() {
     let server = Server::start();
     let first = Pair::<Text<false>>::join_with(server.session(), roomy("a:1"))

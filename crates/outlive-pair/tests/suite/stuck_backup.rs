@@ -37,6 +37,7 @@ impl Service for Gated {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_backup_says_that_it_is_stuck_until_it_applies_again() {
     let server = Server::start();
     let primary = server.member("pair", "a:1");
@@ -59,6 +60,7 @@ async fn a_backup_says_that_it_is_stuck_until_it_applies_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_switchover_waits_until_a_new_backup_has_applied_the_journal() {
     let server = Server::start();
     let primary = server.member("pair", "a:1");
@@ -80,6 +82,7 @@ async fn a_switchover_waits_until_a_new_backup_has_applied_the_journal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_primary_warns_while_its_service_does_not_return() {
     let server = Server::start();
     let gate = Arc::<RwLock<()>>::default();

@@ -7,6 +7,7 @@ use outlive_pair::{CrashLoop, Member, Request, Role};
 use crate::support::{Server, ask, config, open_session, settled, within};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn false_suspicion_is_harmless() {
     const TASKS: u64 = 4;
     const EACH: u64 = 150;

@@ -285,6 +285,7 @@ fn commits_and_fences_continue_while_a_load_stands_still_and_none_is_missed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn memory_is_pinned_within_the_budget_and_only_while_an_rdma_client_uses_it() {
     let (_media, rig, first) = simulated();
     let (second, huge) = (rig.region(2, &[(256, 512)]), rig.region(3, &[(768, 513)]));

@@ -62,6 +62,7 @@ fn a_page_that_names_a_successor_is_not_written_over_by_who_does_not_know_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_writer_does_not_succeed_itself_over_its_own_connection() {
     let rig = Rig::memory();
     let region = rig.region(1, &[(0, 2)]);

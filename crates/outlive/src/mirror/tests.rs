@@ -413,6 +413,7 @@ fn a_late_mirror_is_left_out_until_it_has_everything() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_mirror_that_stays_silent_holds_up_nobody() {
     let units = units();
     let mut link = owner(&units);
@@ -456,6 +457,7 @@ fn a_mirror_that_was_late_takes_over_from_one_that_dies() {
 
 /// The other mirror answers first, but may lack earlier sets: it is being resynced.
 #[test]
+#[ignore = "long"]
 fn the_only_mirror_in_sync_may_be_slow() {
     let units = units();
     let mut view = View::first(units.iter().map(|unit| (unit.id, unit.role)));

@@ -26,6 +26,7 @@ struct Appends {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_append_is_committed_while_a_large_state_is_on_its_way() {
     let server = Server::in_memory("192MiB");
     let (session, interruption) = Interrupted::session(&server);

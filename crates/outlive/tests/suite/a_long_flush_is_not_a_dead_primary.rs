@@ -51,6 +51,7 @@ fn watching() -> BackupOptions {
 }
 
 #[test]
+#[ignore = "long"]
 fn nobody_suspects_a_primary_whose_disk_is_busy_and_everybody_one_that_stops_meanwhile() {
     let (server, disk, _folder) = on_slow_disk();
     let session = server.session();
@@ -89,6 +90,7 @@ fn nobody_suspects_a_primary_whose_disk_is_busy_and_everybody_one_that_stops_mea
 }
 
 #[test]
+#[ignore = "long"]
 fn nobody_suspects_a_primary_whose_region_grows_on_a_slow_disk() {
     let (server, disk, _folder) = on_slow_disk();
     let session = server.session();
@@ -131,6 +133,7 @@ impl Transport for LateDialler {
 }
 
 #[test]
+#[ignore = "long"]
 fn nobody_suspects_a_primary_between_the_two_connections_of_a_pause() {
     let server = Server::in_memory("32MiB");
     let context = server.context();
@@ -149,6 +152,7 @@ fn nobody_suspects_a_primary_between_the_two_connections_of_a_pause() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nobody_suspects_a_primary_whose_pin_waits_for_a_manager() {
     let mut server = Server::in_memory("32MiB");
     let session = server.session_for(LONG);
@@ -171,6 +175,7 @@ fn nobody_suspects_a_primary_whose_pin_waits_for_a_manager() {
 
 /// Not a test by itself: the process that the first test stops.
 #[test]
+#[ignore = "long"]
 fn writing_process() {
     child::run(|session: &Session, region| {
         let options = OpenOptions {
@@ -189,6 +194,7 @@ fn writing_process() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_commit_whose_flush_takes_longer_than_an_answer_may_ends_well() {
     let (server, disk, _folder) = on_slow_disk();
     let session = server.session();
@@ -208,6 +214,7 @@ fn a_commit_whose_flush_takes_longer_than_an_answer_may_ends_well() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_manager_that_waits_for_its_disk_is_not_taken_for_a_dead_one() {
     let (server, disk, _folder) = on_slow_disk();
     let session = server.session();
@@ -220,6 +227,7 @@ fn a_manager_that_waits_for_its_disk_is_not_taken_for_a_dead_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_status_of_a_single_unit_shows_a_flush_that_hangs() {
     let (server, disk, _folder) = on_slow_disk();
     let (session, primary) = crate::support::primary_of(&server, "r");

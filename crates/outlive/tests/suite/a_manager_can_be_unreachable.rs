@@ -8,6 +8,7 @@ use outlive::{BackupOptions, Duty, Error, OpenOptions, RegionSpec, SessionOption
 use crate::support::{Deaf, Server, eventually, primary_of};
 
 #[test]
+#[ignore = "long"]
 fn open_connections_go_on_and_the_next_one_knows_everything() {
     let mut server = Server::on_file("32MiB");
     let (session, primary) = primary_of(&server, "r");
@@ -74,6 +75,7 @@ fn open_connections_go_on_and_the_next_one_knows_everything() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_with_a_standby_ticket_takes_over_without_it() {
     let mut server = Server::on_file("32MiB");
     let (session, old) = primary_of(&server, "r");
@@ -115,6 +117,7 @@ fn a_backup_with_a_standby_ticket_takes_over_without_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_that_has_lost_a_race_follows_and_succeeds_the_winner_without_it() {
     let mut server = Server::on_file("32MiB");
     let (session, _old) = primary_of(&server, "r");
@@ -162,6 +165,7 @@ fn a_backup_that_has_lost_a_race_follows_and_succeeds_the_winner_without_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_open_and_a_close_whose_answers_are_lost_with_their_manager_succeed() {
     let mut server = Server::on_file("32MiB");
     let onlooker = server.session();
@@ -188,6 +192,7 @@ fn an_open_and_a_close_whose_answers_are_lost_with_their_manager_succeed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_open_waits_for_the_end_of_its_own_lost_grant_beyond_its_time_for_retries() {
     let server = Server::in_memory("32MiB");
     let onlooker = server.session();
@@ -212,6 +217,7 @@ fn an_open_waits_for_the_end_of_its_own_lost_grant_beyond_its_time_for_retries()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_creation_whose_answer_is_lost_succeeds_although_the_region_was_opened_since() {
     let server = Server::in_memory("32MiB");
     let onlooker = server.session();
@@ -227,6 +233,7 @@ fn a_creation_whose_answer_is_lost_succeeds_although_the_region_was_opened_since
 }
 
 #[test]
+#[ignore = "long"]
 fn a_successor_declares_itself_to_the_next_manager() {
     let mut server = Server::on_file("32MiB");
     let (session, _job) = primary_of(&server, "r");

@@ -39,6 +39,7 @@ fn lose_each(interruption: &Interruption, look: u32) {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_flush_covers_more_than_a_piece_of_a_large_state() {
     let (device, server) = Device::new(48 << 20);
     let primary = owner(&server.session());
@@ -64,6 +65,7 @@ fn no_flush_covers_more_than_a_piece_of_a_large_state() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_save_ends_over_connections_of_which_none_lasts_for_all_of_it() {
     let (_device, server) = Device::new(48 << 20);
     let (session, interruption) = Interrupted::session(&server);
@@ -88,6 +90,7 @@ fn a_save_ends_over_connections_of_which_none_lasts_for_all_of_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_save_that_comes_no_further_ends_and_says_why_and_the_next_one_works() {
     let (_device, server) = Device::new(48 << 20);
     let (session, interruption) = Interrupted::session(&server);

@@ -10,6 +10,7 @@ use crate::support::child;
 use crate::support::{Server, whole_region};
 
 #[test]
+#[ignore = "long"]
 fn not_one_byte_lands_after_it_wakes_up() {
     stopped_and_woken(&Server::in_memory("64MiB"), |mut hammer| {
         hammer.await_line("the hammer is fenced")
@@ -18,6 +19,7 @@ fn not_one_byte_lands_after_it_wakes_up() {
 
 /// The hammer spends most of its time copying. If it was stopped there, the unit has killed it.
 #[test]
+#[ignore = "long"]
 fn nor_does_one_if_it_shares_the_memory() {
     stopped_and_woken(&Server::in_memory("64MiB,shared"), |mut hammer| {
         hammer.await_line_or_kill("the hammer is fenced");
@@ -63,6 +65,7 @@ fn stopped_and_woken(server: &Server, await_end: impl FnOnce(child::ChildPrimary
 
 /// Not a test by itself: the process that the test above stops.
 #[test]
+#[ignore = "long"]
 fn hammering_process() {
     child::run(|session, region| {
         let primary = session.primary(region, &OpenOptions::default()).expect("opened");

@@ -9,6 +9,7 @@ use crate::support::{Interrupted, Server, eventually, primary_of};
 const LOOK_BYTES: u64 = 128;
 
 #[test]
+#[ignore = "long"]
 fn looks_at_an_idle_region_read_a_header_each_and_the_next_set_ends_them() {
     let server = Server::in_memory("16MiB");
     let (session, primary) = primary_of(&server, "r");
@@ -47,6 +48,7 @@ fn looks_at_an_idle_region_read_a_header_each_and_the_next_set_ends_them() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_idle_standby_learns_of_heartbeats_and_sets_in_one_round_trip() {
     let server = Server::in_memory("16MiB");
     let (_session, primary) = primary_of(&server, "r");
@@ -77,6 +79,7 @@ fn an_idle_standby_learns_of_heartbeats_and_sets_in_one_round_trip() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_idle_backup_sees_each_change_with_its_next_read() {
     let server = Server::in_memory("16MiB");
     let (_session, primary) = primary_of(&server, "r");

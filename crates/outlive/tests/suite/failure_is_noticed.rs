@@ -9,6 +9,7 @@ use outlive::{BackupOptions, OpenOptions, RegionSpec, Suspicion, TakeoverOptions
 const LONG: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "long"]
 fn a_living_primary_is_not_suspected() {
     let server = Server::in_memory("16MiB");
     let session = server.session();
@@ -32,6 +33,7 @@ fn a_living_primary_is_not_suspected() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_primary_that_beats_no_more_is_suspected() {
     let server = Server::in_memory("16MiB");
     let session = server.session();
@@ -57,6 +59,7 @@ fn a_primary_that_beats_no_more_is_suspected() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_killed_primary_is_suspected_without_waiting_for_heartbeats() {
     let server = Server::in_memory("16MiB");
     let session = server.session();
@@ -91,6 +94,7 @@ fn a_killed_primary_is_suspected_without_waiting_for_heartbeats() {
 
 /// Not a test by itself: the process that the test above kills.
 #[test]
+#[ignore = "long"]
 fn child_process() {
     crate::support::child::run(|session, region| {
         let primary = session.primary(region, &OpenOptions::default()).expect("opened");
@@ -104,6 +108,7 @@ fn child_process() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_closed_region_is_seen_as_closed() {
     let server = Server::in_memory("16MiB");
     let (session, primary) = primary_of(&server, "r");

@@ -9,6 +9,7 @@ use outlive::{Level, OpenOptions, RegionSpec};
 use crate::support::{Device, Server};
 
 #[test]
+#[ignore = "long"]
 fn threads_share_flushes_and_lose_nothing() {
     const THREADS: u8 = 8;
     const SETS: u8 = 100;
@@ -71,6 +72,7 @@ fn threads_share_flushes_and_lose_nothing() {
 /// A flush waits briefly for writers that have just committed. If they do not come, it must be sent
 /// soon anyway, and not only when the waiting thread's block on the connection times out.
 #[test]
+#[ignore = "long"]
 fn a_thread_that_commits_alone_after_others_is_not_forgotten() {
     const THREADS: usize = 3;
     const ROUNDS: usize = 300;
@@ -125,6 +127,7 @@ fn a_thread_that_commits_alone_after_others_is_not_forgotten() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_commit_is_there_only_when_all_before_it_are() {
     let server = Server::on_file("32MiB");
     let session = server.session();

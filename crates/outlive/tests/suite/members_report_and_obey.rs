@@ -58,6 +58,7 @@ fn shown_as(session: &Session, state: MemberState) -> MemberView {
 }
 
 #[test]
+#[ignore = "long"]
 fn conditions_and_the_last_service_reach_the_status() {
     let server = Server::in_memory("16MiB");
     let (session, _primary) = primary_of(&server, "r");
@@ -80,6 +81,7 @@ fn conditions_and_the_last_service_reach_the_status() {
 }
 
 #[test]
+#[ignore = "long"]
 fn orders_arrive_and_a_pause_outlives_the_manager() {
     let mut server = Server::on_file("16MiB");
     let (session, _primary) = primary_of(&server, "r");
@@ -104,6 +106,7 @@ fn orders_arrive_and_a_pause_outlives_the_manager() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_idle_member_leaves_reports_out_and_still_obeys() {
     let server = Server::in_memory("16MiB");
     let (session, _primary) = primary_of(&server, "r");

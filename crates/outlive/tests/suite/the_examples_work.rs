@@ -37,6 +37,7 @@ fn a_killed_sum_goes_on_from_its_total() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_reads_every_line_and_takes_over() {
     let site = Site::new();
     let mut first = site.start("follow_and_take_over", &[]);

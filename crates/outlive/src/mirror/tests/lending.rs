@@ -19,6 +19,7 @@ fn write_lent(link: &mut Link) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_silent_mirror_gives_lent_memory_back_before_the_write_completes() {
     for was_late in [false, true] {
         let units = units();

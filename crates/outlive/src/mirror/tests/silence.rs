@@ -27,6 +27,7 @@ fn whole_owner(units: &[Unit]) -> Link {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_only_other_copy_is_awaited_while_its_disk_is_slow() {
     let units = units();
     let mut link = whole_owner(&units);
@@ -40,6 +41,7 @@ fn the_only_other_copy_is_awaited_while_its_disk_is_slow() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slow_third_copy_is_not() {
     let units = units_of([MemberRole::Mirror; 3]);
     let mut link = owner(&units);
@@ -55,6 +57,7 @@ fn a_slow_third_copy_is_not() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_owner_that_hears_only_its_own_host_leaves_nobody_out() {
     let units = units();
     let mut link = whole_owner(&units);
@@ -73,6 +76,7 @@ fn an_owner_that_hears_only_its_own_host_leaves_nobody_out() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_witness_whose_host_died_in_silence_is_missed_and_connected_again() {
     let mut units = units();
     let mut link = whole_owner(&units);
@@ -97,6 +101,7 @@ fn a_witness_whose_host_died_in_silence_is_missed_and_connected_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reader_asks_the_members_side_by_side() {
     let units = units();
     let mut reader = reader_of_all(&units);
@@ -113,6 +118,7 @@ fn a_reader_asks_the_members_side_by_side() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reader_leaves_a_silent_mirror_and_keeps_the_connection() {
     let units = units();
     let mut reader = reader_of_all(&units);
@@ -129,6 +135,7 @@ fn a_reader_leaves_a_silent_mirror_and_keeps_the_connection() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_takeover_needs_neither_a_silent_mirror_nor_a_new_connection() {
     let units = units();
     let reader = reader_of_all(&units);
@@ -142,6 +149,7 @@ fn a_takeover_needs_neither_a_silent_mirror_nor_a_new_connection() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_takeover_that_most_members_refuse_does_not_wait_for_the_silent_one() {
     let units = units();
     let reader = reader_of_all(&units);

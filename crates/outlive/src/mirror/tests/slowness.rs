@@ -15,6 +15,7 @@ fn beat(link: &mut Link) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_owner_has_contact_while_a_disk_is_slow_but_not_when_it_hears_only_its_own_host() {
     let (units, contact) = (units(), Contact::default());
     let mut link = owner(&units);
@@ -36,6 +37,7 @@ fn an_owner_has_contact_while_a_disk_is_slow_but_not_when_it_hears_only_its_own_
 }
 
 #[test]
+#[ignore = "long"]
 fn the_second_copy_stays_however_far_behind_while_it_completes_operations() {
     let units = units();
     let mut link = owner(&units);
@@ -50,6 +52,7 @@ fn the_second_copy_stays_however_far_behind_while_it_completes_operations() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_owner_in_a_pause_keeps_sending_to_the_mirror_whose_disk_it_waits_for() {
     let units = units();
     let mut link = owner(&units);
