@@ -114,7 +114,7 @@ fn named_command(line: &[OsString]) -> clap::Command {
     while let Some(word) = words.next() {
         if takes_value(word) {
             words.next();
-        } else if let Some(next) = command.find_subcommand(word) {
+        } else if let Some(next) = command.find_subcommand(word).filter(|_| word != "help") {
             command = next;
         } else if !word.to_string_lossy().starts_with('-') {
             break;
