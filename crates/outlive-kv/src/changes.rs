@@ -43,11 +43,8 @@ impl Changes {
     /// For a state that has this time.
     pub(crate) fn after(state_ms: u64) -> Self {
         let position = (state_ms == 0).then(Position::default);
-        // It never moves, so no request waits for that. Unused pages take no memory.
-        let mut log = VecDeque::with_capacity(MAX_KEYS);
-        log.extend(position.map(|start| (start, EVERY_KEY)));
         Self {
-            log,
+            log: position.iter().map(|start| (*start, EVERY_KEY)).collect(),
             hasher: RandomState::new(),
             counts_from_ms: state_ms.saturating_add(1),
             entry_ms: None,
@@ -75,6 +72,8 @@ impl Changes {
         }
         let Some(position) = self.position else { return };
         let (log, hasher, mut names_any) = (&mut self.log, &self.hasher, false);
+        // It never moves again, so no request waits for that. Unused pages take no memory.
+        log.reserve_exact(MAX_KEYS - log.len());
         let mut push = |hash| {
             if log.len() == MAX_KEYS {
                 log.pop_front();

@@ -24,7 +24,7 @@ pub struct ChildMember {
 pub fn start(test: &str, server: &Server) -> ChildMember {
     let (folder, context) = super::temporary_context(server);
     let mut child = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(CONTEXT, &context)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -28,7 +28,7 @@ pub(crate) fn start(test: &str, server: &Server, region: &str) -> ChildPrimary {
     let context = folder.path().join("context.json");
     server.context().save(&context).expect("a context file");
     let mut child = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(CONTEXT, &context)
         .env(REGION, region)
         .stdin(Stdio::piped())
