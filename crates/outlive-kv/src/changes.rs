@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::commands::{Call, each_named_key};
 use crate::watches::Name;
 
-/// Most keys in the log, which then takes 1.5 MiB.
-const MAX_KEYS: usize = 1 << 16;
+/// Most keys in the log, which then takes 768 KiB.
+const MAX_KEYS: usize = 1 << 15;
 /// Stands for the hash of every key, as after `FLUSHALL`.
 const EVERY_KEY: u64 = 0;
 
@@ -35,21 +35,26 @@ pub(crate) struct Changes {
 
 impl Default for Changes {
     fn default() -> Self {
-        Self::after(0)
+        let mut changes = Self {
+            // It never moves, so no request waits for that. Unused pages take no memory.
+            log: VecDeque::with_capacity(MAX_KEYS),
+            hasher: RandomState::new(),
+            counts_from_ms: 0,
+            entry_ms: None,
+            position: None,
+        };
+        changes.restart(0);
+        changes
     }
 }
 
 impl Changes {
-    /// For a state that has this time.
-    pub(crate) fn after(state_ms: u64) -> Self {
-        let position = (state_ms == 0).then(Position::default);
-        Self {
-            log: position.iter().map(|start| (*start, EVERY_KEY)).collect(),
-            hasher: RandomState::new(),
-            counts_from_ms: state_ms.saturating_add(1),
-            entry_ms: None,
-            position,
-        }
+    /// Forgets all writes, because the state was replaced by one that has this time.
+    pub(crate) fn restart(&mut self, state_ms: u64) {
+        self.position = (state_ms == 0).then(Position::default);
+        (self.counts_from_ms, self.entry_ms) = (state_ms.saturating_add(1), None);
+        self.log.clear();
+        self.log.extend(self.position.map(|start| (start, EVERY_KEY)));
     }
 
     /// The position of the last write, if that is known.
@@ -72,8 +77,6 @@ impl Changes {
         }
         let Some(position) = self.position else { return };
         let (log, hasher, mut names_any) = (&mut self.log, &self.hasher, false);
-        // It never moves again, so no request waits for that. Unused pages take no memory.
-        log.reserve_exact(MAX_KEYS - log.len());
         let mut push = |hash| {
             if log.len() == MAX_KEYS {
                 log.pop_front();
@@ -134,7 +137,8 @@ mod tests {
 
     #[test]
     fn what_the_log_does_not_reach_counts_as_changed() {
-        let (mut changes, other): (_, &[&[u8]]) = (Changes::after(5), &[b"INCR", b"other"]);
+        let (mut changes, other): (_, &[&[u8]]) = (Changes::default(), &[b"INCR", b"other"]);
+        changes.restart(5);
         assert_eq!(write(&mut changes, 5, other), None);
         let (since, names) = (
             write(&mut changes, 7, other).expect("later"),

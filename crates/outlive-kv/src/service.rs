@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
-use crate::changes::Changes;
 use crate::commands::{Args, Call, Handler};
 use crate::compat::versions::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
@@ -297,7 +296,7 @@ impl Service for Kv {
     fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
         (self.databases.stores, self.databases.sessions) = in_slabs(|| snapshot::read(snapshot, bytes))?;
         let times = self.databases.stores.iter().map(|store| store.now_ms());
-        self.databases.changes = Changes::after(times.fold(0, u64::max));
+        self.databases.changes.restart(times.fold(0, u64::max));
         self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())
