@@ -1,7 +1,6 @@
 //! A writer that dies, loses an answer or is paused at any request leaves a whole backup.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outlive::{Primary, RegionSpec};
@@ -91,7 +90,7 @@ pub(crate) fn pause_at_each_request(mut site: Site) {
     let primary = Arc::new(prepare(&mut site).0);
     let mut fenced = 0;
     for paused in 0.. {
-        let (site, was_paused) = (site.fork(), Arc::new(AtomicBool::new(false)));
+        let (site, was_paused) = (site.fork(), Arc::new(Mutex::new(false)));
         let (mut other, primary, note) = (site.clone(), primary.clone(), was_paused.clone());
         let aged = Hooked {
             is_aged: true,
@@ -100,12 +99,13 @@ pub(crate) fn pause_at_each_request(mut site: Site) {
         other.store = Store::over(Arc::new(aged), Duration::ZERO, Arc::default()).unwrap();
         let pause = move |request| {
             if request == paused {
+                let mut was_paused = note.lock().unwrap();
                 // So many commits that the paused writer's next head is free again.
                 for run in 0..3 {
                     save(&primary, [noise(0, 16 << 10), noise(run, paused)].concat());
                     other.back_up().unwrap();
                 }
-                note.store(true, Ordering::Relaxed);
+                *was_paused = true;
             }
             true
         };
@@ -113,9 +113,11 @@ pub(crate) fn pause_at_each_request(mut site: Site) {
             Err(Error::Superseded) => fenced += 1,
             done => drop(done.unwrap()),
         }
+        // Another request may have told the writer of its successor, which is then still at work.
+        let was_paused = *was_paused.lock().unwrap();
         site.times();
         assert_eq!(site.state(None).unwrap(), site.read(NAME), "request {paused}");
-        if !was_paused.load(Ordering::Relaxed) {
+        if !was_paused {
             return assert!(fenced > 10, "{fenced}");
         }
     }
