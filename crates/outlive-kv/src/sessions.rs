@@ -40,9 +40,6 @@ pub(crate) const KEPT: &str = "outlive.kept";
 /// The reply to a request whose connection no longer holds its session. No client sees it.
 pub(crate) const SUPERSEDED: &[u8] = b"-SUPERSEDED\r\n";
 
-/// The commonest reply, which is kept without an allocation.
-const OK: &[u8] = b"+OK\r\n";
-
 /// Most bytes of one session's replies. A connection waits for acknowledgements long before, so
 /// only a few very large replies can reach this. Beyond it, a session notes only that a command
 /// ran.
@@ -147,10 +144,7 @@ impl Sessions {
         session.acknowledge(tag.position.saturating_sub(tag.unacknowledged));
         let reply = reply.filter(|reply| session.bytes + reply.len() <= MAX_SESSION_BYTES);
         session.bytes += reply.map_or(0, <[u8]>::len);
-        let reply = reply.map(|reply| match reply {
-            OK => Bytes::from_static(OK),
-            _ => Bytes::copy_from_slice(reply),
-        });
+        let reply = reply.map(Bytes::copy_from_slice);
         session.replies.unacknowledged.push_back((tag.position, reply));
     }
 
