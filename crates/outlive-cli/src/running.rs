@@ -1,14 +1,13 @@
 //! Finds the servers and members on this machine: to end one, or to help a user whose command
 //! looked in the wrong place.
 
-use std::fs;
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, fs, io};
 
-use outlive::{MemberKind, MemberView};
+use outlive::MemberView;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
@@ -107,8 +106,7 @@ impl Process {
         let is_named = ["--pair", "--name"]
             .map(|flag| option(&arguments, flag))
             .contains(&Some(pair));
-        let is_command = matches!(member.kind, Some(MemberKind::KeyValue | MemberKind::Program));
-        (is_this_host(&member.host_name) && is_command && is_named).then_some(process)
+        (is_this_host(&member.host_name) && is_command(&arguments) && is_named).then_some(process)
     }
 
     /// Asks it to end. Returns whether it has, within `timeout`.
@@ -142,11 +140,16 @@ fn words(path: &Path) -> Vec<String> {
         .collect()
 }
 
+/// Whether a command line is one of this command, also under another name than `outlive`.
+fn is_command(arguments: &[String]) -> bool {
+    let own = env::args_os().next().map(PathBuf::from).unwrap_or_default();
+    let name = arguments.first().and_then(|it| Path::new(it).file_name());
+    name.is_some_and(|it| it.as_encoded_bytes().starts_with(b"outlive") || name == own.file_name())
+}
+
 fn is_server(arguments: &[String]) -> bool {
-    let Some((program, rest)) = arguments.split_first() else {
-        return false;
-    };
-    Path::new(program).file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"outlive"))
+    let rest = arguments.get(1..).unwrap_or_default();
+    is_command(arguments)
         && rest.iter().any(|word| word == "serve" || word == "manager")
         // Servers of `demo` and `bench` are for those commands only.
         && !rest.iter().any(|word| word.starts_with("--die-with-parent"))
@@ -192,6 +195,12 @@ mod tests {
             assert_eq!(is_server(&line(text)), is_one, "{text}");
         }
         assert!(!is_server(&[]));
+    }
+
+    #[test]
+    fn a_users_program_is_not_taken_for_the_command() {
+        assert!(is_command(&line("/usr/bin/outlive-rdma kv --pair cache")));
+        assert!(!is_command(&line("/usr/bin/shop --pair cache")));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Directed, MemberState, PairOrder, Session};
+use outlive::{Directed, MemberState, MemberView, PairOrder, Session};
 use outlive_server::health::views::members;
 use serde_json::json;
 
@@ -130,21 +130,11 @@ impl Stop {
         let local = all().filter_map(|member| Some((member, Process::of_member(name, member)?)));
         let (local, began) = (Vec::from_iter(local), Instant::now());
         let mut directed = direct(&session, name, PairOrder::Stop, self.timeout)?;
-        // A member reports its end just before it exits, and may hold its port until then.
-        for (member, process) in local
+        let obedient = local
             .iter()
-            .filter(|(it, _)| directed.obeyed.contains(&it.address))
-        {
-            if !process
-                .ends_within(self.timeout.saturating_sub(began.elapsed()))
-                .is_ok_and(|ends| ends)
-            {
-                let message = format!(
-                    "{} has stopped, but process {} still runs: its log says what it waits for",
-                    member.address, member.process_id
-                );
-                return Err(Failure::new(Exit::Failure, message));
-            }
+            .filter(|(it, _)| directed.obeyed.contains(&it.address));
+        for (member, process) in obedient {
+            await_exit(member, process, self.timeout.saturating_sub(began.elapsed()))?;
         }
         // Once the primary has obeyed, a silent member is an earlier one, or a backup.
         let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
@@ -172,6 +162,18 @@ impl Stop {
         }
         print(invocation, name, &directed, "stopped")
     }
+}
+
+/// A member reports its end just before it exits, and may hold its port until then.
+fn await_exit(member: &MemberView, process: &Process, timeout: Duration) -> Result<(), Failure> {
+    if process.ends_within(timeout).is_ok_and(|ends| ends) {
+        return Ok(());
+    }
+    let message = format!(
+        "{} has stopped, but process {} still runs: its log says what it waits for",
+        member.address, member.process_id
+    );
+    Err(Failure::new(Exit::Failure, message))
 }
 
 fn direct(session: &Session, name: &str, order: PairOrder, timeout: Duration) -> Result<Directed, Failure> {

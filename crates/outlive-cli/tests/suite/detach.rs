@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::child_process::await_gone;
-use crate::support::{World, serving};
+use crate::support::{Process, World, ends_well, serving};
 use outlive_chaos::lab::Lab;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -58,6 +59,20 @@ fn a_detached_server_is_ready_when_the_command_returns() {
     world.fails(&serving, 1, "which is running");
     background.end(Signal::TERM);
     world.fails(&["status", "--retry-for", "0s"], 10, "unreachable");
+}
+
+#[test]
+fn a_renamed_command_stops_its_server() {
+    let world = World::new();
+    let renamed = |arguments: &[&str]| {
+        let mut command = world.command(arguments);
+        command.arg0("/opt/renamed");
+        command
+    };
+    let mut server = Process::start(renamed(&serving(MEMORY)));
+    server.line();
+    ends_well(&mut renamed(&["stop", "--server"]), &[0]);
+    assert_eq!(server.wait(), 0);
 }
 
 #[test]
