@@ -26,7 +26,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "quick",
         about: "format, lints, types, tests without real deadlines, and a few end-to-end tests",
-        run: |summary| quick(false, summary),
+        run: |summary| quick(Tested::Nothing, summary),
     },
     Part {
         name: "docs",
@@ -116,57 +116,68 @@ pub(crate) fn command(arguments: &[&str]) -> ExitCode {
         print!("{}", help());
         return ExitCode::SUCCESS;
     }
-    let (started, mut summary) = (Instant::now(), Summary::default());
-    let failures: Vec<_> = match (changed_since(arguments), select(arguments)) {
-        _ if arguments == ["--rest"] => {
-            Vec::from_iter(quick(true, &mut summary).err().map(|it| ("rest", it)))
-        }
-        (Some(revision), _) => {
-            Vec::from_iter(changed(revision, &mut summary).err().map(|it| ("changed", it)))
-        }
-        (None, Ok(parts)) => {
-            let run = |part: &Part| {
-                let result = match arguments.contains(&part.name) {
-                    true => step::require_any(|| (part.run)(&mut summary)),
-                    false => (part.run)(&mut summary),
-                };
-                Some((part.name, result.err()?))
-            };
-            parts.into_iter().filter_map(run).collect()
-        }
-        (None, Err(wrong)) => {
+    let asked = match Asked::parse(arguments) {
+        Ok(asked) => asked,
+        Err(wrong) => {
             eprint!("error: {wrong}\n\n{}", help());
             return ExitCode::from(2);
         }
     };
+    let (started, mut summary) = (Instant::now(), Summary::default());
+    let results = match asked {
+        Asked::Quick => vec![("quick", quick(Tested::Nothing, &mut summary))],
+        Asked::Rest => vec![("rest", quick(Tested::ByCargo, &mut summary))],
+        Asked::Changed(revision) => vec![("changed", changed(revision, &mut summary))],
+        Asked::All => Vec::from_iter(PARTS.iter().map(|part| (part.name, (part.run)(&mut summary)))),
+        Asked::Named(parts) => {
+            let run = |part: &Part| (part.name, step::require_any(|| (part.run)(&mut summary)));
+            parts.into_iter().map(run).collect()
+        }
+    };
     step::print_times(started.elapsed());
     print!("{summary}");
-    for (part, failure) in &failures {
-        eprintln!("failed: {part}: {failure}");
+    for (part, result) in &results {
+        if let Err(failure) = result {
+            eprintln!("failed: {part}: {failure}");
+        }
     }
-    ExitCode::from(u8::from(!failures.is_empty()))
+    ExitCode::from(u8::from(results.iter().any(|(_, result)| result.is_err())))
 }
 
-fn changed_since<'a>(arguments: &[&'a str]) -> Option<&'a str> {
-    match arguments {
-        ["--changed"] => Some("HEAD"),
-        ["--changed", revision] if !revision.starts_with('-') => Some(revision),
-        _ => None,
+/// What the arguments ask for.
+enum Asked<'a> {
+    Quick,
+    Rest,
+    Changed(&'a str),
+    All,
+    Named(Vec<&'static Part>),
+}
+
+impl<'a> Asked<'a> {
+    fn parse(arguments: &[&'a str]) -> Result<Self, String> {
+        let named = |name: &&str| {
+            let part = PARTS.iter().find(|part| part.name == *name);
+            part.ok_or_else(|| format!("there is no part {name}"))
+        };
+        match arguments {
+            [] => Ok(Self::Quick),
+            ["--rest"] => Ok(Self::Rest),
+            ["--changed"] => Ok(Self::Changed("HEAD")),
+            ["--changed", revision] if !revision.starts_with('-') => Ok(Self::Changed(revision)),
+            ["--changed", ..] => Err("--changed takes at most one revision".to_owned()),
+            ["--all"] => Ok(Self::All),
+            ["--all", names @ ..] => names.iter().map(named).collect::<Result<_, _>>().map(Self::Named),
+            [unknown, ..] => Err(format!("unknown argument {unknown}")),
+        }
     }
 }
 
-fn select(arguments: &[&str]) -> Result<Vec<&'static Part>, String> {
-    let named = |name: &&str| {
-        let part = PARTS.iter().find(|part| part.name == *name);
-        part.ok_or_else(|| format!("there is no part {name}"))
-    };
-    match arguments {
-        [] => Ok(vec![named(&"quick")?]),
-        ["--all"] => Ok(PARTS.iter().collect()),
-        ["--all", names @ ..] => names.iter().map(named).collect(),
-        ["--changed", ..] => Err("--changed takes at most one revision".to_owned()),
-        [unknown, ..] => Err(format!("unknown argument {unknown}")),
-    }
+/// What has been tested before the quick tier, which then leaves it out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tested {
+    Nothing,
+    /// What a plain `cargo test` runs.
+    ByCargo,
 }
 
 fn help() -> String {
@@ -191,8 +202,8 @@ Exit codes: 0 nothing failed, 1 a check failed, 2 wrong usage
     )
 }
 
-/// Steps that fail fast come first. `is_rest` leaves out what a plain `cargo test` runs.
-fn quick(is_rest: bool, summary: &mut Summary) -> Result<(), Failure> {
+/// Steps that fail fast come first.
+fn quick(tested: Tested, summary: &mut Summary) -> Result<(), Failure> {
     format()?;
     sources()?;
     dependencies()?;
@@ -203,18 +214,18 @@ fn quick(is_rest: bool, summary: &mut Summary) -> Result<(), Failure> {
     lint_and_build(&Scope::Workspace)?;
     step::run("examples in the documentation", || {
         let mut examples = Scope::Workspace.cargo(&["test", "--doc", "--quiet", "--exclude=outlive-python"]);
-        if is_rest {
-            let tested = packages::default_members(root())?
+        if tested == Tested::ByCargo {
+            let done = packages::default_members(root())?
                 .into_iter()
                 .filter(|it| it != packages::FEATURES);
-            examples.args(tested.map(|name| format!("--exclude={name}")));
+            examples.args(done.map(|name| format!("--exclude={name}")));
         }
         shown(&mut examples)
     })?;
     step::run_if_possible("Python: quick tests", python::test_quickly)?;
-    match is_rest {
-        true => step::run("quick tests", || test_runner::run_rest(summary)),
-        false => tests("quick tests", Tier::Quick, summary),
+    match tested {
+        Tested::ByCargo => step::run("quick tests", || test_runner::run_rest(summary)),
+        Tested::Nothing => tests("quick tests", Tier::Quick, summary),
     }
 }
 
@@ -335,14 +346,10 @@ pub(crate) fn sources() -> Result<(), Failure> {
 mod tests {
     use super::*;
 
-    fn names(arguments: &[&str]) -> Result<Vec<&'static str>, String> {
-        Ok(select(arguments)?.iter().map(|part| part.name).collect())
-    }
-
     #[test]
     fn the_nightly_workflow_runs_every_long_part() {
         let workflow = include_str!("../../.github/workflows/nightly.yml");
-        let long = names(&["--all"]).unwrap()[1..].join(", ");
+        let long = Vec::from_iter(PARTS[1..].iter().map(|part| part.name)).join(", ");
         assert!(workflow.contains(&format!("part: [{long}]")), "{long}");
     }
 
@@ -356,13 +363,21 @@ mod tests {
 
     #[test]
     fn the_arguments_select_the_parts() {
-        assert_eq!(names(&[]).unwrap(), ["quick"]);
-        assert_eq!(names(&["--all"]).unwrap().len(), PARTS.len());
-        assert_eq!(names(&["--all", "vm", "chaos"]).unwrap(), ["vm", "chaos"]);
-        assert_eq!(names(&["--all", "x"]).unwrap_err(), "there is no part x");
-        assert_eq!(names(&["vm"]).unwrap_err(), "unknown argument vm");
-        assert_eq!(changed_since(&["--changed"]), Some("HEAD"));
-        assert_eq!(changed_since(&["--changed", "main~2"]), Some("main~2"));
-        assert_eq!(changed_since(&["--changed", "--all"]), None);
+        let parse = Asked::parse;
+        assert!(matches!(parse(&[]), Ok(Asked::Quick)));
+        assert!(matches!(parse(&["--rest"]), Ok(Asked::Rest)));
+        assert!(matches!(parse(&["--all"]), Ok(Asked::All)));
+        let Ok(Asked::Named(parts)) = parse(&["--all", "vm", "chaos"]) else {
+            panic!("these are parts");
+        };
+        assert!(parts.iter().map(|part| part.name).eq(["vm", "chaos"]));
+        assert!(matches!(parse(&["--changed"]), Ok(Asked::Changed("HEAD"))));
+        assert!(matches!(
+            parse(&["--changed", "main~2"]),
+            Ok(Asked::Changed("main~2"))
+        ));
+        assert_eq!(parse(&["--all", "x"]).err().unwrap(), "there is no part x");
+        assert_eq!(parse(&["vm"]).err().unwrap(), "unknown argument vm");
+        assert!(parse(&["--changed", "--all"]).is_err());
     }
 }
