@@ -125,6 +125,8 @@ pub(crate) struct Cable {
 #[derive(Default)]
 struct State {
     holds_replies: bool,
+    /// Bytes that the member has yet to send.
+    awaited: Option<&'static [u8]>,
     is_dropped: bool,
     sockets: Vec<TcpStream>,
 }
@@ -162,6 +164,14 @@ impl Cable {
         self.state.1.notify_all();
     }
 
+    /// Calls `cause`, and waits until the member has sent these bytes to the proxy.
+    pub(crate) fn await_passage(&self, bytes: &'static [u8], cause: impl FnOnce()) {
+        let state = || self.state.0.lock().expect("no panic");
+        state().awaited = Some(bytes);
+        cause();
+        eventually(|| state().awaited.is_none().then_some(()));
+    }
+
     /// Ends the present connections, and loses what they hold.
     pub(crate) fn cut(&self) {
         let sockets = std::mem::take(&mut self.state.0.lock().expect("no panic").sockets);
@@ -190,5 +200,8 @@ fn forward(mut from: TcpStream, mut to: TcpStream, is_reply: bool, state: &(Mute
         if bytes == 0 || to.write_all(&buffer[..bytes]).is_err() {
             return drop(to.shutdown(Shutdown::Both));
         }
+        let has_passed =
+            |awaited: &mut &[u8]| is_reply && buffer[..bytes].windows(awaited.len()).any(|it| it == *awaited);
+        state.0.lock().expect("no panic").awaited.take_if(has_passed);
     }
 }

@@ -101,10 +101,9 @@ fn subscribers_and_waiting_readers_get_what_came_before_they_were_back() {
     let (mut subscriber, mut reader) = (rig.client(), rig.client());
     subscriber.ask("SUBSCRIBE news;SUBSCRIBE old;PSUBSCRIBE p*;UNSUBSCRIBE old");
     rig.direct().ask("XADD events 1-1 f old");
-    reader.send("XREAD BLOCK 0 STREAMS events $");
-    rig.direct().await_info("blocked_clients", 1);
-    // What the member has said about the wait travels beside this reply.
-    (0..3).for_each(|_| drop(subscriber.ask("PING")));
+    // The member tells the proxy which id `$` stands for.
+    rig.cable(0)
+        .await_passage(b"1-1", || reader.send("XREAD BLOCK 0 STREAMS events $"));
     rig.cable(1).hold_replies(true);
     rig.kill();
     assert_eq!(
