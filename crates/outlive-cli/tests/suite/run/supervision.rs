@@ -80,8 +80,10 @@ fn a_switchover_returns_when_the_program_is_ready() {
 #[test]
 fn a_switchover_moves_a_program_that_never_becomes_ready() {
     let Some(hosts) = Hosts::new() else { return };
-    let (_first, second) = hosts.pair(&["--check", "[ $HOST = b ]"], IDLES);
-    eventually(|| hosts.status().contains("not ready yet"));
+    let (first, second) = hosts.pair(&["--check", "[ $HOST = b ]"], IDLES);
+    let why = "not ready yet: the command of --check has failed (exit status: 1)";
+    eventually(|| hosts.status().contains(why));
+    first.await_words(why);
     hosts.world.ok(&["switchover", &hosts.name]);
     second.await_event("ready", 1);
 }

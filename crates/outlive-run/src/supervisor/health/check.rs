@@ -146,7 +146,10 @@ impl Check {
                 let mut command = shell(&script);
                 Box::new(move || {
                     let command = command.as_mut().map_err(|error| error.clone())?;
-                    Shell::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?.wait(LIMIT, &|| true)
+                    // The command and its output may hold a password, which the status must not show.
+                    Shell::start(command.stdout(Stdio::null()).stderr(Stdio::null()))
+                        .and_then(|shell| shell.wait(LIMIT, &|| true))
+                        .map_err(|how| format!("the command of --check has failed ({how})"))
                 })
             }
         };

@@ -35,6 +35,8 @@ use crate::supervisor::{Held, Notice, Supervisor, SupervisorError};
 const NOTICE: Duration = Duration::from_millis(50);
 /// A program whose changes wait this long for the unit is not to blame for a failed check.
 const SLOW_UNIT: Duration = Duration::from_secs(1);
+/// If a program is not ready after this time, the log says why.
+const SLOW_START: Duration = Duration::from_secs(10);
 /// A killed program that has not ended after this time waits for its directory.
 const DIES_WITHIN: Duration = Duration::from_secs(1);
 /// A program that has served for so long after a switchover has arrived. The manager waits a little
@@ -62,6 +64,8 @@ struct Watch<'a> {
     checks: Option<(Receiver<Checked>, Health)>,
     /// When it was started, or last found not to be ready yet.
     unready_at: Instant,
+    /// When to say why it is not ready, unless that has been said.
+    explain_at: Option<Instant>,
     /// Its lease has ended.
     is_frozen: bool,
     /// The end of the lease that its init was told last.
@@ -253,6 +257,7 @@ impl<'a> Watch<'a> {
             program,
             managed,
             unready_at: Instant::now(),
+            explain_at: Some(Instant::now() + SLOW_START),
             is_frozen: false,
             told_lease: None,
             has_disk_problem: false,
@@ -431,6 +436,11 @@ impl<'a> Watch<'a> {
         self.unready = writer.or(starting.or(failure).map(str::to_owned));
         if self.unready.is_none() && (health.is_some() || self.managed.is_some()) {
             (self.host.tell)(Notice::Ready);
+        }
+        if let Some(how) = &self.unready
+            && self.explain_at.take_if(|at| *at <= self.unready_at).is_some()
+        {
+            self.host.remark(format!("the program is not ready yet: {how}"));
         }
         None
     }
