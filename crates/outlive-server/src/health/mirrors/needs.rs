@@ -14,7 +14,6 @@ use crate::text::{count, size};
 const CHECK_NETWORK: &str =
     "If it stays, check the network between them, the disk there, and that its medium is persistent";
 const END_DRAIN: &str = "End the drain with `unit add`, or add a host. Then add a mirror";
-const WAIT: &str = "Wait for it. If nothing moves, switch the region over, or restart its owner";
 
 /// What a region lacks. Regions that lack the same share one problem.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +47,10 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
     let needs = status.regions.iter().flat_map(|region| {
         let mirrored = Mirrored::of(region);
         let of_members = mirrored.and_then(|it| {
-            let kind = it.need()?;
+            // A member that has just moved is not known yet, which the move's own line says.
+            let kind = it
+                .need()
+                .filter(|kind| *kind != Kind::Unknown || region.moving.is_none())?;
             let lost = it
                 .after_lost_media(kind)
                 .or_else(|| it.without_room(kind, status))
@@ -208,6 +210,14 @@ impl Mirrored<'_> {
         }
     }
 
+    /// The advice while a member joins or is resynced.
+    fn wait(&self) -> &'static str {
+        match self.region.moving {
+            Some(_) => "Wait for the move, of which this is a step",
+            None => "Wait for it. If nothing moves, switch the region over, or restart its owner",
+        }
+    }
+
     /// What a problem of this kind means for the region.
     fn explain(&self, kind: Kind) -> Need {
         let absent = self.hosts(|member| !self.takes_part(member));
@@ -254,11 +264,11 @@ impl Mirrored<'_> {
             ),
             Kind::NoSpareVote if !joining.is_empty() => (
                 format!("one more loss stops commits, until {joining} has joined"),
-                Some(WAIT),
+                Some(self.wait()),
             ),
             Kind::NoSpareVote => (
                 "one loss stops commits, until a third unit has joined".to_owned(),
-                Some(WAIT),
+                Some(self.wait()),
             ),
             Kind::Unknown => {
                 let unknown = self.hosts(is_in_doubt);
@@ -401,13 +411,18 @@ impl Mirrored<'_> {
                 behind,
                 Some("Wait: the manager or the next owner resyncs it"),
             ),
-            (Part::Resyncing, "is being resynced", Some(WAIT)),
+            (Part::Resyncing, "is being resynced", Some(self.wait())),
         ];
         let found = cases.into_iter().find_map(|(part, what, advice)| {
             let hosts = self.hosts(|member| !member.witness && self.part(member) == part);
             (!hosts.is_empty()).then(|| (format!("the mirror on {hosts} {what}"), advice))
         });
-        found.unwrap_or_else(|| ("another mirror is still to be added".to_owned(), Some(WAIT)))
+        found.unwrap_or_else(|| {
+            (
+                "another mirror is still to be added".to_owned(),
+                Some(self.wait()),
+            )
+        })
     }
 
     /// The mirrors that do not verify.
@@ -527,6 +542,22 @@ mod tests {
             assert_eq!(mirrored.text(), format!("2 copies: {text}"));
             assert_eq!(mirrored.need(), need, "{text}");
             assert_eq!(problems(&status).len(), usize::from(need.is_some()));
+        }
+    }
+
+    #[test]
+    fn the_steps_of_a_move_only_ask_to_wait() {
+        let whole = Some(InSync);
+        for (states, kinds) in [
+            ([whole, Some(Unspecified), whole], &[Kind::Moving][..]),
+            ([whole, whole, Some(Mending)], &[Kind::NoSpareVote, Kind::Moving]),
+            ([whole, Some(Mending), whole], &[Kind::OneMirror, Kind::Moving]),
+        ] {
+            let mut moving = region("r", true, states);
+            moving.moving = Some(v1::MemberMove::default());
+            let found = problems(&status([moving]));
+            assert!(found.iter().map(|it| &it.kind).eq(kinds), "{found:?}");
+            assert!(found.iter().all(|it| !it.remedies[0].advice.contains("restart")));
         }
     }
 
