@@ -159,17 +159,15 @@ fn context_advice(path: &Path) -> String {
         }
         Err(_) => match running::servers().next() {
             None => "start `outlive serve`, or name the file with --context".to_owned(),
-            Some(RunningServer {
-                process,
-                context: Some(context),
-                ..
-            }) => format!(
-                "the server that runs here (process {process}) has another one: add --context {}",
-                context.display()
-            ),
-            Some(RunningServer { process, .. }) => format!(
-                "the server that runs here (process {process}) has another one, which its first line of output names: add --context FILE"
-            ),
+            Some(RunningServer { process, context, .. }) => {
+                let file = context.map_or_else(
+                    || "with the file that its first line of output names".to_owned(),
+                    |path| path.display().to_string(),
+                );
+                format!(
+                    "to use the server that runs here (process {process}), add --context {file}; a server of your own writes this file when it starts"
+                )
+            }
         },
     }
 }

@@ -82,8 +82,9 @@ impl Owned {
             return Ok(true);
         }
         let advice = if is_pair {
-            "that is a process pair, which keeps its state there and grows by itself: store in another region"
-                .to_owned()
+            format!(
+                "that is a pair or a program, which keeps its state there and grows by itself: to change its region, stop it first with `outlive stop {name}`, and otherwise store in another region"
+            )
         } else if self.wait.is_zero() {
             "wait for its end with --wait TIME, or fence it with --take-over".to_owned()
         } else {

@@ -280,7 +280,9 @@ impl Kv {
             );
         }
         let primary = match (&view.primary, view.role) {
-            (Some(primary), Role::Backup | Role::Suspecting | Role::TakingOver) => format!(" of {primary}"),
+            (Some(primary), Role::Backup) => format!(" of {primary}"),
+            (Some(primary), Role::Suspecting) => format!(" {primary}"),
+            (Some(primary), Role::TakingOver) => format!(" from {primary}"),
             _ => String::new(),
         };
         format!(

@@ -49,7 +49,8 @@ enum Action {
     /// Give a checkpoint region more or less room, or have it keep other snapshots
     ///
     /// To shrink a region, the command fills a smaller one beside it, which then replaces it in one
-    /// step. Stop a pair or a program first with `outlive stop`, and start it as usual afterwards.
+    /// step. The regions of pairs and programs grow by themselves. To change one, stop its members
+    /// with `outlive stop`, and start them as usual afterwards.
     Resize(Resize),
     /// Give a region another name, which may be that of a region that it replaces
     #[command(visible_alias = "mv")]

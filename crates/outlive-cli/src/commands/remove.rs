@@ -5,10 +5,10 @@ use outlive::group::Group;
 use outlive::{Error, Session};
 use serde_json::json;
 
-use crate::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{count, size};
+use crate::{confirm, contents};
 
 #[derive(Debug, Args)]
 pub(super) struct Remove {
@@ -48,7 +48,7 @@ impl Remove {
         )?;
         regions
             .iter()
-            .try_for_each(|region| session.delete(&region.name))?;
+            .try_for_each(|region| delete(&session, &region.name))?;
         if !self.group && leaves_ranks(&session, name) {
             invocation.output.warn(&format!(
                 "the regions of its ranks stay: `outlive region rm {name} --group` deletes them"
@@ -56,6 +56,15 @@ impl Remove {
         }
         invocation.output.result(&value, || format!("deleted {what}"))
     }
+}
+
+fn delete(session: &Session, name: &str) -> Result<(), Failure> {
+    session.delete(name).map_err(|error| match error {
+        Error::Owned { .. } if contents::has_members(session, name).unwrap_or(false) => {
+            Failure::from(error).and(&format!("stop its members first with `outlive stop {name}`"))
+        }
+        error => error.into(),
+    })
 }
 
 /// Whether regions of a group's ranks are known to stay behind under this name.

@@ -29,8 +29,8 @@ pub(super) struct Resize {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct Wanted {
-    /// New size; if it is too small, the error names the least one. Default: as large as needed for
-    /// the other options
+    /// New size; if it is too small, the error names the least one. More room goes to the journal,
+    /// unless you also raise --max-snapshot. Default: as large as needed for the other options
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
     /// Snapshots that are kept (2 or more)

@@ -66,6 +66,12 @@ fn a_pairs_region_is_changed_only_when_it_is_named_for_that() {
     // Without a snapshot, the journal shows that the region belongs to a pair.
     let member = serve_pair(&world, &[b"value"]);
     world.fails_with_input(&["save", "cache"], b"other", OWNED, "store in another region");
+    for change in [
+        &["resize", "cache", "--size", "1GiB"][..],
+        &["rm", "cache", "--yes"],
+    ] {
+        world.fails(&[&["region"], change].concat(), OWNED, "`outlive stop cache`");
+    }
     let take_over = ["save", "cache", "--take-over"];
     world.fails_with_input(&take_over, b"other", NOT_CONFIRMED, "--replace-pair cache");
     kill_member(&world, member);

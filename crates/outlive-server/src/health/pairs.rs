@@ -447,6 +447,7 @@ pub fn why_idle(member: &MemberView) -> String {
         MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
         MemberState::Holding if member.held.is_none() => format!("{address} serves nobody: {why}"),
         MemberState::Holding => format!("{address} keeps its state and serves nobody: {why}"),
+        state if why.is_empty() => format!("{address} is {state}"),
         state => format!("{address} is {state}: {why}"),
     }
 }
