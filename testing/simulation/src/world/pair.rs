@@ -16,6 +16,8 @@ use crate::machine::{self, Process};
 const REGION_BYTES: u64 = 96 << 10;
 /// Size of its journal between hosts, where runs are longer, and of the lists in a snapshot.
 const HOSTS_PART_BYTES: u64 = 160 << 10;
+/// Lets a pair with ballast grow once, and leaves room on its units for new regions.
+const HOSTS_MAX_BYTES: u64 = 6 << 20;
 /// Name of the pair and of its region.
 pub(super) const PAIR: &str = "pair";
 const PAUSE: Duration = Duration::from_millis(20);
@@ -59,10 +61,11 @@ impl Pair {
     pub(super) fn with_defaults(networks: Arc<Networks>, copies: u32, ballast_bytes: u64) -> Self {
         let snapshot_bytes = HOSTS_PART_BYTES + ballast_bytes;
         let region = RegionSpec::checkpoint(2 * snapshot_bytes + HOSTS_PART_BYTES);
-        let region = region.max_snapshot(snapshot_bytes).copies(copies);
+        let mut config = config(region.max_snapshot(snapshot_bytes).copies(copies));
+        config.max_size = Some(HOSTS_MAX_BYTES);
         Self {
             ballast_bytes,
-            ..Self::with(networks, config(region))
+            ..Self::with(networks, config)
         }
     }
 
