@@ -25,6 +25,8 @@ pub(crate) struct Attached {
     /// False until a manager has attached in this incarnation of the unit, and after an attach that
     /// failed halfway.
     pub(crate) served: bool,
+    /// Whether no manager had attached before this incarnation.
+    pub(crate) has_new_medium: bool,
 }
 
 /// A call that has passed the gate, until this is dropped.
@@ -36,6 +38,7 @@ impl Gate {
             attached: RwLock::new(Attached {
                 generation,
                 served: false,
+                has_new_medium: generation == 0,
             }),
             waiting: AtomicUsize::new(0),
         }

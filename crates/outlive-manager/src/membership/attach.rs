@@ -126,6 +126,7 @@ async fn recover(
         data_certificate: response.data_certificate.clone(),
         strongest: response.strongest(),
         has_rdma_memory: response.has_rdma_memory,
+        has_new_medium: response.has_new_medium,
         catalog_region,
         catalog_len: response.catalog_len,
         since: Instant::now(),

@@ -82,12 +82,16 @@ impl Membership {
         Ok(formats::NEWEST)
     }
 
-    /// Gives the highest level to a site whose units have never had another manager.
+    /// Gives the highest level to a site whose units have never had another manager. Managers that
+    /// start together may attach in turn, so new media without a region count too.
     pub(crate) async fn raise_format_if_new(&self) -> Result<(), ControlError> {
         let _locked = self.directory_lock.lock().await;
+        let is_empty = self.units.count(Sight::All) == 0;
         let is_new = self.units.all().iter().all(|unit| {
-            unit.present()
-                .is_some_and(|it| it.manager_generation() == 1 && it.build.format_level >= formats::NEWEST)
+            unit.present().is_some_and(|it| {
+                let is_unused = it.manager_generation() == 1 || it.has_new_medium && is_empty;
+                is_unused && it.build.format_level >= formats::NEWEST
+            })
         });
         if is_new { self.raise_all().await } else { Ok(()) }
     }

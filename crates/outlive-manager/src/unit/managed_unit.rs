@@ -84,6 +84,8 @@ pub(crate) struct Attachment {
     pub(crate) strongest: Level,
     /// Whether RDMA clients may read pinned memory in front of the medium.
     pub(crate) has_rdma_memory: bool,
+    /// Whether the medium had never had a manager when the unit's process opened it.
+    pub(crate) has_new_medium: bool,
     pub(crate) catalog_region: RegionId,
     pub(crate) catalog_len: u64,
     pub(crate) since: Instant,

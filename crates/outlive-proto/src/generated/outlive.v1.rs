@@ -8250,6 +8250,9 @@ pub struct AttachResponse {
     /// Whether RDMA clients may read pinned memory in front of the medium, which hides its damage.
     #[prost(bool, tag = "23")]
     pub has_rdma_memory: bool,
+    /// Whether the medium had never had a manager when the unit's process opened it.
+    #[prost(bool, tag = "24")]
+    pub has_new_medium: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TicketHolder {

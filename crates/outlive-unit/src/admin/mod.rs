@@ -573,6 +573,7 @@ impl Core {
             zone: self.zone.get().cloned().unwrap_or_default(),
             ticket_holders,
             has_rdma_memory: self.loader.get().is_some(),
+            has_new_medium: attached.has_new_medium,
             build: Some(Build::current()),
             format_level: self.volume.format_level(),
             growable_bytes: self.volume.growable_bytes(),

@@ -152,6 +152,27 @@ async fn a_new_site_has_the_newest_level_and_refuses_older_servers() {
     await_stored(&site, &[C], NEWEST).await;
 }
 
+/// As when several managers start together, and more than one attaches.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_manager_raises_a_site_whose_media_are_new_and_that_has_no_region() {
+    for (has_region, is_restarted, expected) in
+        [(false, false, NEWEST), (true, false, FIRST), (false, true, FIRST)]
+    {
+        let mut site = Site::new().await;
+        if has_region {
+            site.create("r").await.unwrap();
+        }
+        if is_restarted {
+            site.close(C).await;
+            site.reopen(C).await;
+        }
+        site.restart_manager(A).await;
+        site.attached().await;
+        site.manager.raise_format_if_new().await;
+        assert_eq!(level(&site).await, expected, "{has_region} {is_restarted}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_an_empty_medium_nor_a_newer_one_finishes_an_upgrade() {
     let mut site = Site::with(4, |_| {}).await;
