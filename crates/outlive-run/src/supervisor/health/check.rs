@@ -146,7 +146,7 @@ impl Check {
                 let mut command = shell(&script);
                 Box::new(move || {
                     let command = command.as_mut().map_err(|error| error.clone())?;
-                    // The command and its output may hold a password, which the status must not show.
+                    // The status shows neither command nor output, which may hold a password.
                     Shell::start(command.stdout(Stdio::null()).stderr(Stdio::null()))
                         .and_then(|shell| shell.wait(LIMIT, &|| true))
                         .map_err(|how| format!("the command of --check has failed ({how})"))
