@@ -25,7 +25,7 @@ pub(crate) struct Attached {
     /// False until a manager has attached in this incarnation of the unit, and after an attach that
     /// failed halfway.
     pub(crate) served: bool,
-    /// Whether no manager had attached before this incarnation.
+    /// Whether the medium's first manager has attached in this incarnation.
     pub(crate) has_new_medium: bool,
 }
 
@@ -38,7 +38,7 @@ impl Gate {
             attached: RwLock::new(Attached {
                 generation,
                 served: false,
-                has_new_medium: generation == 0,
+                has_new_medium: false,
             }),
             waiting: AtomicUsize::new(0),
         }

@@ -549,6 +549,7 @@ impl Core {
             .raise_manager_generation()
             .map_err(|error| self.media_error(&error))?;
         attached.generation = generation;
+        attached.has_new_medium |= generation == 1;
         self.presence.expect(generation, instance);
         let ticket_holders = self.registry().change_manager(keep_standby_tickets);
         self.fence(self.catalog_id(), generation, Reach::Below)?;
