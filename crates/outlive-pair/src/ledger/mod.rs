@@ -1,8 +1,8 @@
 //! The *ledger* of a typed state: its keys, timers and events, for Rust and for Python.
 //!
-//! [`Hosted`] is a [`Service`] around the user's [`Program`]. It keeps the ledger as a part of the
+//! `Hosted` is a [`Service`] around the user's [`Program`]. It keeps the ledger as a part of the
 //! replicated state, so journal, snapshots, deploys and copies need to know nothing of it. A
-//! [`Handle`] sends it the [requests](request) that concern the ledger, and fires the timers.
+//! [`Handle`] sends it the requests that concern the ledger, and fires the timers.
 //!
 //! While the ledger is empty, all requests and snapshots are the program's own. Otherwise a
 //! snapshot is:
