@@ -30,6 +30,11 @@ pub enum Notice {
         /// The process id of the program's init.
         init: u32,
     },
+    /// The program takes long to become ready. It may only be slow to start.
+    NotReady {
+        /// What it still lacks.
+        reason: String,
+    },
     /// The program has passed its [check](super::Supervision::check) for the first time.
     Ready,
     /// The program was frozen for want of word from the unit, and goes on.

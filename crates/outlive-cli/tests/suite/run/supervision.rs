@@ -81,9 +81,9 @@ fn a_switchover_returns_when_the_program_is_ready() {
 fn a_switchover_moves_a_program_that_never_becomes_ready() {
     let Some(hosts) = Hosts::new() else { return };
     let (first, second) = hosts.pair(&["--check", "[ $HOST = b ]"], IDLES);
-    let why = "not ready yet: the command of --check has failed (exit status: 1)";
-    eventually(|| hosts.status().contains(why));
-    first.await_words(why);
+    let why = "the command of --check has failed (exit status: 1)";
+    eventually(|| hosts.status().contains(&format!("not ready yet: {why}")));
+    assert_eq!(first.await_event("not_ready", 1)["reason"], why);
     hosts.world.ok(&["switchover", &hosts.name]);
     second.await_event("ready", 1);
 }

@@ -440,7 +440,7 @@ impl<'a> Watch<'a> {
         if let Some(how) = &self.unready
             && self.explain_at.take_if(|at| *at <= self.unready_at).is_some()
         {
-            self.host.remark(format!("the program is not ready yet: {how}"));
+            (self.host.tell)(Notice::NotReady { reason: how.clone() });
         }
         None
     }
