@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, io};
 
-use outlive::MemberView;
+use outlive::{MemberKind, MemberView};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
@@ -103,10 +103,7 @@ impl Process {
         let process = Self::open(id).ok()?;
         // The id may be one of a container that has this machine's name.
         let arguments = words(Path::new(&format!("/proc/{id}/cmdline")));
-        let is_named = ["--pair", "--name"]
-            .map(|flag| option(&arguments, flag))
-            .contains(&Some(pair));
-        (is_this_host(&member.host_name) && is_command(&arguments) && is_named).then_some(process)
+        (is_this_host(&member.host_name) && is_member(&arguments, member.kind?, pair)).then_some(process)
     }
 
     /// Asks it to end. Returns whether it has, within `timeout`.
@@ -140,16 +137,24 @@ fn words(path: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Whether a command line is one of this command, also under another name than `outlive`.
-fn is_command(arguments: &[String]) -> bool {
-    let own = env::args_os().next().map(PathBuf::from).unwrap_or_default();
-    let name = arguments.first().and_then(|it| Path::new(it).file_name());
-    name.is_some_and(|it| it.as_encoded_bytes().starts_with(b"outlive") || name == own.file_name())
+/// Whether a command line starts a member of this kind and pair, whatever the command is called.
+fn is_member(arguments: &[String], kind: MemberKind, pair: &str) -> bool {
+    let (command, flag) = match kind {
+        MemberKind::KeyValue => ("kv", "--pair"),
+        MemberKind::Program => ("run", "--name"),
+        _ => return false,
+    };
+    arguments.iter().any(|word| word == command) && option(arguments, flag) == Some(pair)
 }
 
 fn is_server(arguments: &[String]) -> bool {
-    let rest = arguments.get(1..).unwrap_or_default();
-    is_command(arguments)
+    let Some((program, rest)) = arguments.split_first() else {
+        return false;
+    };
+    // This command may have another name than `outlive`.
+    let own = env::args_os().next().map(PathBuf::from).unwrap_or_default();
+    let name = Path::new(program).file_name();
+    name.is_some_and(|it| it.as_encoded_bytes().starts_with(b"outlive") || name == own.file_name())
         && rest.iter().any(|word| word == "serve" || word == "manager")
         // Servers of `demo` and `bench` are for those commands only.
         && !rest.iter().any(|word| word.starts_with("--die-with-parent"))
@@ -198,9 +203,20 @@ mod tests {
     }
 
     #[test]
-    fn a_users_program_is_not_taken_for_the_command() {
-        assert!(is_command(&line("/usr/bin/outlive-rdma kv --pair cache")));
-        assert!(!is_command(&line("/usr/bin/shop --pair cache")));
+    fn a_member_is_known_by_its_kind_and_not_by_its_programs_name() {
+        for (text, kind, is_one) in [
+            ("/opt/renamed kv --pair cache", MemberKind::KeyValue, true),
+            (
+                "outlive run --name=cache -- redis-server",
+                MemberKind::Program,
+                true,
+            ),
+            ("outlive kv --pair other", MemberKind::KeyValue, false),
+            ("outlive-shop run --pair cache", MemberKind::Service, false),
+            ("outlive-shop --pair cache", MemberKind::KeyValue, false),
+        ] {
+            assert_eq!(is_member(&line(text), kind, "cache"), is_one, "{text}");
+        }
     }
 
     #[test]
