@@ -212,9 +212,14 @@ impl Mirrored<'_> {
 
     /// The advice while a member joins or is resynced.
     fn wait(&self) -> &'static str {
-        match self.region.moving {
-            Some(_) => "Wait for the move, of which this is a step",
-            None => "Wait for it. If nothing moves, switch the region over, or restart its owner",
+        let is_step = self.region.moving.as_ref().is_some_and(|moving| {
+            let is_moved = |it: &RegionMember| it.unit == moving.from || it.unit == moving.to;
+            let mut members = self.region.members.iter();
+            members.all(|it| is_moved(it) || self.part(it) != Part::Resyncing)
+        });
+        match is_step {
+            true => "Wait for the move, of which this is a step",
+            false => "Wait for it. If nothing moves, switch the region over, or restart its owner",
         }
     }
 
@@ -545,6 +550,13 @@ mod tests {
         }
     }
 
+    fn moving_from_b_to_c(states: [Option<v1::CopyState>; 3]) -> Vec<Problem> {
+        let mut region = region("r", true, states);
+        let (from, to) = ("b".into(), "c".into());
+        region.moving = Some(v1::MemberMove { from, to });
+        problems(&status([region]))
+    }
+
     #[test]
     fn the_steps_of_a_move_only_ask_to_wait() {
         let whole = Some(InSync);
@@ -553,12 +565,16 @@ mod tests {
             ([whole, whole, Some(Mending)], &[Kind::NoSpareVote, Kind::Moving]),
             ([whole, Some(Mending), whole], &[Kind::OneMirror, Kind::Moving]),
         ] {
-            let mut moving = region("r", true, states);
-            moving.moving = Some(v1::MemberMove::default());
-            let found = problems(&status([moving]));
+            let found = moving_from_b_to_c(states);
             assert!(found.iter().map(|it| &it.kind).eq(kinds), "{found:?}");
             assert!(found.iter().all(|it| !it.remedies[0].advice.contains("restart")));
         }
+    }
+
+    #[test]
+    fn the_resync_of_another_member_is_no_step_of_a_move() {
+        let found = moving_from_b_to_c([Some(Mending), Some(InSync), Some(InSync)]);
+        assert!(found[0].remedies[0].advice.contains("restart"), "{found:?}");
     }
 
     #[test]
