@@ -441,14 +441,17 @@ pub fn is_full(member: &MemberView) -> bool {
 
 /// Why a member neither serves nor follows.
 pub fn why_idle(member: &MemberView) -> String {
-    let (address, why, age) = (&member.address, &member.why, age_text(member.silent));
-    match member.state {
-        MemberState::Gone => format!("{address} has been gone for {age}: {why}"),
-        MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
-        MemberState::Holding if member.held.is_none() => format!("{address} serves nobody: {why}"),
-        MemberState::Holding => format!("{address} keeps its state and serves nobody: {why}"),
-        state if why.is_empty() => format!("{address} is {state}"),
-        state => format!("{address} is {state}: {why}"),
+    let (address, age) = (&member.address, age_text(member.silent));
+    let what = match member.state {
+        MemberState::Gone => format!("{address} has been gone for {age}"),
+        MemberState::Stopped => format!("{address} stopped {age} ago"),
+        MemberState::Holding if member.held.is_none() => format!("{address} serves nobody"),
+        MemberState::Holding => format!("{address} keeps its state and serves nobody"),
+        state => format!("{address} is {state}"),
+    };
+    match member.why.as_str() {
+        "" => what,
+        why => format!("{what}: {why}"),
     }
 }
 

@@ -558,3 +558,18 @@ fn the_last_service_is_shown_only_for_a_member_that_reports_it() {
     assert_eq!(shown(None, true).as_deref(), Some("not yet"));
     assert_eq!(shown(None, false), None);
 }
+
+#[test]
+fn an_idle_member_has_a_reason_only_if_it_gave_one() {
+    for state in [v1::MemberState::Starting, v1::MemberState::Stopped] {
+        let said = |why: &str| {
+            let member = v1::MemberStatus {
+                state: state.into(),
+                why: why.to_owned(),
+                ..Default::default()
+            };
+            pairs::why_idle(&member.into())
+        };
+        assert_eq!(said("it was told to"), said("") + ": it was told to");
+    }
+}
