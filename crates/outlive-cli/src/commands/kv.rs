@@ -279,16 +279,8 @@ impl Kv {
                 self.pair
             );
         }
-        let primary = match (&view.primary, view.role) {
-            (Some(primary), Role::Backup) => format!(" of {primary}"),
-            (Some(primary), Role::Suspecting) => format!(" {primary}"),
-            (Some(primary), Role::TakingOver) => format!(" from {primary}"),
-            _ => String::new(),
-        };
-        format!(
-            "pair {}: {}{primary}, generation {}",
-            self.pair, view.role, view.generation
-        )
+        let role = role_text(view.role, view.primary.as_deref());
+        format!("pair {}: {role}, generation {}", self.pair, view.generation)
     }
 
     /// The region that this command creates if there is none.
@@ -316,14 +308,23 @@ impl Kv {
     }
 }
 
+fn role_text(role: Role, primary: Option<&str>) -> String {
+    match (role, primary) {
+        (Role::Backup, Some(primary)) => format!("{role} of {primary}"),
+        (Role::Suspecting, Some(primary)) => format!("{role} {primary}"),
+        (Role::TakingOver, Some(primary)) => format!("{role} from {primary}"),
+        _ => role.to_string(),
+    }
+}
+
 /// As many of the wanted clients as the limit on open files allows, if each takes so many
 /// `descriptors`. The warning calls this process by its `role`.
 pub(super) fn room_for(role: &str, wanted: usize, descriptors: u64, output: Output) -> usize {
     let limit = process::allow_open_files().unwrap_or(u64::MAX);
     let room = (limit - OWN_DESCRIPTORS.min(limit / 2)) / descriptors;
     let room = usize::try_from(room).unwrap_or(usize::MAX);
-    // A limit of 20,000 misses a proxy's default only by the process's own files.
-    if limit / descriptors < wanted as u64 || room < wanted / 2 {
+    // The common limit of 20,000 misses a proxy's default by less than a hundredth.
+    if room < wanted - wanted / 100 {
         output.warn(&format!(
             "this {role} takes only {room} clients, because it may open {limit} files: raise `ulimit -n`"
         ));
@@ -401,6 +402,18 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn a_role_names_the_primary_in_plain_words() {
+        for (role, text) in [
+            (Role::Backup, "backup of a:1"),
+            (Role::Suspecting, "suspecting a:1"),
+            (Role::TakingOver, "taking over from a:1"),
+            (Role::Primary, "primary"),
+        ] {
+            assert_eq!(role_text(role, Some("a:1")), text);
+        }
+    }
 
     #[test]
     fn a_secret_that_every_user_can_read_is_refused() {

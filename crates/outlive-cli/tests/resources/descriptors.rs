@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
+use crate::skipped;
 use crate::support::{Process, Serve, World, ends_well, serving};
 
 /// A server without free descriptors keeps serving its existing connections, logs the problem once,
@@ -269,22 +270,43 @@ fn processor_ms(process: u32) -> u64 {
     spent.sum::<u64>() / 1_000_000
 }
 
+/// Starts a member that may open so many files, and returns it with its log.
+fn member_with(world: &World, files: u64, max_clients: u64) -> (Process, PathBuf) {
+    let kv = [
+        "kv",
+        "--json",
+        "--pair=cache",
+        "--size=8MiB",
+        "--listen=127.0.0.1:0",
+    ];
+    let mut command = world.limited(&format!("-n {files}"), &kv);
+    command.arg(format!("--max-clients={max_clients}"));
+    let log = world.path("member.log");
+    (Process::start_logging(command, &log), log)
+}
+
+#[test]
+fn a_common_limit_that_nearly_suffices_causes_no_warning() {
+    const FILES: u64 = 20_000;
+    if getrlimit(Resource::Nofile)
+        .maximum
+        .is_some_and(|most| most < FILES)
+    {
+        return skipped("a process may not open 20,000 files here");
+    }
+    let world = World::new();
+    let _server = world.serve();
+    let (member, log) = member_with(&world, FILES, FILES);
+    member.member_address();
+    let said = fs::read_to_string(log).unwrap();
+    assert!(!said.contains("takes only"), "{said}");
+}
+
 #[test]
 fn the_clients_of_a_member_leave_it_descriptors_of_its_own() {
     let world = World::new();
     let _server = world.serve();
-    let kv = [
-        "kv",
-        "--json",
-        "--pair",
-        "cache",
-        "--size",
-        "8MiB",
-        "--listen",
-        "127.0.0.1:0",
-    ];
-    let log = world.path("member.log");
-    let member = Process::start_logging(world.limited("-n 256", &kv), &log);
+    let (member, log) = member_with(&world, 256, 200);
     let address = member.member_address();
     await_line(&log, "takes only 128 clients");
     let _taken: Vec<_> = (0..128).map(|_| TcpStream::connect(&address).unwrap()).collect();

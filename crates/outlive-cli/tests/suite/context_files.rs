@@ -200,7 +200,8 @@ fn without_its_context_file_a_client_is_told_of_the_server_that_runs() {
         9,
         "there is no such file",
     );
-    assert!(said.contains("the server that runs here"), "{said}");
+    assert!(said.contains("to use the server that runs here"), "{said}");
+    assert!(said.contains("a server of your own writes this file"), "{said}");
     assert!(!said.contains("start `outlive serve`"), "{said}");
 }
 
