@@ -133,7 +133,9 @@ impl From<outlive::Error> for Failure {
         let failure = Self::from_error(exit, &error);
         match &error {
             Error::Context { path, .. } => failure.and(&context_advice(path)),
-            Error::Unreachable { reason, .. } if !failure.message.contains(reason) => failure.and(reason),
+            Error::Unreachable {
+                what: "the manager", ..
+            } => failure.and("check that its server runs (`outlive serve`), and that this host can reach it"),
             _ => failure,
         }
     }

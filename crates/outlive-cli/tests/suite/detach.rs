@@ -58,7 +58,8 @@ fn a_detached_server_is_ready_when_the_command_returns() {
     // A failed start reports its reason, as without --detach.
     world.fails(&serving, 1, "which is running");
     background.end(Signal::TERM);
-    world.fails(&["status", "--retry-for", "0s"], 10, "unreachable");
+    let said = world.fails(&["status", "--retry-for", "0s"], 10, "unreachable");
+    assert!(said.contains("check that its server runs"), "{said}");
 }
 
 #[test]
