@@ -114,6 +114,12 @@ pub enum CallError {
         /// The message of the panic.
         why: String,
     },
+    /// The member has stopped. The request was not carried out.
+    #[error("the member has stopped: {why}")]
+    Stopped {
+        /// The reason.
+        why: String,
+    },
     /// The key has been used with another command. This one was not carried out.
     #[error("the key has been used with another command; give each command a key of its own")]
     KeyReused,
@@ -145,12 +151,6 @@ pub enum CallError {
     NeedsUpgrade {
         /// The site's format level.
         level: u32,
-    },
-    /// The member has stopped. The request was not carried out.
-    #[error("the member has stopped: {why}")]
-    Stopped {
-        /// The reason.
-        why: String,
     },
 }
 
