@@ -40,7 +40,9 @@ fn a_backup_outlasts_a_slow_store_that_goes_away_and_pages_its_listings() {
     let is_cut = Arc::new(AtomicBool::new(false));
     let endpoint = relay(address.clone(), Arc::clone(&is_cut));
     let outlive = |arguments: &[&str]| client(&world, &endpoint, arguments);
-    ends_well(&mut outlive(&["backup", "shop", "--to", PLACE]), &[0]);
+    // In its first 15 s, the server may stall or fail a write, even after others have succeeded.
+    let first = ["backup", "shop", "--to", PLACE, "--retry-for", "45s"];
+    ends_well(&mut outlive(&first), &[0]);
     assert!(!request(&address, "GET", "bucket/shop/data/1/0/999"));
 
     let mut follower = following(&world, outlive(&["--json"]), PLACE, "backup.log");
