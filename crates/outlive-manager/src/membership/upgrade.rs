@@ -7,7 +7,6 @@
 //!   covers a unit that returns with an old or empty medium.
 //! - A writer learns a level only when most units have it, so every later manager finds it.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -87,11 +86,12 @@ impl Membership {
     /// start together may attach in turn, so new media without a region count too.
     pub(crate) async fn raise_format_if_new(&self) -> Result<(), ControlError> {
         let _locked = self.directory_lock.lock().await;
-        // Counting takes long in a large site, whose failover must not wait for it.
-        let is_empty = LazyCell::new(|| self.units.count(Sight::All) == 0);
-        let is_new = self.units.all().iter().all(|unit| {
+        let all = self.units.all();
+        // A count of the whole site would merge the catalogs, for which a failover must not wait.
+        let is_empty = all.iter().all(|unit| unit.catalog.count(Sight::All) == 0);
+        let is_new = all.iter().all(|unit| {
             unit.present().is_some_and(|it| {
-                let is_unused = it.manager_generation() == 1 || it.has_new_medium && *is_empty;
+                let is_unused = it.manager_generation() == 1 || it.has_new_medium && is_empty;
                 is_unused && it.build.format_level >= formats::NEWEST
             })
         });
