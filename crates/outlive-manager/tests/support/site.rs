@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use outlive_chaos::etcd::Etcd;
-use outlive_fabric::{RegionId, Rights, Terms, Ticket};
+use outlive_fabric::{FabricError, Refusal, RegionId, Rights, Terms, Ticket};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
 use outlive_manager::{AttachError, EtcdOptions, Manager, ManagerOptions, UnitNetwork};
 use outlive_media::MediaSpec;
@@ -559,7 +559,11 @@ impl<const ETCD: bool> Site<ETCD> {
             ..AdmitRequest::default()
         };
         self.unit(place).admin_client().admit(request).await.ok()?;
-        let mut data = Data::with_ticket(&attached.data_address, &ticket).unwrap();
+        let mut data = match Data::with_ticket(&attached.data_address, &ticket) {
+            // A manager has attached meanwhile, which voids the ticket.
+            Err(FabricError::Refused(Refusal::Ticket)) => return None,
+            connected => connected.unwrap(),
+        };
         let allocatable = Extent {
             start: attached.allocatable_start,
             len: attached.allocatable_len,
