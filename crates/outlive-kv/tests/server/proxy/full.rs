@@ -60,6 +60,8 @@ fn a_new_client_can_delete_for_as_long_as_a_direct_one() {
     let mut client = rig.client();
     assert_eq!(client.ask("LPOP jobs").len(), 1000);
     assert_eq!(client.ask("DEL jobs"), ":1");
-    eventually(|| (client.ask("SET k v") == "+OK").then_some(()));
+    // Room can return between a refused session and its write. The first write after that has one.
+    rig.await_reply("SET k v", "+OK");
+    assert_eq!(client.ask("SET k w"), "+OK");
     assert_eq!(direct.info("proxy_sessions"), 1);
 }
