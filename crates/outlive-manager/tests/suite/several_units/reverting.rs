@@ -67,11 +67,16 @@ async fn rights_revocations_and_deletions_do_not_go_back_with_it() {
 
     revert(&mut site, A, &copy).await;
     for name in ["revoked", "removed"] {
-        let refused = open_reader(&site.client_as(name), "kept").await.unwrap_err();
-        assert!(
-            [ErrorCode::NoAccess, ErrorCode::NoSuchRegion].contains(&refused.code),
-            "{refused}"
-        );
+        // Every attempt is refused, also while the manager has yet to read a unit.
+        site.until("the refusal is final", async || {
+            let refused = open_reader(&site.client_as(name), "kept").await.unwrap_err();
+            match refused.code {
+                ErrorCode::NoAccess | ErrorCode::NoSuchRegion => true,
+                ErrorCode::UnitUnreachable => false,
+                _ => panic!("{refused}"),
+            }
+        })
+        .await;
     }
     assert!(open_reader(&site.client, "gone").await.is_err());
     assert_eq!(site.client.show("again").await.unwrap().id, again.id);
