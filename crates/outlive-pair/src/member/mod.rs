@@ -337,8 +337,8 @@ impl Member {
 
     /// Hands over from this primary to the backup, and becomes backup. Every request accepted
     /// earlier is carried out and answered. Later requests get [`CallError::NotPrimary`]. If there
-    /// is no backup, this member resumes after a while. Returns when another member is primary, or
-    /// this one again.
+    /// is no backup, this member resumes after a while. Returns when another member has taken the
+    /// region, or this one again. The other member may need a moment more before it serves.
     ///
     /// If the service [needs no final snapshot](Service::replays_alike), a snapshot under way is
     /// dropped. If the journal is short of room, the member instead serves until that has ended.

@@ -113,6 +113,7 @@ impl Rig {
         self.primary().switch_over();
         self.members.swap(0, 1);
         self.members[1].0.wait_for(Role::Backup);
+        self.primary().wait_for(Role::Primary);
     }
 }
 

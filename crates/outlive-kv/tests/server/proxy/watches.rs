@@ -21,7 +21,7 @@ fn a_watch_survives_takeovers_unless_one_of_its_keys_has_changed() {
         rig.direct().ask("SET b 1;DEL b");
         rig.cable(1).hold_replies(true);
         fault(&mut rig);
-        rig.direct().ask("SET c 1");
+        assert_eq!(rig.direct().ask("SET c 1"), "+OK");
         (0..2).for_each(|member| rig.cable(member).hold_replies(false));
         assert_eq!(kept.ask("PING"), "+PONG");
         rig.await_reply("EXISTS brief", ":0");
