@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_proto::v1;
 
-use crate::status::{ClientAccess, Condition, HeldState, MemberKind, hexadecimal};
+use crate::status::{ClientAccess, Condition, GateWaits, HeldState, MemberKind, Protection, hexadecimal};
 
 /// A pair whose state was written to another region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +86,8 @@ pub struct MemberNotes {
     pub(crate) conditions: Option<Vec<Condition>>,
     pub(crate) served_ago: Option<Duration>,
     pub(crate) has_never_served: bool,
+    pub(crate) protection: Option<Protection>,
+    pub(crate) gate: GateWaits,
     stays_back: bool,
     pause: u64,
 }
@@ -129,6 +131,8 @@ impl MemberNotes {
         });
         member.served_ago_ms = self.served_ago.and_then(|ago| ago.as_millis().try_into().ok());
         member.has_never_served = self.has_never_served;
+        member.set_protection(self.protection.map(Protection::to_proto).unwrap_or_default());
+        member.gate = self.gate.to_proto();
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }

@@ -26,6 +26,7 @@ mod json;
 mod managers;
 mod members;
 mod pair;
+mod protection;
 mod purpose;
 mod rdma_memory;
 mod transport;
@@ -43,6 +44,7 @@ pub use outlive_fabric::RegionId;
 pub use pair::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
 };
+pub use protection::{GateWaits, Protection};
 pub use purpose::PurposeView;
 pub use rdma_memory::{RdmaMemoryView, RdmaRegionView};
 pub use transport::{TransportKind, TransportView};

@@ -1910,6 +1910,27 @@ pub struct MemberStatus {
     /// has none, or does not say.
     #[prost(message, repeated, tag = "60")]
     pub transports: ::prost::alloc::vec::Vec<MemberTransport>,
+    /// Unspecified unless it is a program that says so.
+    #[prost(enumeration = "Protection", tag = "70")]
+    pub protection: i32,
+    /// Absent until a packet has passed its output gate.
+    #[prost(message, optional, tag = "71")]
+    pub gate: ::core::option::Option<GateWaits>,
+}
+/// The packets that have passed a program's output gate since its host took over.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GateWaits {
+    #[prost(uint64, tag = "1")]
+    pub packets: u64,
+    /// Those that waited for a commit.
+    #[prost(uint64, tag = "2")]
+    pub held: u64,
+    /// The sum of their waits.
+    #[prost(uint64, tag = "3")]
+    pub waited_us: u64,
+    /// The mean wait of the packets held in about the last ten seconds. 0 if none was held.
+    #[prost(uint64, tag = "4")]
+    pub recent_us: u64,
 }
 /// At most 8 in a report, with at most 8 units each. A text has at most 256 bytes of visible ASCII.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2328,6 +2349,42 @@ impl MemberState {
             "MEMBER_STATE_FENCED" => Some(Self::Fenced),
             "MEMBER_STATE_GONE" => Some(Self::Gone),
             "MEMBER_STATE_STOPPED" => Some(Self::Stopped),
+            _ => None,
+        }
+    }
+}
+/// How `outlive run` keeps the writes that a program has acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Protection {
+    Unspecified = 0,
+    /// Packets wait for the commit of earlier writes.
+    Gate = 1,
+    /// Each write waits for its commit.
+    WaitingWrites = 2,
+    /// Only what the program syncs is safe.
+    TrustedSyncs = 3,
+}
+impl Protection {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PROTECTION_UNSPECIFIED",
+            Self::Gate => "PROTECTION_GATE",
+            Self::WaitingWrites => "PROTECTION_WAITING_WRITES",
+            Self::TrustedSyncs => "PROTECTION_TRUSTED_SYNCS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PROTECTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "PROTECTION_GATE" => Some(Self::Gate),
+            "PROTECTION_WAITING_WRITES" => Some(Self::WaitingWrites),
+            "PROTECTION_TRUSTED_SYNCS" => Some(Self::TrustedSyncs),
             _ => None,
         }
     }

@@ -40,6 +40,7 @@ function pair(it) {
       fact("Lag", it.lag_sets === null ? "–" : count(it.lag_sets, "set")),
       it.state?.used_bytes ? fill("State", it.state) : fact("State", limit ?? "–"),
       it.journal && fill("Journal", it.journal),
+      it.protections.length > 0 && fact("Protection", capital(it.protections.join("; "))),
     ),
   );
 }

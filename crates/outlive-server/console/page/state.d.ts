@@ -94,6 +94,7 @@ interface Pair {
   name: string;
   members: Member[];
   lag_sets: number | null;
+  protections: string[];
   state: Fill | null;
   journal: Fill | null;
   problem: Problem | null;

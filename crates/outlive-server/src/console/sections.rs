@@ -146,6 +146,7 @@ fn pair(pair: &PairView, status: &StatusView) -> Value {
         "name": pair.name,
         "members": views::members(pair).map(member).collect::<Value>(),
         "lag_sets": views::lag(pair),
+        "protections": views::protections(pair),
         "state": first.and_then(|it| fill(it.state_bytes, it.max_state_bytes)),
         "journal": first.and_then(|it| fill(it.journal_used_bytes, it.journal_capacity_bytes)),
         "problem": worst(&pairs::of_pair(pair, region)),

@@ -573,3 +573,51 @@ fn an_idle_member_has_a_reason_only_if_it_gave_one() {
         assert_eq!(said("it was told to"), said("") + ": it was told to");
     }
 }
+
+#[test]
+fn a_program_shows_the_protection_of_its_primary_and_of_members_that_differ() {
+    use v1::MemberState::{Backup, Gone, Primary};
+    use v1::Protection::{Gate, TrustedSyncs, Unspecified, WaitingWrites};
+    let member = |address: &str, state: v1::MemberState, protection: v1::Protection| v1::MemberStatus {
+        address: address.to_owned(),
+        state: state.into(),
+        protection: protection.into(),
+        ..Default::default()
+    };
+    let shown = |members| {
+        let pair = v1::PairStatus {
+            members,
+            ..Default::default()
+        };
+        super::views::protections(&pair.into())
+    };
+    let busy = |recent_us| v1::MemberStatus {
+        gate: Some(v1::GateWaits {
+            packets: 9,
+            held: 4,
+            waited_us: 6000,
+            recent_us,
+        }),
+        ..member("a", Primary, Gate)
+    };
+    let all = vec![
+        member("b", Backup, WaitingWrites),
+        busy(1200),
+        member("c", Backup, Gate),
+        member("d", Gone, TrustedSyncs),
+    ];
+    let expected = [
+        "packets wait for earlier writes (4 of 9 packets held, lately for 1200 us)",
+        "on b, each write waits for its commit",
+    ];
+    assert_eq!(shown(all), expected);
+    assert_eq!(
+        shown(vec![busy(0)]),
+        ["packets wait for earlier writes (4 of 9 packets held)"]
+    );
+    assert_eq!(
+        shown(vec![member("b", Backup, TrustedSyncs)]),
+        ["only synced writes are safe"]
+    );
+    assert!(shown(vec![member("a", Primary, Unspecified)]).is_empty());
+}

@@ -1,9 +1,10 @@
 //! What follows directly from the views of a status: names, owners and lag.
 
+use outlive::status::Protection;
 use outlive::{MemberState, MemberView, PairView, RegionView, Role, UnitView};
 pub use outlive_proto::sentences::COPY_OWNER;
 
-use crate::text::age_text;
+use crate::text::{age_text, count};
 
 /// Most subjects that one line names, and that get a command.
 pub(super) const NAMED: usize = 3;
@@ -57,6 +58,37 @@ pub fn last_served(member: &MemberView) -> Option<String> {
         Some(ago) => Some(format!("{} ago", age_text(ago))),
         // A member that is gone may have taken over after its last report.
         None => (member.has_never_served && member.state != MemberState::Gone).then(|| "not yet".to_owned()),
+    }
+}
+
+/// How a program's acknowledged writes are kept, for people. The first text is that of the primary,
+/// or else of the first living member. Each member that differs from it has another text.
+pub fn protections(pair: &PairView) -> Vec<String> {
+    let living = members(pair).filter(|member| member.state.lives());
+    let mut reported: Vec<_> = living.filter_map(|it| Some((it, it.protection?))).collect();
+    reported.sort_by_key(|(member, _)| member.state != MemberState::Primary);
+    let Some(&(first, shown)) = reported.first() else {
+        return Vec::new();
+    };
+    let waits = match first.gate {
+        gate if gate.packets == 0 => String::new(),
+        gate => {
+            let recent = (!gate.recent.is_zero()).then(|| format!(", lately for {}", age_text(gate.recent)));
+            let packets = count(gate.packets, "packet");
+            format!(" ({} of {packets} held{})", gate.held, recent.unwrap_or_default())
+        }
+    };
+    let others = reported.iter().filter(|(_, protection)| *protection != shown);
+    let others = others.map(|(it, protection)| format!("on {}, {}", it.address, in_words(*protection)));
+    [in_words(shown) + &waits].into_iter().chain(others).collect()
+}
+
+fn in_words(protection: Protection) -> String {
+    match protection {
+        Protection::Gate => "packets wait for earlier writes".to_owned(),
+        Protection::WaitingWrites => "each write waits for its commit".to_owned(),
+        Protection::TrustedSyncs => "only synced writes are safe".to_owned(),
+        other => other.to_string(),
     }
 }
 

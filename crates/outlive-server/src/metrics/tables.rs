@@ -141,6 +141,15 @@ pub(super) const OF_MEMBERS: &[Metric<MemberView>] = &[
         |member| of_living(member, member.journal_capacity_bytes)),
 ];
 
+/// For living members that report a protection.
+#[rustfmt::skip]
+pub(super) const OF_PROGRAMS: &[Metric<MemberView>] = &[
+    counter("member_gate_packets", "Packets that passed the output gate since the member took over",
+        |member| Some(member.gate.packets)),
+    counter("member_gate_held_packets", "Packets that waited at the output gate for a commit",
+        |member| Some(member.gate.held)),
+];
+
 #[rustfmt::skip]
 pub(super) const OF_PAIRS: &[Metric<PairView>] = &[
     gauge("pair_generation", "Raised at each change of the pair's primary",

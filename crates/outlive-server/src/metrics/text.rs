@@ -15,7 +15,8 @@ use prometheus_client::registry::Registry;
 
 use super::copies::CopyState;
 use super::tables::{
-    Metric, OF_COPIES, OF_MEMBERS, OF_PAIRS, OF_REGIONS, OF_UNITS, UNIT_HEALTHY, of_mirrored_regions,
+    Metric, OF_COPIES, OF_MEMBERS, OF_PAIRS, OF_PROGRAMS, OF_REGIONS, OF_UNITS, UNIT_HEALTHY,
+    of_mirrored_regions,
 };
 use crate::health::views::members;
 use crate::health::{Health, builds, heaps, mirrors};
@@ -167,7 +168,28 @@ impl Page<'_> {
             pairs.clone().flat_map(count_members),
         )?;
         self.table(OF_MEMBERS, pairs.clone().flat_map(labelled_members))?;
+        self.programs(pairs.clone().flat_map(labelled_members))?;
         self.table(OF_PAIRS, pairs.map(|pair| ([("pair", pair.name.clone())], pair)))
+    }
+
+    /// The protection of each living member that reports one, and the waits of its packets.
+    fn programs<'a>(&mut self, members: impl Iterator<Item = ([Label; 3], &'a MemberView)>) -> fmt::Result {
+        let programs: Vec<_> = members
+            .filter(|(_, member)| member.state.lives() && member.protection.is_some())
+            .collect();
+        let series = programs.iter().filter_map(|(labels, member)| {
+            let protection = ("protection", member.protection?.to_string());
+            Some(([&labels[..], &[protection]].concat(), 1))
+        });
+        let help = "1 for the way in which the member keeps the writes that its program acknowledges";
+        self.family(MetricType::Gauge, "member_protection", help, series)?;
+        self.table(OF_PROGRAMS, programs.iter().cloned())?;
+        // The tables have only whole numbers.
+        let (name, help) = ("member_gate_wait_seconds", "Sum of the waits of the held packets");
+        let mut family = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        programs.iter().try_for_each(|(labels, member)| {
+            ConstCounter::new(member.gate.waited.as_secs_f64()).encode(family.encode_family(labels)?)
+        })
     }
 
     /// What `outlive status` says in its first lines.
@@ -343,8 +365,8 @@ mod tests {
     use std::time::Duration;
 
     use outlive_proto::v1::{
-        MemberRole, MemberState, MemberStatus, PairStatus, Region, RegionMember, ScrubState, StatusResponse,
-        Takeover, UnitMember, UnitStatus,
+        GateWaits, MemberRole, MemberState, MemberStatus, PairStatus, Protection, Region, RegionMember,
+        ScrubState, StatusResponse, Takeover, UnitMember, UnitStatus,
     };
 
     use super::*;
@@ -433,6 +455,13 @@ mod tests {
                     address: "h:1".to_owned(),
                     sequence: 9,
                     generation: 6,
+                    protection: Protection::Gate.into(),
+                    gate: Some(GateWaits {
+                        packets: 9,
+                        held: 4,
+                        waited_us: 6500,
+                        recent_us: 1200,
+                    }),
                     ..MemberStatus::default()
                 }],
                 last_takeover: Some(Takeover {
@@ -443,6 +472,7 @@ mod tests {
                     address: "h:2".to_owned(),
                     state: MemberState::Gone.into(),
                     silent_ms: 5000,
+                    protection: Protection::Gate.into(),
                     ..MemberStatus::default()
                 }],
             }],
@@ -466,6 +496,10 @@ mod tests {
             "outlive_region_bytes{region=\"a\\\"b\"} 4096",
             "outlive_region_owned{region=\"a\\\"b\"} 1",
             "outlive_member_sequence{pair=\"kv\",member=\"h:1\",role=\"backup\"} 9",
+            "outlive_member_protection{pair=\"kv\",member=\"h:1\",role=\"backup\",protection=\"gate\"} 1",
+            "outlive_member_gate_packets_total{pair=\"kv\",member=\"h:1\",role=\"backup\"} 9",
+            "outlive_member_gate_held_packets_total{pair=\"kv\",member=\"h:1\",role=\"backup\"} 4",
+            "outlive_member_gate_wait_seconds_total{pair=\"kv\",member=\"h:1\",role=\"backup\"} 0.0065",
             "outlive_pair_last_takeover_microseconds{pair=\"kv\"} 42",
             "outlive_pair_members{pair=\"kv\",role=\"primary\"} 0",
             "outlive_pair_members{pair=\"kv\",role=\"backup\"} 1",

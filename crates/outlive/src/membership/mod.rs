@@ -61,3 +61,4 @@ pub use reporter::Reporter;
 pub use standing::{Member, Profile, Standing};
 
 pub use crate::holding::{MemberNotes, MemberOrders};
+pub use crate::status::{GateWaits, Protection};

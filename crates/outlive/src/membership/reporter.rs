@@ -172,6 +172,7 @@ impl Reporting {
         notes.why = stall.unwrap_or(standing.why);
         notes.warning = standing.warning;
         notes.conditions = Some(standing.conditions);
+        (notes.protection, notes.gate) = (standing.protection, standing.gate);
         notes.kind = self.profile.kind;
         notes.clients.clone_from(&self.profile.clients);
         notes

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
+use crate::status::{GateWaits, Protection};
 use crate::{ClientAccess, Condition, HeldState, JournalUsage, MemberKind, MemberOrders, MemberState};
 
 /// The process's side of its membership. Both calls are made on the reporter's thread.
@@ -69,6 +70,11 @@ pub struct Standing {
     pub warning: String,
     /// The facts on which other processes act.
     pub conditions: Vec<Condition>,
+    /// How the writes that its program acknowledges are kept, or will be after a takeover. `None`
+    /// if it is no program.
+    pub protection: Option<Protection>,
+    /// How long the packets of its program have waited.
+    pub gate: GateWaits,
 }
 
 impl Standing {
@@ -86,6 +92,8 @@ impl Standing {
             why: String::new(),
             warning: String::new(),
             conditions: Vec::new(),
+            protection: None,
+            gate: GateWaits::default(),
         }
     }
 }

@@ -37,6 +37,10 @@ pub(super) fn millis<S: Serializer>(time: &Duration, serializer: S) -> Result<S:
     serializer.serialize_u64(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
+pub(super) fn micros<S: Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_u64(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+}
+
 pub(super) fn millis_if_any<S: Serializer>(
     time: &Option<Duration>,
     serializer: S,
@@ -129,6 +133,30 @@ mod tests {
         member.why = String::new();
         report["why"] = json!(null);
         assert_eq!(json!(member), report);
+    }
+
+    #[test]
+    fn a_program_has_its_protection_and_the_waits_of_its_packets() {
+        let shown = |protection: i32| {
+            json!(MemberView::from(v1::MemberStatus {
+                protection,
+                gate: Some(v1::GateWaits {
+                    packets: 9,
+                    held: 4,
+                    waited_us: 6000,
+                    recent_us: 1200,
+                }),
+                ..v1::MemberStatus::default()
+            }))
+        };
+        let waits = json!({"packets": 9, "held": 4, "waited_us": 6000, "recent_us": 1200});
+        assert_eq!(shown(1)["gate"], waits);
+        // The last one stands for a protection of a later release.
+        let names = [1, 2, 3, 99].map(|number| shown(number)["protection"].clone());
+        assert_eq!(
+            json!(names),
+            json!(["gate", "waiting_writes", "trusted_syncs", null])
+        );
     }
 
     #[test]

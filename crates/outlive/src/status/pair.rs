@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
-use super::{BuildView, ClientAccess, Condition, ExpiryView, TransportView, json};
+use super::{BuildView, ClientAccess, Condition, ExpiryView, GateWaits, Protection, TransportView, json};
 use crate::clock::now_ns;
 use crate::{Certificate, HeldState};
 
@@ -147,6 +147,13 @@ pub struct MemberView {
     /// no connection, or if it or the manager is of a build that does not report this.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transports: Vec<TransportView>,
+    /// How the writes that its program acknowledges are kept. `None` if it is no program, or if it
+    /// or the manager is of a build that does not report this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protection: Option<Protection>,
+    /// How long the packets of its program have waited.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub gate: GateWaits,
     /// The settings on which its clients depend. `None` if it does not say.
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
@@ -293,6 +300,8 @@ impl From<v1::MemberStatus> for MemberView {
         Self {
             role: Role::from_proto(member.role()),
             kind: MemberKind::from_proto(member.kind()),
+            protection: Protection::from_proto(member.protection()),
+            gate: member.gate.map(GateWaits::from_proto).unwrap_or_default(),
             conditions: member
                 .known_conditions()
                 .into_iter()

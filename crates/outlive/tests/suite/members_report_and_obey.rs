@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
+use outlive::membership::{Member, Membership, Profile, Protection, Reporter, Standing};
 use outlive::{Condition, MemberKind, MemberOrders, MemberState, MemberView, PairOrder, Session};
 
 use crate::support::{Server, eventually, primary_of};
@@ -78,6 +78,24 @@ fn conditions_and_the_last_service_reach_the_status() {
     reporter.leave(Some("it broke"));
     let shown = shown_as(&session, MemberState::Stopped);
     assert_eq!((&*shown.why, shown.has(Condition::Left)), ("it broke", false));
+}
+
+#[test]
+#[ignore = "long"]
+fn the_protection_and_the_waits_of_packets_reach_the_status() {
+    let server = Server::in_memory("16MiB");
+    let (session, _primary) = primary_of(&server, "r");
+    let (member, _, _reporter) = join(&session);
+    assert_eq!(shown_as(&session, MemberState::Backup).protection, None);
+
+    let mut serving = Standing::new(MemberState::Primary, 1);
+    serving.protection = Some(Protection::Gate);
+    (serving.gate.packets, serving.gate.held) = (9, 4);
+    serving.gate.waited = Duration::from_millis(6);
+    serving.gate.recent = Duration::from_micros(1200);
+    member.standing.lock().unwrap().clone_from(&serving);
+    let shown = shown_as(&session, MemberState::Primary);
+    assert_eq!((shown.protection, shown.gate), (serving.protection, serving.gate));
 }
 
 #[test]

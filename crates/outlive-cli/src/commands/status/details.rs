@@ -2,7 +2,7 @@
 
 use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, RdmaRegionView, StatusView, UnitView};
 use outlive_server::health::pairs::{Service, is_full, why_idle};
-use outlive_server::health::views::{LABEL, host_of, last_served};
+use outlive_server::health::views::{LABEL, host_of, last_served, protections};
 use outlive_server::health::{managers, transports};
 
 use crate::commands::region::describe;
@@ -217,6 +217,9 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
         (Service::Served, Some(sets)) => format!("the backup is {} behind", count(sets, "set")),
     };
     let mut text = format!("pair {} ({lag})\n{members}", pair.name);
+    for protection in protections(pair) {
+        text.push_str(&format!("\nprotection: {protection}"));
+    }
     for member in pair.others.iter().filter(|member| !member.why.is_empty()) {
         text.push_str(&format!("\n{}", why_idle(member)));
     }
@@ -244,6 +247,23 @@ mod tests {
     use outlive_proto::v1;
 
     use super::*;
+
+    #[test]
+    fn the_protection_of_a_program_follows_its_members() {
+        let member = v1::MemberStatus {
+            protection: v1::Protection::TrustedSyncs.into(),
+            ..Default::default()
+        };
+        let program = PairView::from(v1::PairStatus {
+            members: vec![member],
+            ..Default::default()
+        });
+        let text = pair(&program, &v1::StatusResponse::default().into());
+        assert_eq!(
+            text.lines().last(),
+            Some("protection: only synced writes are safe")
+        );
+    }
 
     #[test]
     fn each_region_that_rdma_clients_want_has_its_state_or_its_reason() {
