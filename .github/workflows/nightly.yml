@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, systemd, upgrade, semver, bench, browser, vm, arm, torch]
+        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, systemd, gate, upgrade, semver, bench, browser, vm, arm, torch]
     steps:
       - uses: actions/checkout@v4
         with:

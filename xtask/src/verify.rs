@@ -74,6 +74,11 @@ const PARTS: &[Part] = &[
         run: |_| step::run_if_possible("hosts with systemd", crate::systemd::check),
     },
     Part {
+        name: "gate",
+        about: "programs that never sync lose no acknowledged write on those hosts",
+        run: |_| step::run_if_possible("the output gate", crate::systemd::check_gate),
+    },
+    Part {
         name: "upgrade",
         about: "to and from the previous release; OUTLIVE_PREVIOUS may name its built command",
         run: crate::upgrade::verify,

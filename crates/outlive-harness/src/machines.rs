@@ -95,6 +95,8 @@ impl Machines {
             HostEvent::Boot => "boot",
             HostEvent::ShutDown => "shut_down",
             HostEvent::CutPower => "cut_power",
+            HostEvent::Silence => "silence",
+            HostEvent::Resume => "resume",
             HostEvent::Isolate => "isolate",
             HostEvent::Reconnect => "reconnect",
         };
@@ -154,6 +156,10 @@ pub enum HostEvent {
     ShutDown,
     /// Its link goes down, its disk loses what was not synced, and its processes die.
     CutPower,
+    /// Its link goes down and its processes freeze. It closes no connection, and keeps its memory.
+    Silence,
+    /// Undoes [`Silence`](Self::Silence).
+    Resume,
     /// It reaches no other host. Clients at the switch still reach it.
     Isolate,
     /// Undoes [`Isolate`](Self::Isolate).

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// A state that does not come within this time never does.
-const PATIENCE: Duration = Duration::from_secs(150);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(150);
 
 /// Two sites would starve each other's leases.
 static ALONE: Mutex<()> = Mutex::new(());
@@ -25,7 +25,7 @@ impl Site {
     /// `None` if no Debian was prepared, and then says so.
     pub(crate) fn new() -> Option<Self> {
         let Some(debian) = env::var_os("OUTLIVE_DEBIAN") else {
-            eprintln!("SKIPPED: `cargo verify --all systemd` prepares its hosts");
+            eprintln!("SKIPPED: `cargo verify --all systemd gate` prepares its hosts");
             return None;
         };
         let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -87,21 +87,27 @@ impl Site {
 
     /// Waits until one host runs the program and another one follows it. Returns the first.
     pub(crate) fn await_pair(&self) -> char {
-        let mut owner = None;
-        eventually("the pair is whole", || {
+        host_of(&self.await_pairs(1)[0])
+    }
+
+    /// Waits until this many programs have an owner and a backup host. Returns the owners' status.
+    pub(crate) fn await_pairs(&self, count: usize) -> Vec<Value> {
+        let mut primaries = Vec::new();
+        eventually("the pairs are whole", || {
             let status = self
                 .try_on('c', "outlive status --check --json")
                 .unwrap_or_default();
             let status: Value = serde_json::from_str(&status).unwrap_or_default();
-            let host_of = |role: &str| {
-                let members = status["pairs"][0]["members"].as_array()?;
-                let member = members.iter().find(|member| member["role"] == role)?;
-                member["address"].as_str()?.chars().next()
+            let primary_of = |pair: &Value| {
+                let members = pair["members"].as_array()?;
+                let member = |role: &str| members.iter().find(|member| member["role"] == role);
+                member("backup").and(member("primary")).cloned()
             };
-            owner = host_of("backup").and(host_of("primary"));
-            owner.is_some()
+            let pairs = status["pairs"].as_array().into_iter().flatten();
+            primaries = pairs.filter_map(primary_of).collect();
+            primaries.len() == count
         });
-        owner.unwrap()
+        primaries
     }
 
     fn log(&self, host: char) -> String {
@@ -118,11 +124,25 @@ impl Drop for Site {
     }
 }
 
-pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+/// The host of a member in the status.
+pub(crate) fn host_of(member: &Value) -> char {
+    member["host_name"].as_str().unwrap().chars().next().unwrap()
+}
+
+pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
+    poll(what, PATIENCE, Duration::from_millis(500), holds);
+}
+
+/// As [`eventually`], for a next step that must follow at once.
+pub(crate) fn promptly(what: &str, patience: Duration, holds: impl FnMut() -> bool) {
+    poll(what, patience, Duration::from_millis(10), holds);
+}
+
+fn poll(what: &str, patience: Duration, pause: Duration, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < PATIENCE, "waited in vain for: {what}");
-        thread::sleep(Duration::from_millis(500));
+        assert!(began.elapsed() < patience, "waited in vain for: {what}");
+        thread::sleep(pause);
     }
 }
 

@@ -1,9 +1,10 @@
 #!/bin/bash
-# debian.sh FOLDER: makes the Debian 13 that `Machines` boots, unless the folder has it already.
+# debian.sh FOLDER: makes the Debian 13 that `Machines` boots, unless it has all packages already.
 # DEBIAN_MIRROR may name a mirror. Exits with 3 if this machine cannot run the hosts.
 set -eu
 debian=$1
-packages=(postgresql redis-server docker.io docker-cli docker-compose podman crun catatonit iptables busybox-static)
+packages=(postgresql redis-server docker.io docker-cli docker-compose podman crun catatonit iptables busybox-static
+    nats-server gunicorn python3-plyvel nftables ufw firewalld)
 
 lacks() { echo "the hosts need $1" >&2; exit 3; }
 [ "$(id -u)" = 0 ] || lacks root
@@ -12,7 +13,7 @@ grep -qw cgroup2 /proc/mounts || lacks "cgroup v2"
 for program in ip mkfs.ext4 dpkg-deb nsenter setpriv strip; do
     command -v $program > /dev/null || lacks $program
 done
-[ ! -e "$debian/.complete" ] || exit 0
+! grep -qsxF "${packages[*]}" "$debian/.complete" || exit 0
 
 command -v debootstrap > /dev/null || apt-get install --yes debootstrap || lacks debootstrap
 rm -rf --one-file-system "$debian"
@@ -30,4 +31,6 @@ chroot "$debian" apt-get clean
 rm "$debian/usr/sbin/policy-rc.d"
 # A test enables the services that it wants.
 rm -f "$debian"/etc/systemd/system/{multi-user,sockets,timers}.target.wants/*
-touch "$debian/.complete"
+# Docker would start firewalld by asking for it.
+rm -f "$debian"/etc/systemd/system/dbus-org.fedoraproject.FirewallD1.service
+echo "${packages[*]}" > "$debian/.complete"

@@ -153,6 +153,18 @@ cut_power() { # HOST...
     for host; do await 60 is_off "$host"; done
 }
 
+silence() { # HOST...
+    local host
+    for host; do ip link set "to-$host" down; done
+    for host; do echo 1 > "$CGROUP/$host/cgroup.freeze"; done
+}
+
+resume() { # HOST...
+    local host
+    for host; do ip link set "to-$host" up; done
+    for host; do echo 0 > "$CGROUP/$host/cgroup.freeze"; done
+}
+
 # The hosts have addresses below 10.77.0.8, and the switch has not.
 isolate() { for host; do ip -n "$host" route add blackhole 10.77.0.0/29; done; }
 
