@@ -17,12 +17,12 @@ mod damage;
 mod error;
 mod files;
 mod follower;
-mod gate;
 mod growth;
 mod history;
 mod instructions;
 mod journal;
 mod kept;
+mod lease;
 pub mod local_copy;
 mod locks;
 mod lost_pages;
@@ -79,7 +79,7 @@ pub use reserved::is_reserved_name;
 
 // For a file system.
 pub use change::{NAME_BYTES, WRITE_BYTES, is_followed_attribute};
-pub use gate::Gate;
+pub use lease::Lease;
 pub use recorder::Recorder;
 pub use reserved::{RELEASE, RESERVE, interim_name, is_interim, range_value};
 pub use tree::{BLOCK_BYTES, Content, Name, Node, Refusal, Tree};

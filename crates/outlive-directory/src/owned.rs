@@ -16,10 +16,10 @@ use crate::admission::{history_of, note_loss, refuse_rollback};
 use crate::change::{Change, Entry, FileId, Time};
 use crate::error::RunError;
 use crate::follower::{Base, Follower};
-use crate::gate::Gate;
 use crate::growth::{Grower, Limits, lacks_mirror};
 use crate::history::{History, note_level};
 use crate::journal::LEAST_JOURNAL_BYTES;
+use crate::lease::Lease;
 use crate::locks::lock;
 use crate::lost_pages::LostPages;
 use crate::marker;
@@ -49,7 +49,7 @@ pub struct Owned {
 
 /// What the owner's threads find out.
 struct Watched {
-    gate: Gate,
+    lease: Lease,
     finding: Mutex<Finding>,
     /// Ports that the history is to get. Locked while the history changes.
     new_ports: Arc<Mutex<Option<Vec<u16>>>>,
@@ -332,7 +332,7 @@ impl Owned {
             threads: Mutex::default(),
             before,
             watched: Arc::new(Watched {
-                gate: Gate::new(keeping.lease),
+                lease: Lease::new(keeping.lease),
                 finding: Mutex::default(),
                 new_ports: Arc::default(),
             }),
@@ -404,7 +404,7 @@ impl Owned {
 
     /// The time from which the lease counts, by [`crate::clock`]. This host was the owner then.
     pub fn confirmed(&self) -> Duration {
-        self.watched.gate.confirmed()
+        self.watched.lease.confirmed()
     }
 
     /// The region's history as this owner has written it.
@@ -480,11 +480,11 @@ impl Owned {
     }
 
     /// What a file system needs to serve the directory.
-    pub fn parts(&self) -> (Arc<Recorder>, OwnerOptions, Gate) {
+    pub fn parts(&self) -> (Arc<Recorder>, OwnerOptions, Lease) {
         (
             Arc::clone(&self.recorder),
             self.options.clone(),
-            self.watched.gate.clone(),
+            self.watched.lease.clone(),
         )
     }
 

@@ -27,7 +27,7 @@ use fuser::{
 };
 use outlive::Error;
 use outlive_directory::{
-    Change, Entry, FileId, Gate, Kind, Owned, OwnerOptions, Permissions, RELEASE, RESERVE, Recorder, Time,
+    Change, Entry, FileId, Kind, Lease, Owned, OwnerOptions, Permissions, RELEASE, RESERVE, Recorder, Time,
     Tree, WRITE_BYTES, interim_name, lock, range_value,
 };
 use rustix::fs::{FallocateFlags, fallocate};
@@ -110,7 +110,7 @@ pub(crate) fn serve(
 ) -> io::Result<Mounted> {
     #[cfg(target_env = "gnu")]
     allocator::map_large_blocks();
-    let (recorder, options, gate) = directory.parts();
+    let (recorder, options, lease) = directory.parts();
     let mut config = Config::default();
     config.mount_options = vec![MountOption::DefaultPermissions];
     // While one thread waits for a commit, another one serves reads.
@@ -120,7 +120,7 @@ pub(crate) fn serve(
         cache: cache.clone(),
         recorder,
         options,
-        gate,
+        lease,
         usage,
         writers,
         numbers: Numbers::random(),
@@ -140,7 +140,7 @@ struct Files {
     cache: Cache,
     recorder: Arc<Recorder>,
     options: OwnerOptions,
-    gate: Gate,
+    lease: Lease,
     usage: Usage,
     writers: Arc<Writers>,
     numbers: Numbers,
@@ -169,7 +169,7 @@ impl Files {
         file: FileId,
         answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static,
     ) {
-        let (recorder, gate, began) = (Arc::clone(&self.recorder), self.gate.clone(), Instant::now());
+        let (recorder, lease, began) = (Arc::clone(&self.recorder), self.lease.clone(), Instant::now());
         let numbers = self.numbers;
         let patience = if self.writers.is_programs(thread) {
             Duration::MAX
@@ -177,7 +177,7 @@ impl Files {
             HELD_BACK
         };
         aside(move || {
-            while gate.open_for().is_zero() {
+            while lease.left().is_zero() {
                 if began.elapsed() >= patience || !recorder.journal.rest(LEASE_LOOK) {
                     return answer(Err(rustix::io::Errno::TIMEDOUT.into()));
                 }

@@ -71,11 +71,11 @@ fn keep_confirming(recorder: &Recorder, watched: &Watched, interval: Duration) {
         let asked = Reading::now();
         let heard = |contact| {
             if let Some(time) = asked.time_of(contact).or(asked_before.time_of(contact)) {
-                watched.gate.note_contact(time);
+                watched.lease.note_contact(time);
             }
         };
         if recorder.journal.confirm(heard).is_ok() {
-            watched.gate.confirm(asked.time);
+            watched.lease.confirm(asked.time);
         }
         asked_before = asked;
         if !recorder.journal.rest(interval) {

@@ -17,7 +17,7 @@ use outlive_directory::{
 };
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
 
-use super::{Files, Gate, READ_BYTES, attributes, listings};
+use super::{Files, Lease, READ_BYTES, attributes, listings};
 
 /// The kernel keeps names and attributes for so long. It is told of every change, since it makes
 /// them all.
@@ -53,17 +53,17 @@ impl Files {
     }
 }
 
-/// For how long the kernel may keep these attributes; see [`Gate`].
-fn kept_for(gate: &Gate, attributes: &fuser::FileAttr) -> Duration {
+/// For how long the kernel may keep these attributes; see [`Lease`].
+fn kept_for(lease: &Lease, attributes: &fuser::FileAttr) -> Duration {
     match attributes.kind {
-        fuser::FileType::Directory => gate.cached_for().min(KEPT_FOR),
+        fuser::FileType::Directory => lease.cached_for().min(KEPT_FOR),
         _ => KEPT_FOR,
     }
 }
 
-fn reply_entry(gate: &Gate, reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
+fn reply_entry(lease: &Lease, reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
     match result {
-        Ok(attributes) => reply.entry_with_ttls(&kept_for(gate, &attributes), &KEPT_FOR, &attributes, ONLY),
+        Ok(attributes) => reply.entry_with_ttls(&kept_for(lease, &attributes), &KEPT_FOR, &attributes, ONLY),
         Err(error) => reply.error(error.into()),
     }
 }
@@ -81,9 +81,9 @@ fn reply_created(reply: ReplyCreate, result: io::Result<fuser::FileAttr>) {
     }
 }
 
-fn reply_attributes(gate: &Gate, reply: ReplyAttr, result: io::Result<fuser::FileAttr>) {
+fn reply_attributes(lease: &Lease, reply: ReplyAttr, result: io::Result<fuser::FileAttr>) {
     match result {
-        Ok(attributes) => reply.attr(&kept_for(gate, &attributes), &attributes),
+        Ok(attributes) => reply.attr(&kept_for(lease, &attributes), &attributes),
         Err(error) => reply.error(error.into()),
     }
 }
@@ -137,7 +137,7 @@ impl Filesystem for Files {
             Some(file) => self.enter(file),
             None => Ok(attributes::of_nothing()),
         });
-        reply_entry(&self.gate, reply, found);
+        reply_entry(&self.lease, reply, found);
     }
 
     fn forget(&self, _: &Request, file: INodeNo, count: u64) {
@@ -145,13 +145,13 @@ impl Filesystem for Files {
     }
 
     fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        if self.gate.holds_back(request.pid()) {
-            let gate = self.gate.clone();
+        if self.lease.holds_back(request.pid()) {
+            let lease = self.lease.clone();
             return self.when_leased(request.pid(), self.id(file), move |found| {
-                reply_attributes(&gate, reply, found)
+                reply_attributes(&lease, reply, found)
             });
         }
-        reply_attributes(&self.gate, reply, self.attributes(self.id(file)));
+        reply_attributes(&self.lease, reply, self.attributes(self.id(file)));
     }
 
     fn setattr(
@@ -211,7 +211,7 @@ impl Filesystem for Files {
             }
             self.attributes(file)
         };
-        reply_attributes(&self.gate, reply, set());
+        reply_attributes(&self.lease, reply, set());
     }
 
     fn readlink(&self, _: &Request, file: INodeNo, reply: ReplyData) {
@@ -244,7 +244,7 @@ impl Filesystem for Files {
             _ => return reply.error(Errno::EPERM),
         };
         reply_entry(
-            &self.gate,
+            &self.lease,
             reply,
             self.create(self.entry(parent, name), kind, mode, owner),
         );
@@ -261,7 +261,7 @@ impl Filesystem for Files {
         reply: ReplyEntry,
     ) {
         reply_entry(
-            &self.gate,
+            &self.lease,
             reply,
             self.create(self.entry(parent, name), Kind::Folder, mode, owner),
         );
@@ -280,7 +280,7 @@ impl Filesystem for Files {
             target: target.as_os_str().as_bytes(),
         };
         reply_entry(
-            &self.gate,
+            &self.lease,
             reply,
             self.create(self.entry(parent, name), kind, 0o777, owner),
         );
@@ -293,7 +293,7 @@ impl Filesystem for Files {
             time: Time::now(),
         };
         reply_entry(
-            &self.gate,
+            &self.lease,
             reply,
             self.recorder
                 .change(&linked)

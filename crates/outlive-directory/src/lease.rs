@@ -15,18 +15,18 @@ const KERNEL_IS_LATE: Duration = Duration::from_millis(100);
 
 /// An owner's lease, as its file system sees it.
 #[derive(Clone)]
-pub struct Gate {
+pub struct Lease {
     /// The time from which the lease counts; see [`clock`].
     confirmed: Arc<Mutex<Duration>>,
     /// Zero: the owner needs no lease.
-    lease: Duration,
+    length: Duration,
 }
 
-impl Gate {
-    pub(crate) fn new(lease: Duration) -> Self {
+impl Lease {
+    pub(crate) fn new(length: Duration) -> Self {
         Self {
             confirmed: Arc::default(),
-            lease,
+            length,
         }
     }
 
@@ -40,7 +40,7 @@ impl Gate {
     /// is worth half a lease: a standby sees it only in the owner's pulse, which it watches during
     /// the second half of a silence.
     pub(crate) fn note_contact(&self, time: Duration) {
-        self.confirm(time.saturating_sub(self.lease / 2));
+        self.confirm(time.saturating_sub(self.length / 2));
     }
 
     pub(crate) fn confirmed(&self) -> Duration {
@@ -48,21 +48,21 @@ impl Gate {
     }
 
     /// For how long this host is known to be the owner.
-    pub fn open_for(&self) -> Duration {
-        match self.lease {
+    pub fn left(&self) -> Duration {
+        match self.length {
             Duration::ZERO => Duration::MAX,
-            lease => (self.confirmed() + lease).saturating_sub(clock::now()),
+            length => (self.confirmed() + length).saturating_sub(clock::now()),
         }
     }
 
     /// For how long the kernel may keep a folder's attributes.
     pub fn cached_for(&self) -> Duration {
-        self.open_for().saturating_sub(KERNEL_IS_LATE)
+        self.left().saturating_sub(KERNEL_IS_LATE)
     }
 
     /// Whether this thread of some process must wait for the next lease. The hooks must not, and
     /// the program must not get an error for a call that it made just before it was frozen.
     pub fn holds_back(&self, thread: u32) -> bool {
-        self.open_for().is_zero() && processes::is_foreign(thread).unwrap_or(false)
+        self.left().is_zero() && processes::is_foreign(thread).unwrap_or(false)
     }
 }
