@@ -146,6 +146,24 @@ fn descriptors(id: u32) -> impl Iterator<Item = fs::DirEntry> {
     links.into_iter().flatten().flatten()
 }
 
+/// The inodes of the sockets that these processes have open.
+pub fn sockets(ids: &[u32]) -> HashSet<u32> {
+    let inode = |link: fs::DirEntry| {
+        let target = fs::read_link(link.path()).ok()?;
+        target
+            .to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?
+            .parse()
+            .ok()
+    };
+    ids.iter()
+        .copied()
+        .flat_map(descriptors)
+        .filter_map(inode)
+        .collect()
+}
+
 /// The TCP ports at which these processes listen.
 pub fn listening_ports(ids: &[u32]) -> Vec<u16> {
     // The kernel lists the listeners first, and a busy host has very many other sockets.
@@ -163,8 +181,7 @@ pub fn connections(ids: &[u32]) -> Vec<(SocketAddr, SocketAddr)> {
 
 /// A line of the kernel's table of TCP sockets.
 struct TcpSocket {
-    /// What its descriptors link to.
-    link: PathBuf,
+    inode: u32,
     local: SocketAddr,
     peer: SocketAddr,
     is_listening: bool,
@@ -172,13 +189,9 @@ struct TcpSocket {
 
 /// The sockets of these processes. Each table is read only while `reads_on` holds for its lines.
 fn tcp_sockets(ids: &[u32], reads_on: fn(&TcpSocket) -> bool) -> Vec<TcpSocket> {
-    let links = ids.iter().copied().flat_map(descriptors);
-    let open: HashSet<_> = links.filter_map(|it| fs::read_link(it.path()).ok()).collect();
+    let open = sockets(ids);
     // Reading a table takes the kernel milliseconds, however few sockets it has.
-    if !open
-        .iter()
-        .any(|link| link.as_os_str().as_bytes().starts_with(b"socket:"))
-    {
+    if open.is_empty() {
         return Vec::new();
     }
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(fs::File::open);
@@ -187,7 +200,7 @@ fn tcp_sockets(ids: &[u32], reads_on: fn(&TcpSocket) -> bool) -> Vec<TcpSocket> 
         lines.map_while(move |line| tcp_socket(&line.ok()?).filter(reads_on))
     };
     let all = tables.into_iter().flatten().flat_map(sockets);
-    all.filter(|socket| open.contains(&socket.link)).collect()
+    all.filter(|socket| open.contains(&socket.inode)).collect()
 }
 
 fn tcp_socket(line: &str) -> Option<TcpSocket> {
@@ -197,7 +210,7 @@ fn tcp_socket(line: &str) -> Option<TcpSocket> {
         local: socket_address(fields.nth(1)?)?,
         peer: socket_address(fields.next()?)?,
         is_listening: fields.next()? == LISTEN,
-        link: format!("socket:[{}]", fields.nth(5)?).into(),
+        inode: fields.nth(5)?.parse().ok()?,
     })
 }
 

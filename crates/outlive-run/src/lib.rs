@@ -14,6 +14,7 @@
 //!
 //! - `fsync` returns when everything before it is committed. So do `unlink` and `rename`, because
 //!   programs use them to commit.
+//! - Under a supervisor, the program's packets wait until the writes before them are committed.
 //! - While the unit is unreachable, callers wait. Only a fence or a corrupt region ends an owner.
 //!   Every operation then fails with `EIO`.
 //! - A snapshot shares with the one before it what has not changed. A directory may be as large as
@@ -34,6 +35,7 @@
 //! On systems other than Linux this crate is empty.
 #![cfg(target_os = "linux")]
 
+mod cgroup;
 pub mod enter;
 mod fork;
 mod identity;
@@ -64,6 +66,7 @@ pub fn run_stage_if_asked() {
         Some(stage::PROGRAM) => program::run_stage(&arguments),
         Some(stage::ENTER) => enter::run_stage(&arguments),
         Some(stage::GUARD) => supervisor::run_guard(&arguments),
+        Some(stage::SWEEP) => supervisor::run_sweeper(&arguments),
         Some(stage::FLUSH) => program::flush_others(&arguments),
         _ => return,
     };

@@ -23,9 +23,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fuser::{
-    BackgroundSession, Config, Errno, FileAttr, MountOption, Owner, ReplyEmpty, Session, SessionACL,
+    BackgroundSession, Config, FileAttr, MountOption, Owner, ReplyEmpty, Request, Session, SessionACL,
 };
-use outlive::Error;
 use outlive_directory::{
     Change, Entry, FileId, Kind, Lease, Owned, OwnerOptions, Permissions, RELEASE, RESERVE, Recorder, Time,
     Tree, WRITE_BYTES, interim_name, lock, range_value,
@@ -54,6 +53,10 @@ const SET_USER: u32 = 0o4000;
 const SET_GROUP: u32 = 0o2000;
 /// Mode bit: the group may execute the file.
 const GROUP_RUNS: u32 = 0o0010;
+
+/// Tells whether a change by this thread waits for its commit, because nothing else would keep the
+/// thread from confirming it too early.
+pub(crate) type MustWait = Box<dyn Fn(u32) -> bool + Send + Sync>;
 
 /// A file system that is being served. Dropping it does not unmount it: unmount it, or end its
 /// connection, where it was mounted.
@@ -107,6 +110,7 @@ pub(crate) fn serve(
     device: OwnedFd,
     usage: Usage,
     writers: Arc<Writers>,
+    must_wait: MustWait,
 ) -> io::Result<Mounted> {
     #[cfg(target_env = "gnu")]
     allocator::map_large_blocks();
@@ -123,6 +127,7 @@ pub(crate) fn serve(
         lease,
         usage,
         writers,
+        must_wait,
         numbers: Numbers::random(),
         lookups: Mutex::default(),
         listings: Listings::default(),
@@ -143,6 +148,7 @@ struct Files {
     lease: Lease,
     usage: Usage,
     writers: Arc<Writers>,
+    must_wait: MustWait,
     numbers: Numbers,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,
@@ -398,36 +404,60 @@ impl Files {
         self.recorder.change(&Change::Permissions { file, permissions })
     }
 
-    /// Answers once everything before is committed.
-    fn reply_committed(&self, reply: ReplyEmpty) {
-        self.when_committed(|result| match result {
-            Ok(()) => reply.ok(),
-            Err(_) => reply.error(Errno::EIO),
-        });
-    }
-
-    fn when_committed(&self, answer: impl FnOnce(Result<(), Error>) + Send + 'static) {
-        let recorder = Arc::clone(&self.recorder);
-        let answer = move |result| {
-            recorder.acknowledge();
-            answer(result);
-        };
-        let commit = match self.recorder.journal.sync_within(PATIENCE) {
-            Ok(Some(commit)) => commit,
-            Ok(None) => return answer(Ok(())),
-            Err(error) => return answer(Err(error)),
-        };
-        let recorder = Arc::clone(&self.recorder);
-        aside(move || answer(recorder.journal.wait(&commit)));
+    /// Answers the request that has made a change, at once unless its thread [must wait](MustWait).
+    fn answer_change<T: Send + 'static>(
+        &self,
+        request: &Request,
+        result: io::Result<T>,
+        answer: impl FnOnce(io::Result<T>) + Send + 'static,
+    ) {
+        match result.is_ok() && (self.must_wait)(request.pid()) {
+            true => self.answer_committed(result, answer),
+            false => answer(result),
+        }
     }
 
     /// Programs commit by removing or renaming a file, and then sync no folder.
-    fn reply_name_change(&self, result: io::Result<()>, reply: ReplyEmpty) {
-        match result {
-            Ok(()) if self.options.names_async => reply.ok(),
-            Ok(()) => self.reply_committed(reply),
-            Err(error) => reply.error(error.into()),
+    fn answer_name_change(&self, request: &Request, result: io::Result<()>, reply: ReplyEmpty) {
+        match self.options.names_async {
+            true => self.answer_change(request, result, empty(reply)),
+            false => self.answer_committed(result, empty(reply)),
         }
+    }
+
+    /// Answers a success once everything before it is committed.
+    fn answer_committed<T: Send + 'static>(
+        &self,
+        result: io::Result<T>,
+        answer: impl FnOnce(io::Result<T>) + Send + 'static,
+    ) {
+        if result.is_err() {
+            return answer(result);
+        }
+        let recorder = Arc::clone(&self.recorder);
+        let answer = move |is_committed| {
+            recorder.acknowledge();
+            answer(if is_committed {
+                result
+            } else {
+                Err(rustix::io::Errno::IO.into())
+            });
+        };
+        match self.recorder.journal.sync_within(PATIENCE) {
+            Ok(Some(commit)) => {
+                let recorder = Arc::clone(&self.recorder);
+                aside(move || answer(recorder.journal.wait(&commit).is_ok()));
+            }
+            synced => answer(synced.is_ok()),
+        }
+    }
+}
+
+/// Sends a reply that has no content.
+fn empty(reply: ReplyEmpty) -> impl FnOnce(io::Result<()>) + Send {
+    |result| match result {
+        Ok(()) => reply.ok(),
+        Err(error) => reply.error(error.into()),
     }
 }
 

@@ -73,6 +73,12 @@ impl Owned {
     /// If the kernel's side cannot be reached or is too old.
     pub fn serve(self: &Arc<Self>, device: OwnedFd) -> io::Result<Mounted> {
         let writers = Arc::new(mount::Writers::new(|_| None));
-        mount::serve(&self.0, device, mount::Usage::default(), writers)
+        mount::serve(
+            &self.0,
+            device,
+            mount::Usage::default(),
+            writers,
+            Box::new(|_| false),
+        )
     }
 }

@@ -39,7 +39,7 @@ use crate::{service, spool};
 
 const EXAMPLES: &str = "\
 Examples:
-  outlive run --name shop --dir /srv/shop --check tcp:6379 -- redis-server --appendonly yes --appendfsync always
+  outlive run --name shop --dir /srv/shop --check tcp:6379 -- redis-server --appendonly yes --appendfsync no
   outlive run --name cache --dir /var/lib/redis --unit redis-server.service
   outlive run --name shop --dir /srv/shop --container shop
   outlive run --name wiki --dir /srv/wiki --compose compose.yaml
@@ -57,8 +57,8 @@ const ADOPT: &str = "the hosts' directories are still there: start the host that
 ///
 /// Start the same command on two hosts. One runs the program; the other follows every change in the
 /// directory, and takes over when the first one dies. The program needs no change: it works in an
-/// ordinary directory, and its `fsync` returns when the unit has the data. SIGTERM and Ctrl-C end
-/// the program and let the other host take over.
+/// ordinary directory, and its packets wait until the unit has what it wrote before them. SIGTERM
+/// and Ctrl-C end the program and let the other host take over.
 ///
 /// The program is a command, or a service that systemd, Docker or Podman starts: see --unit,
 /// --container and --compose.
@@ -151,11 +151,16 @@ pub(crate) struct Run {
     /// when `run` starts while another host has the program
     #[arg(long, value_name = "COMMAND")]
     on_release: Option<OsString>,
-    /// Let `unlink` and `rename` return before they are committed: faster for archives, but a
-    /// program that commits by a file's name can lose its last transaction
+    /// The program syncs whatever it acknowledges, as PostgreSQL does, so its packets need not wait
+    /// for its other writes. What it acknowledges without a sync can then be lost
+    #[arg(long)]
+    trust_syncs: bool,
+    /// Let `unlink` and `rename` return before they are committed: faster for archives. With
+    /// --trust-syncs, a program that commits by a file's name can lose its last transaction
     #[arg(long)]
     names_async: bool,
-    /// Let the kernel gather small writes: faster for programs that write much without `fsync`
+    /// Let the kernel gather small writes: faster for programs that write much between two syncs.
+    /// It needs --trust-syncs
     #[arg(long)]
     cache: bool,
     /// If directory and region disagree, keep the region's files and delete what differs here
@@ -184,6 +189,11 @@ impl Run {
         }
         let managed = self.managed.managed()?;
         self.check_addresses()?;
+        if self.cache && !self.trust_syncs {
+            return Err(Failure::usage(
+                "with --cache, the kernel keeps writes until the program syncs them, so others could be lost: leave --cache out, or add --trust-syncs if the program syncs whatever it acknowledges",
+            ));
+        }
         if self
             .size
             .zip(self.member.max_size)
@@ -360,6 +370,7 @@ for_service(!is_forbidden, error.into())
         supervision.workdir.clone_from(&self.workdir);
         supervision.hostname.clone_from(&self.hostname);
         supervision.not_kept.clone_from(&self.not_kept);
+        supervision.trusts_syncs = self.trust_syncs;
         supervision.check.clone_from(&self.check);
         supervision.ready_within = self.ready_within;
         supervision.on_release.clone_from(&self.on_release);

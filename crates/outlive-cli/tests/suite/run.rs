@@ -4,6 +4,7 @@
 
 mod damage;
 mod data;
+mod gate;
 mod growth;
 mod host_faults;
 mod hostname;
@@ -52,6 +53,27 @@ pub(crate) fn can_run_programs() -> bool {
         eprintln!("SKIPPED: it takes root, /dev/fuse and mount namespaces");
     }
     can
+}
+
+/// Runs a test in a network namespace of its own, which has only the loopback interface.
+fn in_own_network(test: impl FnOnce(&Hosts) + Send + 'static) {
+    let isolated = || {
+        if nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_err() || !shell("ip link set lo up") {
+            return eprintln!("SKIPPED: it needs `ip` and a network namespace");
+        }
+        if let Some(hosts) = Hosts::new() {
+            test(&hosts);
+        }
+    };
+    thread::spawn(isolated).join().unwrap();
+}
+
+/// Whether the script succeeds.
+fn shell(script: &str) -> bool {
+    Command::new("sh")
+        .args(["-c", script])
+        .status()
+        .is_ok_and(|it| it.success())
 }
 
 struct Hosts {
@@ -151,6 +173,16 @@ impl Hosts {
             assert!(Instant::now() < deadline, "the program cannot be moved");
             thread::sleep(Duration::from_millis(5));
         }
+    }
+
+    /// Builds a program from C, beside the directories.
+    fn compile(&self, name: &str, source: &str) {
+        self.write("source.c", source);
+        let built = Command::new("cc")
+            .args(["-o", name, "source.c"])
+            .current_dir(self.world.path(""))
+            .status();
+        assert!(built.unwrap().success());
     }
 
     fn acknowledged(&self) -> u64 {

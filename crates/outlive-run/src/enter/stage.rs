@@ -17,9 +17,11 @@ use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
 use super::EnterError;
 use super::registration::Process;
+use crate::cgroup::Cgroup;
 use crate::fork::{Fork, fork};
 use crate::identity::Identity;
 use crate::program::{hold_entered_syncs, sync_directory};
+use crate::supervisor::is_gates;
 
 /// Exit codes as of shells, `env` and `nohup`.
 const CANNOT_ENTER: i32 = 125;
@@ -79,6 +81,11 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         eprintln!("outlive: this option is only for the command itself");
         return CANNOT_ENTER;
     };
+    // A check is a client of the service, whereas a user's command becomes a part of it.
+    let gate = assignment
+        .synced
+        .as_ref()
+        .and_then(|_| Cgroup::of_thread(assignment.process.pid));
     match enter_and_fork(assignment.process) {
         Ok(Fork::Parent(_)) => {
             let code = wait_for_command();
@@ -92,7 +99,11 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
             }
             code
         }
-        Ok(Fork::Child) => start(&assignment),
+        Ok(Fork::Child) => {
+            // Otherwise each of its writes waits for its commit.
+            drop(gate.filter(is_gates).map(|cgroup| cgroup.add(0)));
+            start(&assignment)
+        }
         Err(error) => {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
             eprintln!("outlive: {error}{}", cause.unwrap_or_default());

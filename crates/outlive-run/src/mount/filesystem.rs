@@ -7,9 +7,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig,
-    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Request, TimeOrNow, WriteFlags,
 };
 use outlive_directory::{
     BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
@@ -17,7 +18,7 @@ use outlive_directory::{
 };
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
 
-use super::{Files, Lease, READ_BYTES, attributes, listings};
+use super::{Files, Lease, READ_BYTES, attributes, empty, listings};
 
 /// The kernel keeps names and attributes for so long. It is told of every change, since it makes
 /// them all.
@@ -54,22 +55,23 @@ impl Files {
 }
 
 /// For how long the kernel may keep these attributes; see [`Lease`].
-fn kept_for(lease: &Lease, attributes: &fuser::FileAttr) -> Duration {
+fn kept_for(lease: &Lease, attributes: &FileAttr) -> Duration {
     match attributes.kind {
         fuser::FileType::Directory => lease.cached_for().min(KEPT_FOR),
         _ => KEPT_FOR,
     }
 }
 
-fn reply_entry(lease: &Lease, reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
-    match result {
-        Ok(attributes) => reply.entry_with_ttls(&kept_for(lease, &attributes), &KEPT_FOR, &attributes, ONLY),
+fn with_entry(lease: &Lease, reply: ReplyEntry) -> impl FnOnce(io::Result<FileAttr>) + Send + use<> {
+    let lease = lease.clone();
+    move |result| match result {
+        Ok(attributes) => reply.entry_with_ttls(&kept_for(&lease, &attributes), &KEPT_FOR, &attributes, ONLY),
         Err(error) => reply.error(error.into()),
     }
 }
 
-fn reply_created(reply: ReplyCreate, result: io::Result<fuser::FileAttr>) {
-    match result {
+fn with_created(reply: ReplyCreate) -> impl FnOnce(io::Result<FileAttr>) + Send {
+    |result| match result {
         Ok(made) => reply.created(
             &KEPT_FOR,
             &made,
@@ -81,16 +83,10 @@ fn reply_created(reply: ReplyCreate, result: io::Result<fuser::FileAttr>) {
     }
 }
 
-fn reply_attributes(lease: &Lease, reply: ReplyAttr, result: io::Result<fuser::FileAttr>) {
-    match result {
-        Ok(attributes) => reply.attr(&kept_for(lease, &attributes), &attributes),
-        Err(error) => reply.error(error.into()),
-    }
-}
-
-fn reply_empty(reply: ReplyEmpty, result: io::Result<()>) {
-    match result {
-        Ok(()) => reply.ok(),
+fn with_attributes(lease: &Lease, reply: ReplyAttr) -> impl FnOnce(io::Result<FileAttr>) + Send + use<> {
+    let lease = lease.clone();
+    move |result| match result {
+        Ok(attributes) => reply.attr(&kept_for(&lease, &attributes), &attributes),
         Err(error) => reply.error(error.into()),
     }
 }
@@ -137,7 +133,7 @@ impl Filesystem for Files {
             Some(file) => self.enter(file),
             None => Ok(attributes::of_nothing()),
         });
-        reply_entry(&self.lease, reply, found);
+        with_entry(&self.lease, reply)(found);
     }
 
     fn forget(&self, _: &Request, file: INodeNo, count: u64) {
@@ -145,18 +141,16 @@ impl Filesystem for Files {
     }
 
     fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        let answer = with_attributes(&self.lease, reply);
         if self.lease.holds_back(request.pid()) {
-            let lease = self.lease.clone();
-            return self.when_leased(request.pid(), self.id(file), move |found| {
-                reply_attributes(&lease, reply, found)
-            });
+            return self.when_leased(request.pid(), self.id(file), answer);
         }
-        reply_attributes(&self.lease, reply, self.attributes(self.id(file)));
+        answer(self.attributes(self.id(file)));
     }
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         file: INodeNo,
         mode: Option<u32>,
         uid: Option<u32>,
@@ -211,7 +205,7 @@ impl Filesystem for Files {
             }
             self.attributes(file)
         };
-        reply_attributes(&self.lease, reply, set());
+        self.answer_change(request, set(), with_attributes(&self.lease, reply));
     }
 
     fn readlink(&self, _: &Request, file: INodeNo, reply: ReplyData) {
@@ -227,7 +221,7 @@ impl Filesystem for Files {
 
     fn mknod(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -243,16 +237,13 @@ impl Filesystem for Files {
             // A device of this host means something else on another one.
             _ => return reply.error(Errno::EPERM),
         };
-        reply_entry(
-            &self.lease,
-            reply,
-            self.create(self.entry(parent, name), kind, mode, owner),
-        );
+        let made = self.create(self.entry(parent, name), kind, mode, owner);
+        self.answer_change(request, made, with_entry(&self.lease, reply));
     }
 
     fn mkdir(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -260,16 +251,13 @@ impl Filesystem for Files {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        reply_entry(
-            &self.lease,
-            reply,
-            self.create(self.entry(parent, name), Kind::Folder, mode, owner),
-        );
+        let made = self.create(self.entry(parent, name), Kind::Folder, mode, owner);
+        self.answer_change(request, made, with_entry(&self.lease, reply));
     }
 
     fn symlink(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
@@ -279,48 +267,43 @@ impl Filesystem for Files {
         let kind = Kind::Symlink {
             target: target.as_os_str().as_bytes(),
         };
-        reply_entry(
-            &self.lease,
-            reply,
-            self.create(self.entry(parent, name), kind, 0o777, owner),
-        );
+        let made = self.create(self.entry(parent, name), kind, 0o777, owner);
+        self.answer_change(request, made, with_entry(&self.lease, reply));
     }
 
-    fn link(&self, _: &Request, file: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn link(&self, request: &Request, file: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let linked = Change::Link {
             at: self.entry(parent, name),
             file: self.id(file),
             time: Time::now(),
         };
-        reply_entry(
-            &self.lease,
-            reply,
-            self.recorder
-                .change(&linked)
-                .and_then(|()| self.end_interim(self.id(file)))
-                .and_then(|()| self.enter(self.id(file))),
-        );
+        let made = self
+            .recorder
+            .change(&linked)
+            .and_then(|()| self.end_interim(self.id(file)))
+            .and_then(|()| self.enter(self.id(file)));
+        self.answer_change(request, made, with_entry(&self.lease, reply));
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let removed = Change::Remove {
             at: self.entry(parent, name),
             time: Time::now(),
         };
-        self.reply_name_change(self.recorder.change(&removed), reply);
+        self.answer_name_change(request, self.recorder.change(&removed), reply);
     }
 
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let removed = Change::Remove {
             at: self.entry(parent, name),
             time: Time::now(),
         };
-        reply_empty(reply, self.recorder.change(&removed));
+        self.answer_change(request, self.recorder.change(&removed), empty(reply));
     }
 
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         new_parent: INodeNo,
@@ -344,7 +327,7 @@ impl Filesystem for Files {
             exchange,
             time: Time::now(),
         };
-        self.reply_name_change(self.recorder.change(&renamed), reply);
+        self.answer_name_change(request, self.recorder.change(&renamed), reply);
     }
 
     /// The kernel then opens and closes files without asking, and keeps what it has read.
@@ -365,10 +348,8 @@ impl Filesystem for Files {
         reply: ReplyCreate,
     ) {
         self.writers.note(request.pid());
-        reply_created(
-            reply,
-            Self::create(self, self.entry(parent, name), Kind::File, mode, owner),
-        );
+        let made = Self::create(self, self.entry(parent, name), Kind::File, mode, owner);
+        self.answer_change(request, made, with_created(reply));
     }
 
     fn tmpfile(
@@ -383,7 +364,7 @@ impl Filesystem for Files {
         reply: ReplyCreate,
     ) {
         self.usage.note();
-        reply_created(reply, self.create_unnamed(self.id(parent), mode, owner));
+        with_created(reply)(self.create_unnamed(self.id(parent), mode, owner));
     }
 
     fn read(
@@ -432,13 +413,22 @@ impl Filesystem for Files {
         let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
         let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
         let whole = offset..offset + bytes.len() as u64;
-        match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {
-            Ok(written) if is_durable => self.when_committed(move |result| match result {
-                Ok(()) => reply.written(written),
-                Err(_) => reply.error(Errno::EIO),
-            }),
-            Ok(written) if written as usize == bytes.len() => reply.written(written),
-            Ok(written) => self.cache.refuse(file, whole, move || reply.written(written)),
+        // No thread waits for pages that the kernel writes back.
+        let waits = is_durable || (!is_gathered && (self.must_wait)(request.pid()));
+        match written {
+            Ok(written) => {
+                let (cache, is_whole) = (self.cache.clone(), written == bytes.len());
+                let answer = move |result: io::Result<u32>| match result {
+                    Ok(written) if is_whole => reply.written(written),
+                    Ok(written) => cache.refuse(file, whole, move || reply.written(written)),
+                    Err(error) => reply.error(error.into()),
+                };
+                let written = Ok(u32::try_from(written).unwrap_or(u32::MAX));
+                match waits {
+                    true => self.answer_committed(written, answer),
+                    false => answer(written),
+                }
+            }
             Err(error) if is_gathered => {
                 self.report_lost_pages(self.id(file), &error);
                 reply.error(error.into());
@@ -455,16 +445,16 @@ impl Filesystem for Files {
 
     fn fsync(&self, _: &Request, file: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         lock(&self.forecast).note_sync(self.id(file));
-        self.reply_committed(reply);
+        self.answer_committed(Ok(()), empty(reply));
     }
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.reply_committed(reply);
+        self.answer_committed(Ok(()), empty(reply));
     }
 
     fn fallocate(
         &self,
-        _: &Request,
+        request: &Request,
         file: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -473,7 +463,11 @@ impl Filesystem for Files {
         reply: ReplyEmpty,
     ) {
         let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
-        reply_empty(reply, self.allocate(self.id(file), mode, offset, length));
+        self.answer_change(
+            request,
+            self.allocate(self.id(file), mode, offset, length),
+            empty(reply),
+        );
     }
 
     fn lseek(&self, _: &Request, file: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
@@ -544,7 +538,7 @@ impl Filesystem for Files {
 
     fn setxattr(
         &self,
-        _: &Request,
+        request: &Request,
         file: INodeNo,
         name: &OsStr,
         value: &[u8],
@@ -561,13 +555,14 @@ impl Filesystem for Files {
         match (flags, exists) {
             (XATTR_CREATE, true) => reply.error(Errno::EEXIST),
             (XATTR_REPLACE, false) => reply.error(Errno::ENODATA),
-            _ => reply_empty(
-                reply,
+            _ => self.answer_change(
+                request,
                 self.recorder.change(&Change::Attribute {
                     file,
                     name,
                     value: Some(value),
                 }),
+                empty(reply),
             ),
         }
     }
@@ -598,18 +593,19 @@ impl Filesystem for Files {
         reply_xattr(reply, size, names());
     }
 
-    fn removexattr(&self, _: &Request, file: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn removexattr(&self, request: &Request, file: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (file, name) = (self.id(file), name.as_bytes());
         if !is_followed_attribute(name) || !self.has_attribute(file, name) {
             return reply.error(Errno::ENODATA);
         }
-        reply_empty(
-            reply,
+        self.answer_change(
+            request,
             self.recorder.change(&Change::Attribute {
                 file,
                 name,
                 value: None,
             }),
+            empty(reply),
         );
     }
 }

@@ -101,7 +101,7 @@ impl Channel {
     }
 
     /// Sends a message together with open files.
-    pub(super) fn send_with(&self, message: &impl Serialize, files: &[BorrowedFd<'_>]) -> io::Result<()> {
+    pub(crate) fn send_with(&self, message: &impl Serialize, files: &[BorrowedFd<'_>]) -> io::Result<()> {
         let mut buffer = [0; MAX_MESSAGE_BYTES];
         let bytes = postcard::to_slice(message, &mut buffer).map_err(io::Error::other)?;
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

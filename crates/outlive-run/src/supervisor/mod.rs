@@ -14,6 +14,7 @@
 //! the directory.
 
 mod error;
+mod gate;
 mod health;
 mod input;
 mod managed;
@@ -42,6 +43,8 @@ use outlive_directory::{
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use self::error::SupervisorError;
+pub(crate) use self::gate::is_gates;
+pub(crate) use self::gate::sweep::run as run_sweeper;
 pub use self::health::check::Check;
 pub(crate) use self::managed::guard::run as run_guard;
 pub use self::managed::{Engine, Managed};
@@ -51,6 +54,7 @@ pub use self::observer::Observer;
 pub use self::options::{RunOptions, Supervision};
 pub use self::site::orders::Order;
 
+use self::gate::Safeguard;
 use self::health::disk::Disk;
 use self::health::unused::Unused;
 use self::input::Input;
@@ -201,6 +205,7 @@ pub fn supervise_with(
         yields_until: Cell::default(),
         retries: RefCell::default(),
     };
+    supervisor.try_gate();
     let outcome = supervisor.run();
     reporter.leave(outcome.as_ref().err().map(ToString::to_string).as_deref());
     outcome
@@ -272,6 +277,7 @@ struct Held {
     /// Set between two runs of the program.
     stage: Cell<Option<Box<watch::Stage>>>,
     directory: Arc<Owned>,
+    safeguard: Safeguard,
     region: RegionId,
     generation: u64,
     /// What the host said that handed it over.

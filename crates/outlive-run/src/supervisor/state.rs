@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use outlive::membership::{Membership, Standing};
+use outlive::membership::{GateWaits, Membership, Protection, Standing};
 use outlive::{Condition, MemberState};
 use outlive_directory::{OwnedStatus, lock};
 
@@ -79,6 +79,7 @@ pub(super) struct State {
     /// `None` until there is a region to report about.
     doing: Mutex<Option<Doing>>,
     warnings: Mutex<BTreeMap<Topic, String>>,
+    protection: Mutex<(Option<Protection>, GateWaits)>,
 }
 
 impl State {
@@ -89,6 +90,7 @@ impl State {
             is_finished: AtomicBool::default(),
             doing: Mutex::default(),
             warnings: Mutex::default(),
+            protection: Mutex::default(),
         }
     }
 
@@ -113,6 +115,12 @@ impl State {
 
     pub(super) fn finish(&self) {
         self.is_finished.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the protection is another one than before.
+    pub(super) fn protect(&self, protection: Protection, waits: GateWaits) -> bool {
+        let (before, _) = std::mem::replace(&mut *lock(&self.protection), (Some(protection), waits));
+        before != Some(protection)
     }
 
     /// Sets or ends a warning. Returns whether that is a change.
@@ -158,6 +166,7 @@ impl State {
                 standing.journal = status.journal;
             }
         }
+        (standing.protection, standing.gate) = *lock(&self.protection);
         let warnings = lock(&self.warnings).clone();
         let held = CONDITIONS
             .iter()

@@ -38,19 +38,10 @@ fn aside(hosts: &Hosts, host: &str) -> String {
     String::from_utf8(all.output().unwrap().stdout).unwrap()
 }
 
-fn compile(hosts: &Hosts, name: &str, source: &str) {
-    hosts.write("source.c", source);
-    let built = Command::new("cc")
-        .args(["-o", name, "source.c"])
-        .current_dir(hosts.world.path(""))
-        .status();
-    assert!(built.unwrap().success());
-}
-
 #[test]
 fn syncfs_waits_for_the_pages_of_a_mapped_file() {
     let Some(hosts) = Hosts::new() else { return };
-    compile(&hosts, "mapped", include_str!("mapped.c"));
+    hosts.compile("mapped", include_str!("mapped.c"));
     let script = format!(r#""$OUT/mapped" || echo failed; {IDLES}"#);
     let host = hosts.host_with("a", &["--suspect-after", "9s"], &script);
     match host.process.line().as_str() {
@@ -62,7 +53,7 @@ fn syncfs_waits_for_the_pages_of_a_mapped_file() {
 #[test]
 fn syncfs_waits_under_enter_too() {
     let Some(hosts) = Hosts::new() else { return };
-    compile(&hosts, "mapped", include_str!("mapped.c"));
+    hosts.compile("mapped", include_str!("mapped.c"));
     let host = hosts.host_with("a", &["--suspect-after", "9s"], IDLES);
     host.await_event("running", 1);
     let mapped = hosts.world.path("mapped").display().to_string();
@@ -78,7 +69,7 @@ fn syncfs_waits_under_enter_too() {
 #[test]
 fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
     let Some(hosts) = Hosts::new() else { return };
-    compile(&hosts, "durable", include_str!("durable.c"));
+    hosts.compile("durable", include_str!("durable.c"));
     let ways = DURABLE.join(" ");
     let script = format!(
         r#"for way in plain {ways}; do ("$OUT/durable" $way "$OUT/$way.go"; echo $way $? >> "$OUT/done") & done; {IDLES}"#

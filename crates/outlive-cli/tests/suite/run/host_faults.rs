@@ -51,7 +51,14 @@ impl Drop for Hanging<'_> {
 #[test]
 fn a_file_that_the_disk_refuses_after_its_write_is_not_trusted() {
     // With the kernel's cache, this disk is full only when the pages are written back.
-    let small = ["--size", "16MiB", "--max-size", "16MiB", "--cache"];
+    let small = [
+        "--size",
+        "16MiB",
+        "--max-size",
+        "16MiB",
+        "--cache",
+        "--trust-syncs",
+    ];
     let Some((disk, hosts)) = Disk::with(&small).zip(Hosts::new()) else {
         return;
     };
@@ -65,7 +72,7 @@ fn a_file_that_the_disk_refuses_after_its_write_is_not_trusted() {
 #[test]
 fn a_switchover_commits_what_another_process_has_in_the_cache() {
     let Some(hosts) = Hosts::new() else { return };
-    let (first, second) = hosts.pair(&["--cache"], IDLES);
+    let (first, second) = hosts.pair(&["--cache", "--trust-syncs"], IDLES);
     let mut file = fs::File::create(first.dir.join("open")).unwrap();
     std::io::Write::write_all(&mut file, b"cached").unwrap();
     hosts.switch_over();
@@ -119,6 +126,7 @@ fn a_standby_whose_options_change_what_runs_or_is_lost_is_not_ok() {
         "placed",
         "--names-async",
         "--cache",
+        "--trust-syncs",
     ];
     let second = hosts.host_with("b", &other, IDLES);
     let names = other.iter().filter(|word| word.starts_with("--"));

@@ -1,17 +1,16 @@
 //! The cgroups of a service, which the kernel freezes and kills without its manager.
 
-use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::kept_mount::{self, KeptMount};
+use crate::cgroup::Cgroup;
 
-const ROOT: &str = "/sys/fs/cgroup";
 /// The cgroup of all guards. It is outside that of the supervisor, whose processes a service
 /// manager kills together.
-const GUARDS: &str = "/sys/fs/cgroup/outlive-guards";
+const GUARDS: &str = "outlive-guards";
 /// Hexadecimal digits of a container's id.
 const ID_DIGITS: usize = 64;
 
@@ -46,56 +45,19 @@ fn container_in(path: &Path) -> Option<&str> {
     (id.len() == ID_DIGITS).then_some(id)
 }
 
-/// A cgroup, with all below it. Its manager may remove it at any time, and it then has no process.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cgroup(PathBuf);
-
-impl Cgroup {
-    pub(super) fn is_populated(&self) -> bool {
-        fs::read_to_string(self.file("cgroup.events")).is_ok_and(|events| events.contains("populated 1"))
-    }
-
-    pub(super) fn freeze(&self, is_frozen: bool) {
-        self.write("cgroup.freeze", if is_frozen { "1" } else { "0" });
-    }
-
-    /// Also thaws it, since its manager may start other processes there.
-    pub(super) fn kill(&self) {
-        self.write("cgroup.kill", "1");
-        self.freeze(false);
-    }
-
-    pub(super) fn processes(&self) -> Vec<u32> {
-        let lists = tree(&self.0)
-            .into_iter()
-            .map(|it| fs::read_to_string(it.file("cgroup.procs")));
-        let lists: String = lists.flatten().collect();
-        lists.lines().filter_map(|id| id.parse().ok()).collect()
-    }
-
-    fn write(&self, name: &str, value: &str) {
-        // It has no process if it is gone.
-        drop(fs::write(self.file(name), value));
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        Path::new(ROOT).join(&self.0).join(name)
-    }
-}
-
 /// The cgroups that these members have now.
 pub(super) fn of(members: &[Member]) -> Vec<Cgroup> {
-    let mut all = tree(Path::new(""));
-    all.retain(|it| members.iter().any(|member| member.has_cgroup(&it.0)));
+    let mut all = Cgroup::root().tree();
+    all.retain(|it| members.iter().any(|member| member.has_cgroup(it.path())));
     all
 }
 
 /// The cgroups of the containers that have one of these mounts. Their engine is not asked.
 pub(super) fn with_any(mounts: &[KeptMount]) -> impl Iterator<Item = Cgroup> {
-    let all = mounts.first().map(|_| tree(Path::new(""))).unwrap_or_default();
+    let all = mounts.first().map(|_| Cgroup::root().tree()).unwrap_or_default();
     all.into_iter().filter(|it| {
         // Only the engine's own processes enter it from outside, and they are younger.
-        let eldest = container_in(&it.0).and_then(|_| it.processes().first().copied());
+        let eldest = container_in(it.path()).and_then(|_| it.processes().first().copied());
         eldest.is_some_and(|process| kept_mount::has_any(process, mounts))
     })
 }
@@ -104,29 +66,20 @@ pub(super) fn with_any(mounts: &[KeptMount]) -> impl Iterator<Item = Cgroup> {
 /// same, the manager has nothing new to say.
 pub(super) fn census(members: &[Member]) -> Vec<Cgroup> {
     let is_member = |path: &Path| members.iter().any(|member| member.has_cgroup(path));
-    let mut all = tree(Path::new(""));
-    all.retain(|it| (is_member(&it.0) || container_in(&it.0).is_some()) && it.is_populated());
+    let mut all = Cgroup::root().tree();
+    all.retain(|it| (is_member(it.path()) || container_in(it.path()).is_some()) && it.is_populated());
     all
 }
 
 /// Whether a [`census`] has the cgroup of this member.
 pub(super) fn has(census: &[Cgroup], member: &Member) -> bool {
-    census.iter().any(|it| member.has_cgroup(&it.0))
-}
-
-/// The path of a thread's cgroup, from the root of the hierarchy.
-pub(super) fn of_thread(thread: u32) -> Option<PathBuf> {
-    let lines = fs::read_to_string(format!("/proc/{thread}/cgroup")).ok()?;
-    lines
-        .lines()
-        .find_map(|line| line.strip_prefix("0::/"))
-        .map(PathBuf::from)
+    census.iter().any(|it| member.has_cgroup(it.path()))
 }
 
 /// Moves a process into the cgroup of the guards.
-pub(super) fn shelter(process: u32) -> io::Result<()> {
-    fs::create_dir_all(GUARDS)?;
-    fs::write(Path::new(GUARDS).join("cgroup.procs"), process.to_string())
+pub(in crate::supervisor) fn move_to_guards(process: u32) -> io::Result<()> {
+    let guards = Cgroup::root().below(GUARDS);
+    guards.create().and_then(|()| guards.add(process))
 }
 
 /// Says what this host lacks to freeze and kill the processes of another manager.
@@ -135,33 +88,19 @@ pub(super) fn require() -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
         return needs("root, because `run` freezes and kills the service's processes");
     }
-    if !Path::new(ROOT).join("cgroup.controllers").exists() {
+    if !Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
         return needs("cgroup v2 at /sys/fs/cgroup: boot with systemd.unified_cgroup_hierarchy=1");
     }
-    if let Err(error) = fs::create_dir_all(GUARDS) {
+    let guards = Cgroup::root().below(GUARDS);
+    if let Err(error) = guards.create() {
         return needs(&format!(
-            "to create {GUARDS} ({error}): start `run` on the host, outside any sandbox"
+            "to create /sys/fs/cgroup/{GUARDS} ({error}): start `run` on the host, outside any sandbox"
         ));
     }
-    match Path::new(GUARDS).join("cgroup.kill").exists() {
+    match guards.file("cgroup.kill").exists() {
         true => Ok(()),
         false => needs("Linux 5.14 or newer, which can kill a cgroup"),
     }
-}
-
-/// This cgroup and all below it.
-fn tree(top: &Path) -> Vec<Cgroup> {
-    let (mut all, mut next) = (Vec::new(), vec![top.to_owned()]);
-    while let Some(path) = next.pop() {
-        let entries = fs::read_dir(Path::new(ROOT).join(&path))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        next.extend(folders.map(|folder| path.join(folder.file_name())));
-        all.push(Cgroup(path));
-    }
-    all
 }
 
 #[cfg(test)]

@@ -21,9 +21,10 @@ use rustix::fs::{Mode, OFlags, open};
 use serde::{Deserialize, Serialize};
 
 use super::Managed;
-use super::cgroups::{self, Cgroup, Member};
+use super::cgroups::{self, Member};
 use super::command::Patience;
 use super::kept_mount::KeptMount;
+use crate::cgroup::Cgroup;
 use crate::program::{ALARM, Channel, Freezer};
 use crate::stage;
 
@@ -102,10 +103,10 @@ pub(super) fn start(managed: &Managed, turn: &Turn, directory: &Path) -> io::Res
     command.arg(serde_json::to_string(managed)?).current_dir("/");
     command.stdin(OwnedFd::from(theirs)).stdout(turn.0.try_clone()?);
     let mut guard = command.stderr(mount).process_group(0).spawn()?;
-    let sheltered = cgroups::shelter(guard.id());
+    let moved = cgroups::move_to_guards(guard.id());
     let reaper = thread::Builder::new().name("run-reap".to_owned());
     reaper.spawn(move || drop(guard.wait()))?;
-    sheltered.map(|()| channel)
+    moved.map(|()| channel)
 }
 
 /// Runs the guard, with the supervisor's channel as its standard input. Returns the exit code.

@@ -27,14 +27,16 @@ use std::time::Duration;
 use outlive_directory::lock;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::cgroups::move_to_guards;
 pub use self::containers::Engine;
 pub(super) use self::idle::Idle;
 pub(super) use self::run::Run;
 
-use self::cgroups::{Cgroup, Member};
+use self::cgroups::Member;
 use self::command::{Patience, call};
 use self::volumes::Volume;
 use super::SupervisorError;
+use crate::cgroup::Cgroup;
 
 /// A service that another manager starts and stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +67,8 @@ struct Look {
     volumes: Vec<Volume>,
     /// The paths at which its containers have a folder or file of the host.
     destinations: Vec<PathBuf>,
+    /// The manager passes sockets to the service, and those belong to another cgroup.
+    inherits_sockets: bool,
 }
 
 /// A part of a service that has ended badly.
@@ -210,13 +214,19 @@ impl Service {
 
     /// Whether this thread is in one of its cgroups. `None` if `/proc` does not tell.
     pub(super) fn has_thread(&self, thread: u32) -> Option<bool> {
-        let cgroup = cgroups::of_thread(thread)?;
+        let cgroup = Cgroup::of_thread(thread)?;
         let known = lock(&self.known);
         Some(
             cgroup
+                .path()
                 .ancestors()
                 .any(|it| known.members.iter().any(|member| member.has_cgroup(it))),
         )
+    }
+
+    /// Whether it sends through sockets that were not created in its cgroups.
+    pub(super) fn inherits_sockets(&self) -> bool {
+        lock(&self.known).inherits_sockets
     }
 
     /// Whether its files have the same paths as on the host.
@@ -275,7 +285,7 @@ impl Service {
         lock(&self.managed).clone()
     }
 
-    fn cgroups(&self) -> Vec<Cgroup> {
+    pub(super) fn cgroups(&self) -> Vec<Cgroup> {
         let members = lock(&self.known).members.clone();
         cgroups::of(&members)
     }

@@ -44,6 +44,8 @@ fn parse(shown: &str) -> Result<Look, String> {
             code: value("ExecMainStatus").parse().unwrap_or(1).max(1),
             at: String::new(),
         })),
+        inherits_sockets: value("TriggeredBy").split(' ').any(|it| it.ends_with(".socket"))
+            || !matches!(value("FileDescriptorStoreMax"), "" | "0"),
         ..Look::default()
     })
 }
@@ -67,6 +69,14 @@ mod tests {
                 .unwrap_err()
                 .contains("db.service is not found")
         );
+        for (line, inherits) in [
+            ("TriggeredBy=db.timer", false),
+            ("TriggeredBy=db.timer db.socket", true),
+            ("FileDescriptorStoreMax=0", false),
+            ("FileDescriptorStoreMax=8", true),
+        ] {
+            assert_eq!(with(line).unwrap().inherits_sockets, inherits, "{line}");
+        }
         for other in ["Type=oneshot", "Id=db.socket"] {
             assert!(with(other).unwrap_err().contains("keeps no process"));
         }

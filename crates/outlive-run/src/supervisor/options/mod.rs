@@ -65,6 +65,9 @@ pub struct Supervision {
     pub hostname: Option<String>,
     /// Paths, as the program sees them, whose files need not survive this host.
     pub not_kept: Vec<PathBuf>,
+    /// The program syncs whatever it acknowledges. Otherwise its packets wait until the writes
+    /// before them are committed, or each write waits where that is impossible.
+    pub trusts_syncs: bool,
     /// Tells that the program is ready, and later that it hangs. A program with a check is a
     /// service: exit code 0 is a failure, too.
     pub check: Option<Check>,
@@ -95,6 +98,7 @@ impl Default for Supervision {
             managed: None,
             hostname: None,
             not_kept: Vec::new(),
+            trusts_syncs: false,
             check: None,
             ready_within: Duration::from_secs(600),
             on_release: None,

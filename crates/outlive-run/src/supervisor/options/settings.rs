@@ -45,6 +45,7 @@ pub(in crate::supervisor) fn of(
         ),
         ("--level", level.to_owned()),
         ("--names-async", switch(options.owner.names_async)),
+        ("--trust-syncs", switch(supervision.trusts_syncs)),
         ("--cache", switch(options.owner.writeback_cache)),
     ];
     let mut settings = Settings::from(settings.map(|(name, value)| (name.to_owned(), value)));

@@ -175,6 +175,7 @@ impl Supervisor<'_> {
         let serves_from = fenced + lease::wait(directory.before(), None);
         Ok(Held {
             stage: None.into(),
+            safeguard: self.safeguard(&directory),
             directory,
             region,
             generation,

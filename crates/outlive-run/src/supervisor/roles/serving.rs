@@ -405,7 +405,7 @@ impl Supervisor<'_> {
         self.warn(Topic::LostPages, held.directory.lost_pages().warning());
         self.pass_on(held.directory.remarks());
         match closed {
-            Ok(closed) => Ok(closed?),
+            Ok(closed) => Ok(closed.inspect(|()| held.safeguard.lift())?),
             Err(_) => Err(uncommitted()),
         }
     }

@@ -383,6 +383,7 @@ impl Standby<'_> {
         (host.tell)(Notice::TakenOver { certificate });
         Ok(Held {
             stage: None.into(),
+            safeguard: host.safeguard(&directory),
             directory,
             region: self.backup.region().id,
             generation,

@@ -184,8 +184,12 @@ impl Supervisor<'_> {
             Some(service) => service.has_thread(thread),
             None => is_programs(init, thread),
         }));
+        if self.service.is_none() {
+            held.safeguard.enclose(init);
+        }
+        let (usage, must_wait) = (self.unused.usage(), held.safeguard.must_wait());
         Ok(Stage {
-            _mounted: mount::serve(&held.directory, device, self.unused.usage(), Arc::clone(&writers))
+            _mounted: mount::serve(&held.directory, device, usage, Arc::clone(&writers), must_wait)
                 .map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
             own_mount: OwnMount::of(&program),
@@ -277,6 +281,8 @@ impl<'a> Watch<'a> {
             self.host.check_link()?;
             let is_leased = self.mind_lease()?;
             let status = self.held.directory.status();
+            self.host
+                .mind_gate(&self.held.safeguard, status.uncommitted_bytes > 0);
             if let Some(cause) = self.mind_checks(is_leased, &status) {
                 return Ok(cause);
             }

@@ -1,0 +1,306 @@
+//! Keeps the gate around a service whose cgroups and network namespaces come and go, and knows
+//! which writers it covers.
+//!
+//! A thread looks at the service while there are changes. An idle service costs nothing.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::net::IpAddr;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use outlive_directory::{Recorder, lock, processes};
+
+use super::lack_of_netfilter;
+use super::network::{Namespace, Network};
+use super::release::Meter;
+use super::rules::Scope;
+use super::sweep::{Sweeper, reset_connections, sweep};
+use super::unix_clients::UnixClients;
+use crate::cgroup::Cgroup;
+use crate::relay::own_addresses;
+use crate::supervisor::managed::Service;
+
+/// Least pause between two looks, and the time for which the answer about a thread is kept.
+const REST: Duration = Duration::from_millis(100);
+/// With many cgroups or processes, the pause is so many times as long as the look.
+const REST_FACTOR: u32 = 30;
+/// How long a look waits for the commit that lets the last packets of an ended part leave.
+const COMMITS_WITHIN: Duration = Duration::from_millis(500);
+/// Network namespaces of one service. Each has two threads. Writes in further ones wait.
+const MOST_NETWORKS: usize = 128;
+/// An obstacle is reported for so long after the last write that it has delayed.
+const REPORTED_FOR: Duration = Duration::from_secs(10);
+
+pub(super) struct Coverage {
+    own: Cgroup,
+    /// The program, if another manager starts it.
+    service: Option<Arc<Service>>,
+    recorder: Weak<Recorder>,
+    pub(super) meter: Arc<Meter>,
+    /// `None` once the gate is closed.
+    installed: Mutex<Option<Installed>>,
+    /// Why a write of the service last had to wait, with a remedy, and when.
+    obstacle: Mutex<Option<(String, Instant)>>,
+    wake: SyncSender<()>,
+}
+
+struct Installed {
+    /// By the ids of their namespaces. They are dropped before the sweeper begins.
+    networks: BTreeMap<u64, Network>,
+    sweeper: Sweeper,
+    unix_clients: UnixClients,
+    /// Whether each thread is in a covered cgroup and namespace, and since when that is known.
+    threads: (HashMap<u32, bool>, Instant),
+}
+
+/// What the service consists of at one moment.
+struct Survey {
+    scope: Scope,
+    /// By their ids, each with its addresses if it is a container's.
+    namespaces: BTreeMap<u64, (Namespace, BTreeSet<IpAddr>)>,
+}
+
+impl Coverage {
+    pub(super) fn open(
+        own: Cgroup,
+        service: Option<Arc<Service>>,
+        recorder: &Arc<Recorder>,
+    ) -> io::Result<Arc<Self>> {
+        let installed = Installed {
+            networks: BTreeMap::new(),
+            sweeper: Sweeper::start(&own, service.is_some())?,
+            unix_clients: UnixClients::default(),
+            threads: (HashMap::new(), Instant::now()),
+        };
+        let (wake, wakes) = sync_channel(1);
+        let coverage = Arc::new(Self {
+            own,
+            service,
+            recorder: Arc::downgrade(recorder),
+            meter: Arc::default(),
+            installed: Mutex::new(Some(installed)),
+            obstacle: Mutex::default(),
+            wake,
+        });
+        coverage.look()?;
+        let weak = Arc::downgrade(&coverage);
+        thread::Builder::new()
+            .name("run-gate-look".to_owned())
+            .spawn(move || {
+                for coverage in wakes.iter().map_while(|()| weak.upgrade()) {
+                    // A part that ends during a look makes it fail.
+                    let (looked, took) = processes::timed(|| coverage.look().or_else(|_| coverage.look()));
+                    if let Err(error) = looked {
+                        coverage.note_obstacle(lack_of_netfilter(&error));
+                    }
+                    drop(coverage);
+                    thread::sleep(REST.max(took * REST_FACTOR));
+                }
+            })?;
+        Ok(coverage)
+    }
+
+    pub(super) fn enclose(&self, process: u32) {
+        if let Err(error) = self.own.add(process) {
+            self.note_obstacle(format!(
+                "the program cannot be moved to the cgroup {} ({error}): start `run` in a cgroup that may have children",
+                self.own.path().display()
+            ));
+        }
+    }
+
+    /// Whether the gate holds every reply that could confirm a change by this thread.
+    pub(super) fn covers(&self, thread: u32) -> bool {
+        self.look_soon();
+        let mut installed = lock(&self.installed);
+        let Some(installed) = installed.as_mut() else {
+            return false;
+        };
+        if !installed.has_thread(thread) {
+            return false;
+        }
+        let obstacle = self.find_obstacle(installed);
+        obstacle.map(|it| self.note_obstacle(it)).is_none()
+    }
+
+    pub(super) fn look_soon(&self) {
+        // A look is due already if the channel is full.
+        let _ = self.wake.try_send(());
+    }
+
+    /// Why writes of the service have had to wait lately, with a remedy.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let obstacle = lock(&self.obstacle).clone();
+        obstacle
+            .filter(|(_, at)| at.elapsed() < REPORTED_FOR)
+            .map(|(text, _)| text)
+    }
+
+    /// Lets all packets pass from now on. All changes must be committed.
+    pub(super) fn lift(&self) {
+        let Some(Installed {
+            networks, sweeper, ..
+        }) = lock(&self.installed).take()
+        else {
+            return;
+        };
+        // The sweeper removes what fails here.
+        networks.into_values().for_each(|network| drop(network.lift()));
+        drop(sweeper);
+    }
+
+    pub(super) fn close(&self) {
+        let installed = lock(&self.installed).take();
+        drop(installed);
+    }
+
+    /// A way on which the service can reply past the gate.
+    fn find_obstacle(&self, installed: &mut Installed) -> Option<String> {
+        if self.service.as_ref().is_some_and(|it| it.inherits_sockets()) {
+            return Some(
+                "systemd gives the unit its sockets, whose packets cannot be held: let the service open them itself".to_owned(),
+            );
+        }
+        let namespaces = installed.networks.values().map(|it| &it.sockets);
+        let family = || self.cgroups().iter().flat_map(Cgroup::processes).collect();
+        match installed.unix_clients.find(namespaces, family) {
+            Ok(socket) => socket.map(|name| {
+                format!("a process outside the service is connected to its Unix socket {name}, whose replies cannot be held: connect by TCP")
+            }),
+            Err(error) => Some(format!("the service's Unix sockets cannot be listed ({error}): load the module unix_diag")),
+        }
+    }
+
+    fn note_obstacle(&self, text: String) {
+        *lock(&self.obstacle) = Some((text, Instant::now()));
+    }
+
+    fn cgroups(&self) -> Vec<Cgroup> {
+        let mut cgroups = self.service.as_ref().map(|it| it.cgroups()).unwrap_or_default();
+        cgroups.push(self.own.clone());
+        cgroups
+    }
+
+    /// Makes the tables match the service.
+    fn look(&self) -> io::Result<()> {
+        let Survey { scope, namespaces } = self.survey()?;
+        let is_stale = |(id, network): (&u64, &Network)| {
+            !namespaces.contains_key(id) || !network.table.scope().without(&scope).is_empty()
+        };
+        let has_shrunk = lock(&self.installed)
+            .as_ref()
+            .is_some_and(|it| it.networks.iter().any(is_stale));
+        // The sockets of a part that has ended may still send its replies.
+        let may_uncover = has_shrunk && self.commits();
+
+        let mut installed = lock(&self.installed);
+        let Some(Installed {
+            networks,
+            sweeper,
+            threads,
+            ..
+        }) = installed.as_mut()
+        else {
+            return Ok(());
+        };
+        threads.0.clear();
+        for (id, network) in networks.extract_if(.., |id, _| may_uncover && !namespaces.contains_key(id)) {
+            network.lift()?;
+            sweeper.forget(id);
+        }
+        let all = BTreeSet::from_iter(namespaces.values().flat_map(|(_, addresses)| addresses).copied());
+        for (id, (namespace, addresses)) in namespaces {
+            let has_room = networks.len() < MOST_NETWORKS;
+            let network = match networks.entry(id) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) if has_room => {
+                    let network = new.insert(Network::open(namespace, &self.recorder, &self.meter)?);
+                    sweeper.add(id, network);
+                    network
+                }
+                Entry::Vacant(_) => continue,
+            };
+            let addresses = &all - &addresses;
+            cover(
+                network,
+                Scope {
+                    addresses,
+                    ..scope.clone()
+                },
+                may_uncover,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn survey(&self) -> io::Result<Survey> {
+        let (scope, home) = (Scope::of(&self.cgroups()), Namespace::of(std::process::id())?);
+        let mut namespaces = BTreeMap::from([(home.id()?, (home, BTreeSet::new()))]);
+        let has_containers = self.service.as_ref().is_some_and(|it| !it.is_unit());
+        for process in scope.cgroups.keys().flat_map(Cgroup::own_processes) {
+            // A process that has ended has none.
+            let Ok(namespace) = Namespace::of(process) else {
+                continue;
+            };
+            if let Entry::Vacant(new) = namespaces.entry(namespace.id()?) {
+                let addresses = match has_containers {
+                    true => namespace.enter(|| Ok(own_addresses().filter(is_routed).collect()))?,
+                    false => BTreeSet::new(),
+                };
+                new.insert((namespace, addresses));
+            }
+        }
+        Ok(Survey { scope, namespaces })
+    }
+
+    /// Commits all changes so far, unless that takes long.
+    fn commits(&self) -> bool {
+        self.recorder.upgrade().is_some_and(|recorder| {
+            let is_committed = matches!(recorder.journal.sync_within(COMMITS_WITHIN), Ok(None));
+            recorder.acknowledge();
+            is_committed
+        })
+    }
+}
+
+impl Installed {
+    fn has_thread(&mut self, thread: u32) -> bool {
+        // Another thread may get its number.
+        if self.threads.1.elapsed() >= REST {
+            self.threads = (HashMap::new(), Instant::now());
+        }
+        let look_up = || {
+            let network = self.networks.get(&Namespace::of(thread).ok()?.id().ok()?)?;
+            Some(network.table.covers(Cgroup::of_thread(thread)?.id()?))
+        };
+        *self
+            .threads
+            .0
+            .entry(thread)
+            .or_insert_with(|| look_up() == Some(true))
+    }
+}
+
+/// Unless it `may_uncover` them, it resets the connections of cgroups that have ended.
+fn cover(network: &Network, scope: Scope, may_uncover: bool) -> io::Result<()> {
+    let before = network.table.scope();
+    if before == scope {
+        return Ok(());
+    }
+    let (ended, new) = (before.without(&scope), scope.without(&before));
+    if !ended.is_empty() && !may_uncover {
+        reset_connections(&network.sockets, &ended)?;
+    }
+    // The table of a crashed supervisor would block a cgroup that its manager uses again.
+    network.namespace.enter(|| sweep(&new))?;
+    network.table.cover(scope)
+}
+
+/// Whether the address means the same in each namespace that can reach it.
+fn is_routed(address: &IpAddr) -> bool {
+    !address.is_loopback() && !matches!(address, IpAddr::V6(it) if it.is_unicast_link_local())
+}

@@ -1,0 +1,221 @@
+//! The output gate: no packet leaves the service until the writes before it are committed.
+//!
+//! ```text
+//! service ── write ──► mount ──► journal ──► region
+//!    │                              │ commit
+//!    └── packet ──► table ──► queue ┴──► client
+//! ```
+//!
+//! The [`rules`] of a [`table`] send the service's packets to a [`queue`], in each of its
+//! [network namespaces](network). There they wait for their [`release`].
+//!
+//! - **A change is either covered or waits.** The mount asks about each change whether the gate
+//!   holds the replies of its writer; see [`coverage`]. If not, the change waits for its commit. So
+//!   a new container, a client of a Unix socket, and a host without a gate only make writes slow.
+//! - **It fails closed.** Only a commit releases a packet. The gate is lifted only when the
+//!   directory was closed with everything committed. After any other end, a [`sweep`] resets the
+//!   service's connections before it removes the table.
+
+mod coverage;
+mod netlink;
+mod network;
+mod queue;
+mod release;
+mod rules;
+pub(crate) mod sweep;
+mod table;
+#[cfg(test)]
+mod tests;
+mod unix_clients;
+
+use std::cell::RefCell;
+use std::fs;
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use outlive::membership::{GateWaits, Protection};
+use outlive_directory::Owned;
+
+use self::coverage::Coverage;
+use self::rules::Scope;
+use self::table::Nftables;
+use super::Supervisor;
+use crate::cgroup::Cgroup;
+use crate::mount::MustWait;
+use crate::program::may_mount;
+
+/// Begins the name of a gate's own cgroup, which has the program unless another manager starts it.
+const CGROUP_PREFIX: &str = "outlive-gate-";
+
+/// How the owner keeps what its program acknowledges.
+pub(super) enum Safeguard {
+    Gate(Gate),
+    WaitingWrites,
+    TrustedSyncs,
+}
+
+/// Dropping it drops the packets that wait, and resets the service's connections.
+pub(super) struct Gate {
+    coverage: Arc<Coverage>,
+    /// The last obstacle that the log has named.
+    said: RefCell<String>,
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        self.coverage.close();
+    }
+}
+
+impl Supervisor<'_> {
+    /// Finds out at the start which protection this host could give, and removes what a crash has
+    /// left of a gate.
+    pub(super) fn try_gate(&self) {
+        // A process without the right has left nothing.
+        drop(sweep::sweep(&[]));
+        let protection = match self.supervision.trusts_syncs {
+            true => Protection::TrustedSyncs,
+            false => match try_out() {
+                Ok(()) => Protection::Gate,
+                Err(cause) => self.do_without_gate(&cause),
+            },
+        };
+        self.state.protect(protection, GateWaits::default());
+    }
+
+    pub(super) fn safeguard(&self, directory: &Owned) -> Safeguard {
+        if self.supervision.trusts_syncs {
+            return Safeguard::TrustedSyncs;
+        }
+        let opened = new_cgroup().and_then(|own| {
+            let coverage = Coverage::open(own.clone(), self.service.clone(), &directory.parts().0);
+            coverage
+                .inspect_err(|_| drop(own.remove()))
+                .map_err(|error| lack_of_netfilter(&error))
+        });
+        match opened {
+            Ok(coverage) => Safeguard::Gate(Gate {
+                coverage,
+                said: RefCell::default(),
+            }),
+            Err(cause) => {
+                self.do_without_gate(&cause);
+                Safeguard::WaitingWrites
+            }
+        }
+    }
+
+    fn do_without_gate(&self, cause: &str) -> Protection {
+        if self
+            .state
+            .protect(Protection::WaitingWrites, GateWaits::default())
+        {
+            self.say_that_writes_wait(cause);
+        }
+        Protection::WaitingWrites
+    }
+
+    fn say_that_writes_wait(&self, cause: &str) {
+        self.remark(format!(
+            "each write waits for its commit, which is safe but slow, because {cause}, or add --trust-syncs if the program syncs whatever it acknowledges"
+        ));
+    }
+
+    /// Call it several times a second while the program runs.
+    pub(super) fn mind_gate(&self, safeguard: &Safeguard, has_uncommitted: bool) {
+        let Safeguard::Gate(gate) = safeguard else {
+            return;
+        };
+        // A process that has just started could pass those changes on without writing any.
+        if has_uncommitted {
+            gate.coverage.look_soon();
+        }
+        let obstacle = gate.coverage.obstacle();
+        let protection = obstacle
+            .as_ref()
+            .map_or(Protection::Gate, |_| Protection::WaitingWrites);
+        self.state
+            .protect(protection, gate.coverage.meter.read(Instant::now()));
+        if let Some(cause) = obstacle.filter(|it| gate.said.replace(it.clone()) != *it) {
+            self.say_that_writes_wait(&cause);
+        }
+    }
+}
+
+impl Safeguard {
+    /// Has the gate hold the packets of a process, and of all that it starts.
+    pub(super) fn enclose(&self, process: u32) {
+        if let Self::Gate(gate) = self {
+            gate.coverage.enclose(process);
+        }
+    }
+
+    pub(super) fn must_wait(&self) -> MustWait {
+        match self {
+            Self::Gate(gate) => {
+                let coverage = Arc::clone(&gate.coverage);
+                Box::new(move |thread| !coverage.covers(thread))
+            }
+            Self::WaitingWrites => Box::new(|_| true),
+            Self::TrustedSyncs => Box::new(|_| false),
+        }
+    }
+
+    /// Lets the service's last packets leave. The directory must be closed, with all changes
+    /// committed.
+    pub(super) fn lift(&self) {
+        if let Self::Gate(gate) = self {
+            gate.coverage.lift();
+        }
+    }
+}
+
+/// Whether this is the own cgroup of a gate.
+pub(crate) fn is_gates(cgroup: &Cgroup) -> bool {
+    let name = cgroup.path().file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| name.starts_with(CGROUP_PREFIX))
+}
+
+/// The error is a cause with its remedy.
+fn try_out() -> Result<(), String> {
+    let own = new_cgroup()?;
+    let tried = network::free_queue()
+        .and_then(|queue| Nftables::open()?.try_out(queue.number(), &Scope::of(std::slice::from_ref(&own))));
+    // An empty cgroup does no harm.
+    drop(own.remove());
+    tried.map_err(|error| lack_of_netfilter(&error))
+}
+
+/// Creates a cgroup below the supervisor's, so that the limits of that one still apply. The error
+/// is a cause with its remedy.
+fn new_cgroup() -> Result<Cgroup, String> {
+    if !may_mount() {
+        return Err(
+            "only root can hold the program's packets instead: start `run` as root, with --user".to_owned(),
+        );
+    }
+    let process = std::process::id();
+    // Both may be those of other namespaces, or missing.
+    let has_proc = fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*process.to_string());
+    let parent = Cgroup::of_thread(process).filter(|it| has_proc && it.own_processes().contains(&process));
+    let name = format!("{CGROUP_PREFIX}{}", uuid::Uuid::new_v4().simple());
+    let own = parent
+        .map(|it| it.below(name))
+        .ok_or(io::ErrorKind::NotFound.into());
+    own.and_then(|own| own.create().map(|()| own)).map_err(|error| {
+        format!(
+            "no cgroup can be created to hold the program's packets instead ({error}): give `run` its own /proc and a writable cgroup v2 at /sys/fs/cgroup"
+        )
+    })
+}
+
+fn lack_of_netfilter(error: &io::Error) -> String {
+    let remedy = match error.kind() {
+        io::ErrorKind::PermissionDenied => "give `run` the capability NET_ADMIN",
+        _ => {
+            "use Linux 5.13 or newer with the modules nft_compat, nft_socket, nfnetlink_queue, xt_cgroup and xt_NFQUEUE"
+        }
+    };
+    format!("the kernel refuses to hold the program's packets instead ({error}): {remedy}")
+}
