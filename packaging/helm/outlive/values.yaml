@@ -59,7 +59,7 @@ programs: {}
 #    # Required: your image, which needs nothing of Outlive.
 #    image: redis:7
 #    # Required: the whole command. The image's entrypoint is not used.
-#    command: [redis-server, --appendonly, "yes", --appendfsync, always]
+#    command: [redis-server, --appendonly, "yes", --appendfsync, "no"]
 #    # Required: the port at which the program listens on all addresses. Outlive uses 7784.
 #    port: 6379
 #    # The image's account that runs the program. Default: root, whatever the image says.
@@ -75,7 +75,8 @@ programs: {}
 #    # Silence after which the standby takes over. From 3s on, a takeover can collide with the
 #    # election of a manager, and then takes longer.
 #    suspectAfter: 2s
-#    # More arguments of `outlive run`.
+#    # More arguments of `outlive run`. A database that syncs, such as PostgreSQL, is faster with
+#    # --trust-syncs.
 #    options: [--stop-signal=TERM]
 #    # As in the spec of a container or pod. Mount nothing in the directory.
 #    env: []

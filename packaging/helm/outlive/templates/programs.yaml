@@ -49,8 +49,9 @@
             {{- end }}
           envFrom: {{ toJson ($values.envFrom | default list) }}
           resources: {{ include "outlive.pair.resources" $pair }}
-          # Only a privileged container can open /dev/fuse. As root, `run` shows its mount to
-          # `kubectl exec`, and keeps its key from a program that has another user.
+          # Only a privileged container can open /dev/fuse, and create the cgroup of the output gate.
+          # As root, `run` shows its mount to `kubectl exec`, and keeps its key from a program that
+          # has another user.
           securityContext: {privileged: true, runAsUser: 0}
           {{- include "outlive.probes" 7784 | nindent 10 }}
           volumeMounts:
