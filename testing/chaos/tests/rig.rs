@@ -144,6 +144,16 @@ fn a_killed_host_loses_its_processes_and_its_cache_but_not_its_files() {
 }
 
 #[test]
+fn a_host_sees_the_cgroups_of_the_machine() {
+    let script = "ls /sys/fs/cgroup | wc -l; rig on 1 ls /sys/fs/cgroup | wc -l";
+    let Some([client, server]) = lines("", script) else {
+        return;
+    };
+    let has_cgroups = fs::read_dir("/sys/fs/cgroup").unwrap().next().is_some();
+    assert_eq!([client != "0", server != "0"], [has_cgroups; 2]);
+}
+
+#[test]
 fn nothing_is_left_however_it_ends() {
     if !has_rig() {
         return;

@@ -31,6 +31,9 @@ impl Keeper {
             succeed(Command::new("mount").args(["-t", "tmpfs", "-o", mode, "outlive-rig", folder]))?;
         }
         fs::create_dir(FOLDER)?;
+        // `ip netns exec` hides the cgroups, so each command of a host mounts them from here.
+        fs::create_dir("/run/cgroup")?;
+        succeed(Command::new("mount").args(["--rbind", "/sys/fs/cgroup", "/run/cgroup"]))?;
         let hosts = conditions.servers + 1;
         let lab = Lab::new(hosts, 1)?;
         lab.imitate_routed_network()?;

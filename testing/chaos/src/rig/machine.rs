@@ -17,8 +17,10 @@ use crate::disk::loop_device::detach_when_unused;
 use crate::lab::Host;
 use crate::tool::succeed;
 
-/// Gives a command the name and the boot id of its host.
+/// Gives a command the name and the boot id of its host, and the machine's cgroups, which the
+/// output gate of `outlive run` needs.
 const IDENTIFY: &str = r#"echo "$0" > /proc/sys/kernel/hostname
+mount --rbind /run/cgroup /sys/fs/cgroup
 mount --bind "$1" /proc/sys/kernel/random/boot_id; shift; exec "$@""#;
 /// A killed process first waits for its requests to the disk.
 const DIES_WITHIN: Duration = Duration::from_secs(60);
