@@ -40,10 +40,11 @@ impl Host {
         let log = hosts.folder.join(format!("host-{number}.log"));
         let directory = directory.into_os_string();
         let (region, port) = (hosts.region_bytes.to_string(), hosts.address.port().to_string());
-        let arguments: [OsString; 23] = [
+        let arguments: [OsString; 24] = [
             "--context".into(),
             hosts.context.into(),
             "run".into(),
+            "--trust-syncs".into(),
             "--name".into(),
             NAME.into(),
             "--size".into(),
