@@ -34,8 +34,8 @@ const INTERRUPTED: u8 = 130;
 ///
 /// With --zones, which takes root, the systems run one after the other on three hosts with distance
 /// and cloud disks. The groups are then redis (against Redis with a replica, and etcd), failover
-/// (also with a silent host), pgbench (against a synchronous standby), patroni-gap, resync and
-/// size.
+/// (also with a silent host), pgbench (against a synchronous standby), patroni-gap, resync, size
+/// and gate.
 ///
 /// Exit codes: 0 measured, 1 something could not be, 2 wrong usage, 3 a peer is neither installed
 /// nor to be had, or this machine cannot have zones, 130 interrupted.
@@ -60,7 +60,7 @@ struct Arguments {
     #[command(flatten)]
     conditions: ZoneFlags,
     /// With --zones: how often each case is measured, except in resync and size; default: 5, or 3
-    /// for patroni-gap
+    /// for patroni-gap and for the download of gate
     #[arg(long, value_name = "N", requires = "zones")]
     rounds: Option<NonZeroUsize>,
     /// With --zones: keep the servers' logs in a new folder below this one

@@ -131,6 +131,18 @@ pub(crate) fn summary(samples: Samples, unit: Unit) -> Summary {
     summary.expect("every system is measured at least once")
 }
 
+/// Compiles a C program that uses one library into the file `name` in `folder`.
+pub(crate) fn compile(folder: &Path, name: &str, source: &str, library: &str) -> Result<()> {
+    let file = format!("{name}.c");
+    std::fs::write(folder.join(&file), source)?;
+    let arguments = ["-O2", &file, "-l", library, "-o", name];
+    let compiled = output(Command::new("cc").args(arguments).current_dir(folder));
+    compiled.map(drop).map_err(|error| PeerError::Program {
+        program: name.to_owned(),
+        why: format!("install the package lib{library}-dev ({error})"),
+    })
+}
+
 /// Runs a command to its end and returns its output.
 ///
 /// # Errors

@@ -18,6 +18,9 @@ pub(crate) const PAIR: &str = "state";
 
 pub(crate) const LEASED_READS: &str = "--leased-reads";
 
+/// For programs that sync what they acknowledge, and for work on files without a network.
+pub(crate) const TRUST_SYNCS: &str = "--trust-syncs";
+
 /// What `outlive run` says when it begins to follow another host.
 pub(crate) const STANDS_BY: &str = "stands by";
 
@@ -152,8 +155,8 @@ impl Unit {
         Self { options, ..self }
     }
 
-    /// The same program under `outlive run`, which keeps its directory in a region. That is `data`
-    /// instead of its own.
+    /// The same program under `outlive run --trust-syncs`, which keeps its directory in a region.
+    /// That is `data` instead of its own.
     pub(crate) fn keep(&self, name: &str, level: &str, data: &Path, program: &Command) -> Command {
         self.keep_with(name, level, &[], data, program)
     }
@@ -167,20 +170,9 @@ impl Unit {
         data: &Path,
         program: &Command,
     ) -> Command {
-        let mut command = Command::new(&self.program);
-        command
-            .args(["run", "--name", name, "--level", level, "--dir"])
-            .arg(data)
-            .args(flags)
-            .arg("--")
-            .arg(program.get_program())
-            .args(program.get_args())
-            .env("OUTLIVE_CONTEXT", &self.context)
-            .current_dir(data);
-        let set = program
-            .get_envs()
-            .filter_map(|(name, value)| Some((name, value?)));
-        command.envs(set);
+        let own = ["--name", name, "--level", level, TRUST_SYNCS];
+        let mut command = under_run(&self.program, &[&own, flags].concat(), data, program);
+        command.env("OUTLIVE_CONTEXT", &self.context).current_dir(data);
         command
     }
 
@@ -229,4 +221,17 @@ impl Unit {
         let server = Server::start(name, &self.folder, &command, &format!(r#""role":"{role}""#))?;
         Ok(Member { server, listens })
     }
+}
+
+/// The same program under `outlive run` with these flags, which keeps the directory `data`.
+pub(crate) fn under_run(outlive: &Path, flags: &[&str], data: &Path, program: &Command) -> Command {
+    let mut command = Command::new(outlive);
+    command.arg("run").args(flags).arg("--dir").arg(data);
+    command
+        .arg("--")
+        .arg(program.get_program())
+        .args(program.get_args());
+    let set = program.get_envs();
+    command.envs(set.filter_map(|(name, value)| Some((name, value?))));
+    command
 }

@@ -8,7 +8,7 @@ use outlive_harness::{Row, Target, Unit as Counts};
 use outlive_heap::{Heap, Options};
 
 use crate::error::{PeerError, Result};
-use crate::stage::{Stage, output};
+use crate::stage::{Stage, compile, output};
 use crate::unit::Unit;
 
 /// As large as in `lmdb.c`.
@@ -19,7 +19,7 @@ const STRIDE: usize = 1_000_003;
 
 pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let lmdb = stage.folder_of("lmdb")?;
-    compile(&lmdb)?;
+    compile(&lmdb, "lmdb", include_str!("lmdb.c"), "lmdb")?;
     let (bytes, medium) = if stage.quick {
         (16 << 20, "64MiB")
     } else {
@@ -78,17 +78,4 @@ fn lmdb_rate(folder: &Path, keys: usize, changes: usize, time: Duration) -> Resu
         .trim()
         .parse()
         .map_err(|_| PeerError::Answer { peer: "LMDB", answer })
-}
-
-fn compile(folder: &Path) -> Result<()> {
-    std::fs::write(folder.join("lmdb.c"), include_str!("lmdb.c"))?;
-    let compiled = output(
-        Command::new("cc")
-            .args(["-O2", "lmdb.c", "-llmdb", "-o", "lmdb"])
-            .current_dir(folder),
-    );
-    compiled.map(drop).map_err(|error| PeerError::Program {
-        program: "LMDB".to_owned(),
-        why: format!("install the package liblmdb-dev ({error})"),
-    })
 }

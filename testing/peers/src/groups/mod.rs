@@ -66,6 +66,9 @@ pub(crate) enum Group {
     Resync,
     /// Only with --zones: waits, memory and disk space while a state grows and switches over
     Size,
+    /// Only with --zones: SQLite and NATS behind the output gate, against the same programs when
+    /// they sync; needs the package libsqlite3-dev, and nats-server 2.10 or newer
+    Gate,
 }
 
 impl Group {
@@ -79,10 +82,11 @@ impl Group {
                 Self::PatroniGap,
                 Self::Resync,
                 Self::Size,
+                Self::Gate,
             ];
         }
         let all = Self::value_variants().iter().copied();
-        all.filter(|group| !matches!(group, Self::Resync | Self::Size))
+        all.filter(|group| !matches!(group, Self::Resync | Self::Size | Self::Gate))
             .collect()
     }
 
@@ -96,7 +100,9 @@ impl Group {
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Proxy => [redis_server::PROGRAMS, proxy::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
-            Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append => return Vec::new(),
+            Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append | Self::Gate => {
+                return Vec::new();
+            }
             Self::Run | Self::Resync => [redis_server::PROGRAMS, postgres::PROGRAMS],
             Self::State | Self::Patroni | Self::PatroniGap => [etcd::PROGRAMS, postgres::PROGRAMS],
         };
@@ -125,7 +131,9 @@ impl Group {
             Self::State => state::measure(stage),
             Self::Memory => memory::measure(stage),
             Self::Waits => waits::measure(stage),
-            Self::Resync | Self::Size => unreachable!("the command line refuses it without zones"),
+            Self::Resync | Self::Size | Self::Gate => {
+                unreachable!("the command line refuses it without zones")
+            }
         }
     }
 
@@ -144,6 +152,7 @@ impl Group {
             Self::PatroniGap => zones::measure_database_gap(zones, rows),
             Self::Resync => zones::resync::measure(zones, resync, rows),
             Self::Size => zones::size::measure(zones, size, rows),
+            Self::Gate => zones::measure_gate(zones, rows),
             _ => unreachable!("the command line refuses it in zones"),
         }
     }

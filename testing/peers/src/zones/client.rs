@@ -44,6 +44,12 @@ pub(super) enum Request {
     Put,
     /// PostgreSQL's write.
     Insert,
+    /// NATS JetStream's write.
+    Publish,
+    /// Creates the stream for that write, unless it exists.
+    CreateStream {
+        replicas: usize,
+    },
 }
 
 pub(super) struct Client {
@@ -64,10 +70,11 @@ impl Client {
         let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timeout))?;
+        let key = format!("key:{number:012}");
         let mut client = Self {
             stream: BufReader::new(stream),
             request,
-            bytes: request.encode(&format!("key:{number:012}")),
+            bytes: request.encode(&key),
             next_stream_id: 1,
         };
         if request == Request::Put {
@@ -83,6 +90,9 @@ impl Client {
         } else if request == Request::Insert {
             client.send(b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0")?;
             client.read_postgres()?;
+        } else if matches!(request, Request::Publish | Request::CreateStream { .. }) {
+            // The key is the subject of the client's replies.
+            client.send(format!("CONNECT {{\"verbose\":false}}\r\nSUB {key} 1\r\n").as_bytes())?;
         }
         Ok(client)
     }
@@ -91,6 +101,10 @@ impl Client {
     pub(super) fn call(&mut self) -> io::Result<bool> {
         if self.request == Request::Put {
             return self.call_grpc();
+        }
+        if self.request == Request::Publish {
+            let answer = self.call_nats()?;
+            return Ok(answer.contains(r#""seq":"#) && !answer.contains(r#""error":"#));
         }
         self.send(&self.bytes)?;
         match self.request {
@@ -109,6 +123,20 @@ impl Client {
             peer: "the server",
             answer: format!("{:?} with an error", self.request),
         })
+    }
+
+    /// Makes a request of NATS, and returns the reply, which is one line of JSON.
+    pub(super) fn call_nats(&mut self) -> io::Result<String> {
+        self.send(&self.bytes)?;
+        loop {
+            let line = self.line()?;
+            match line.split_whitespace().next() {
+                Some("MSG") => return self.line(),
+                Some("PING") => self.send(b"PONG\r\n")?,
+                Some("INFO") => {}
+                _ => return Err(io::Error::other(line)),
+            }
+        }
     }
 
     /// A call that fails has no message in its reply.
@@ -241,7 +269,13 @@ impl Request {
     fn encode(self, key: &str) -> Vec<u8> {
         let value = "x".repeat(VALUE_BYTES);
         let set = redis::cmd("SET").arg(key).arg(&value).get_packed_command();
+        let publish = |subject, body: &str| format!("PUB {subject} {key} {}\r\n{body}\r\n", body.len());
         match self {
+            Self::Publish => publish("state", &value).into_bytes(),
+            Self::CreateStream { replicas } => {
+                let stream = serde_json::json!({"name": "state", "num_replicas": replicas});
+                publish("$JS.API.STREAM.CREATE.state", &stream.to_string()).into_bytes()
+            }
             Self::Set => set,
             Self::SetAndWait => [set, redis::cmd("WAIT").arg(1).arg(0).get_packed_command()].concat(),
             Self::Get => redis::cmd("GET").arg(key).get_packed_command(),
@@ -291,7 +325,7 @@ mod tests {
     #[test]
     fn only_an_acknowledged_request_counts() {
         let (message, end) = (frame(DATA, 0, 1, &[0; 5]), frame(HEADERS, END_STREAM, 1, &[]));
-        let cases: [(_, &[u8], _); 11] = [
+        let cases: [(_, &[u8], _); 14] = [
             (Request::Set, b"+OK\r\n", Some(true)),
             (Request::Set, b"-READONLY\r\n", Some(false)),
             (Request::Set, b"", None),
@@ -301,6 +335,17 @@ mod tests {
             (Request::Put, &[&message[..], &end].concat(), Some(true)),
             (Request::Put, &end, Some(false)),
             (Request::Put, &message, None),
+            (
+                Request::Publish,
+                b"INFO {}\r\nMSG k 1 9\r\n{\"seq\":1}\r\n",
+                Some(true),
+            ),
+            (
+                Request::Publish,
+                b"MSG k 1 20\r\n{\"error\":{},\"seq\":0}\r\n",
+                Some(false),
+            ),
+            (Request::Publish, b"-ERR 'Stale Connection'\r\n", None),
             (
                 Request::Insert,
                 b"Z\0\0\0\x05IC\0\0\0\x04Z\0\0\0\x05I",

@@ -1,6 +1,7 @@
 //! Requests a second, and the traffic between the zones: `outlive kv` against Redis and etcd.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use outlive_harness::{Row, Samples, Summary, Unit as Counts};
 
@@ -14,12 +15,12 @@ use crate::stage::summary;
 
 /// The default of `outlive kv`.
 pub(super) const REGION_MIB: usize = 256;
-const CLIENTS: [usize; 2] = [1, 50];
+pub(super) const CLIENTS: [usize; 2] = [1, 50];
 
 /// The figures of one system under one load.
 #[derive(Clone, Copy)]
 pub(super) struct Throughput {
-    rate: Summary,
+    pub(super) rate: Summary,
     /// The bytes between the servers for each request, including their heartbeats.
     traffic: Summary,
 }
@@ -131,10 +132,19 @@ pub(super) fn start_redis(zones: &Zones<'_>) -> Result<[RedisServer; 2]> {
 }
 
 fn loads(zones: &Zones<'_>, address: SocketAddr, request: Request) -> Result<Vec<Throughput>> {
-    let measure = |clients| {
-        let connect = |number| Client::connect(address, request, number, PATIENCE);
-        let mut clients = (0..clients).map(connect).collect::<std::io::Result<Vec<_>>>()?;
-        Throughput::measure(zones, || repeat(&mut clients, zones.stage.round_time()))
-    };
+    let measure = |clients| load(zones, address, request, clients, zones.stage.round_time());
     CLIENTS.into_iter().map(measure).collect()
+}
+
+/// So many clients repeat the request, in rounds of this length.
+pub(super) fn load(
+    zones: &Zones<'_>,
+    address: SocketAddr,
+    request: Request,
+    clients: usize,
+    round_time: Duration,
+) -> Result<Throughput> {
+    let connect = |number| Client::connect(address, request, number, PATIENCE);
+    let mut clients = (0..clients).map(connect).collect::<std::io::Result<Vec<_>>>()?;
+    Throughput::measure(zones, || repeat(&mut clients, round_time))
 }

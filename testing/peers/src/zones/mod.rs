@@ -7,7 +7,9 @@ mod client;
 mod commits;
 mod database;
 mod gap;
+mod gate;
 pub(crate) mod heap;
+mod nats;
 pub(crate) mod resync;
 mod service;
 pub(crate) mod size;
@@ -21,6 +23,7 @@ use outlive_chaos::rig::{Machine, Rig};
 pub(crate) use self::commits::measure as measure_commits;
 pub(crate) use self::database::{measure_gap as measure_database_gap, measure_speed as measure_pgbench};
 pub(crate) use self::gap::measure as measure_gap;
+pub(crate) use self::gate::measure as measure_gate;
 use crate::error::{PeerError, Result};
 use crate::stage::Stage;
 

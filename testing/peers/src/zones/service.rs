@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use outlive::status::Protection;
 use outlive::{Context, CopyState, RegionView, Session, SessionOptions};
 use outlive_chaos::rig::Site;
 
 use super::client::{Request, TABLE};
-use super::{PATIENCE, SERVERS, Zones};
+use super::{PATIENCE, SERVERS, Zones, gate, nats};
 use crate::error::{PeerError, Result};
 use crate::postgres::Database;
 use crate::server::Server;
 use crate::stage::output;
-use crate::unit::{LEASED_READS, PAIR};
+use crate::unit::{LEASED_READS, PAIR, TRUST_SYNCS, under_run};
 
 /// Short, so that the pauses between retries add little to a measured time.
 const RETRY_FOR: Duration = Duration::from_millis(300);
@@ -35,6 +36,12 @@ pub(super) enum Kind {
     /// `outlive run` with a program that does nothing. The driver writes its files.
     Directory,
     Heap,
+    /// SQLite with `NORMAL` behind the output gate.
+    GatedSqlite,
+    /// SQLite with `FULL` under `--trust-syncs`.
+    SyncingSqlite,
+    /// NATS JetStream with its default settings behind the output gate.
+    GatedNats,
 }
 
 /// Hosts are given by their index.
@@ -94,7 +101,10 @@ impl<'a> Service<'a> {
 
     pub(super) fn write(&self) -> Request {
         match self.kind {
-            Kind::Pair | Kind::LeasedPair | Kind::Heap => Request::Set,
+            Kind::Pair | Kind::LeasedPair | Kind::Heap | Kind::GatedSqlite | Kind::SyncingSqlite => {
+                Request::Set
+            }
+            Kind::GatedNats => Request::Publish,
             Kind::Program => Request::Insert,
             Kind::Directory => unreachable!("a directory has no clients"),
         }
@@ -118,6 +128,33 @@ impl<'a> Service<'a> {
 
     pub(super) fn switch_over(&self) -> Result<()> {
         Ok(self.session.switchover(PAIR, PATIENCE).map(drop)?)
+    }
+
+    /// Fails unless all members report this protection. `outlive run` lets each write wait where it
+    /// cannot install its gate, and that must not be measured as the gate.
+    pub(super) fn require(&self, protection: Protection) -> Result<()> {
+        let status = self
+            .zones
+            .wait_for("an answer of the manager", || Ok(self.session.status().ok()))?;
+        let members = status.pairs.iter().flat_map(|pair| &pair.members);
+        let reported = Vec::from_iter(members.map(|member| member.protection));
+        if reported.is_empty() || reported.iter().any(|it| *it != Some(protection)) {
+            return Err(PeerError::Answer {
+                peer: "the manager",
+                answer: format!("with the protections {reported:?} instead of {protection:?}"),
+            });
+        }
+        Ok(())
+    }
+
+    /// Ends the members with SIGTERM, the standby first. A killed member would leave the rules of
+    /// its gate to the next system.
+    pub(super) fn stop(mut self) -> Result<()> {
+        let hosts = self.await_health()?.into_iter().rev();
+        hosts
+            .filter_map(|host| self.members.remove(&host))
+            .for_each(Server::stop);
+        Ok(())
     }
 
     /// Sends SIGKILL to a member.
@@ -171,6 +208,18 @@ impl<'a> Service<'a> {
     fn add_place(&mut self, host: usize, region_mib: usize, used_mb: usize) -> Result<()> {
         let (stage, size) = (self.zones.on(host), format!("{region_mib}MiB"));
         let (mut address, mut command) = (stage.address()?, Command::new(stage.outlive));
+        let directory = self.directory(host);
+        let keep = |address: SocketAddr, flags: &[&str], data: &Path, program: &Command| {
+            let own = [
+                "--name",
+                PAIR,
+                "--size",
+                &size,
+                "--advertise",
+                &address.to_string(),
+            ];
+            under_run(stage.outlive, &[&own, flags].concat(), data, program)
+        };
         match self.kind {
             Kind::Pair | Kind::LeasedPair => {
                 command
@@ -180,11 +229,20 @@ impl<'a> Service<'a> {
             }
             Kind::Heap => command = super::heap::command(address, region_mib, used_mb)?,
             Kind::Directory => {
-                command
-                    .args(["run", "--name", PAIR, "--size", &size])
-                    .args(["--advertise", &address.to_string(), "--dir"])
-                    .arg(self.directory(host))
-                    .args(["--", "sleep", "infinity"]);
+                let mut idle = Command::new("sleep");
+                command = keep(address, &[TRUST_SYNCS], &directory, idle.arg("infinity"));
+            }
+            Kind::GatedSqlite => {
+                address.set_port(gate::SQLITE_PORT);
+                command = keep(address, &[], &directory, &gate::sqlite(&stage, "NORMAL"));
+            }
+            Kind::SyncingSqlite => {
+                address.set_port(gate::SQLITE_PORT);
+                command = keep(address, &[TRUST_SYNCS], &directory, &gate::sqlite(&stage, "FULL"));
+            }
+            Kind::GatedNats => {
+                address.set_port(nats::PORT);
+                command = keep(address, &[], &directory, &nats::command(&stage));
             }
             Kind::Program => {
                 let make = if host == 0 {
@@ -193,21 +251,10 @@ impl<'a> Service<'a> {
                     Database::vacant
                 };
                 let database = make(&stage, "database", super::database::CONNECTIONS)?;
-                let program = database.command(&stage);
+                let flags = [TRUST_SYNCS, "--stop-signal", "INT"];
                 address = database.address;
-                command
-                    .args(["run", "--name", PAIR, "--size", &size, "--stop-signal", "INT"])
-                    .args(["--advertise", &address.to_string(), "--dir"])
-                    .arg(&database.data)
-                    .arg("--")
-                    .arg(program.get_program())
-                    .args(program.get_args())
-                    .envs(
-                        program
-                            .get_envs()
-                            .filter_map(|(name, value)| Some((name, value?))),
-                    )
-                    .current_dir(&database.data);
+                command = keep(address, &flags, &database.data, &database.command(&stage));
+                command.current_dir(&database.data);
                 self.databases.push(database);
             }
         }
@@ -219,7 +266,7 @@ impl<'a> Service<'a> {
         let ready = match self.kind {
             Kind::Pair | Kind::LeasedPair => "primary",
             Kind::Program => "ready to accept connections",
-            Kind::Directory => "runs the program",
+            Kind::Directory | Kind::GatedSqlite | Kind::SyncingSqlite | Kind::GatedNats => "runs the program",
             Kind::Heap => super::heap::SERVES,
         };
         self.members
