@@ -130,20 +130,25 @@ pub(crate) fn host_of(member: &Value) -> char {
 }
 
 pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
-    poll(what, PATIENCE, Duration::from_millis(500), holds);
+    let has_come = poll(PATIENCE, Duration::from_millis(500), holds);
+    assert!(has_come, "waited in vain for: {what}");
 }
 
-/// As [`eventually`], for a next step that must follow at once.
-pub(crate) fn promptly(what: &str, patience: Duration, holds: impl FnMut() -> bool) {
-    poll(what, patience, Duration::from_millis(10), holds);
+/// Whether a state comes in time. It asks often, so that the next step follows at once.
+#[must_use]
+pub(crate) fn comes_within(patience: Duration, holds: impl FnMut() -> bool) -> bool {
+    poll(patience, Duration::from_millis(10), holds)
 }
 
-fn poll(what: &str, patience: Duration, pause: Duration, mut holds: impl FnMut() -> bool) {
+fn poll(patience: Duration, pause: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < patience, "waited in vain for: {what}");
+        if began.elapsed() >= patience {
+            return false;
+        }
         thread::sleep(pause);
     }
+    true
 }
 
 /// The shell blocks of a guide's section, once for each host that their first line names.

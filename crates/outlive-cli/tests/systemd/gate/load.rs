@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use outlive_harness::Machines;
 
 use super::connection::{Connection, Protocol};
-use crate::site::{PATIENCE, eventually, promptly};
+use crate::site::{PATIENCE, comes_within, eventually};
 
 /// The owner's clients are quick, so that some writes are uncommitted at any moment.
 const OWNER_PAUSE: Duration = Duration::from_millis(2);
@@ -99,22 +99,21 @@ impl Load {
     /// Waits until this host has acknowledged `count` more writes.
     pub(super) fn await_writes(&self, host: char, count: u64) {
         let before = self.writes_of(host).load(SeqCst);
-        let what = format!("{host} takes writes at port {}", self.port);
-        promptly(&what, PATIENCE, || {
-            self.writes_of(host).load(SeqCst) > before + count
-        });
+        let has_come = comes_within(PATIENCE, || self.writes_of(host).load(SeqCst) > before + count);
+        assert!(has_come, "{host} takes no writes at port {}", self.port);
     }
 
     /// Waits until this host has stopped acknowledging writes.
     pub(super) fn await_held_replies(&self, host: char) {
         let (mut writes, mut since) = (0, Instant::now());
-        promptly(&format!("{host} holds its replies"), PATIENCE, || {
+        let has_come = comes_within(PATIENCE, || {
             let now = self.writes_of(host).load(SeqCst);
             if now != writes {
                 (writes, since) = (now, Instant::now());
             }
             since.elapsed() > HELD_AFTER
         });
+        assert!(has_come, "{host} goes on acknowledging writes");
     }
 
     /// Takes the promises since the last call. Returns them, and those that `owner` has broken.

@@ -1,14 +1,16 @@
 //! The faults that each scenario goes through, and the checks after each one.
 
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_harness::HostEvent::{Boot, CutPower, Isolate, Reconnect, Resume, Silence};
+use serde_json::Value;
 
 use super::connection::Protocol;
 use super::load::Load;
-use crate::site::{Site, eventually, host_of, promptly};
+use crate::site::{Site, comes_within, eventually, host_of};
 
 /// `run` logs this if it could not install a gate.
 const NO_GATE: &str = "each write waits for its commit";
@@ -17,7 +19,8 @@ const GATES: &str = "for process in $(lsns --noheadings --type net --output PID)
         nsenter --target $process --net nft list tables | grep ' outlive' || true
     done 2> /dev/null
     find /sys/fs/cgroup -name 'outlive-gate-*' 2> /dev/null || true";
-const GATE_ENDS_WITHIN: Duration = Duration::from_secs(10);
+/// How long a gate may take to end, and to show in the status.
+const A_MOMENT: Duration = Duration::from_secs(10);
 /// The writes before each fault.
 const WARM_UP_WRITES: u64 = 200;
 /// These show that a host serves, because fewer can be on their way at a fault.
@@ -61,7 +64,7 @@ struct Trial<'a> {
     /// The load of each service that is not stopped yet, in the scenario's order.
     loads: Vec<Load>,
     /// All faults are tried before any of these fails the test, so that it shows each loss.
-    findings: Vec<String>,
+    findings: RefCell<Vec<String>>,
 }
 
 impl Scenario<'_> {
@@ -80,7 +83,7 @@ impl Scenario<'_> {
             site,
             scenario: self,
             loads: Vec::from_iter(self.services.iter().map(|it| Load::new(it.protocol, it.port))),
-            findings: Vec::new(),
+            findings: RefCell::default(),
         };
         // A thread stays in the rig's network for good, and the threads that it starts begin there.
         thread::scope(|scope| {
@@ -89,7 +92,8 @@ impl Scenario<'_> {
                 trial.run();
             });
         });
-        assert!(trial.findings.is_empty(), "{:#?}", trial.findings);
+        let findings = trial.findings.into_inner();
+        assert!(findings.is_empty(), "{findings:#?}");
     }
 }
 
@@ -103,7 +107,7 @@ impl<'a> Trial<'a> {
         ] {
             self.go_through(fault);
         }
-        self.await_gates();
+        self.await_hosts();
         while let Some(Service { name, .. }) = self.services().last() {
             self.site.on('c', &format!("outlive stop {name}"));
             self.loads.pop();
@@ -113,11 +117,11 @@ impl<'a> Trial<'a> {
             }
         }
         for host in ['a', 'b'] {
-            self.await_no_gate(host);
+            self.check_no_gate(host, "`outlive stop`");
         }
     }
 
-    fn go_through(&mut self, fault: Fault) {
+    fn go_through(&self, fault: Fault) {
         struct Ends<'b>(&'b AtomicBool);
         impl Drop for Ends<'_> {
             fn drop(&mut self) {
@@ -125,7 +129,7 @@ impl<'a> Trial<'a> {
             }
         }
         let began = Instant::now();
-        let [owner, backup] = self.await_gates();
+        let [owner, backup] = self.await_hosts();
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             let _ends = Ends(&is_over);
@@ -135,6 +139,7 @@ impl<'a> Trial<'a> {
             self.loads
                 .iter()
                 .for_each(|load| load.await_writes(owner, WARM_UP_WRITES));
+            self.check_gates(owner);
             self.cause(fault, owner, backup);
             self.await_no_unsent_reply(owner);
         });
@@ -150,7 +155,7 @@ impl<'a> Trial<'a> {
             );
             eprintln!("{result} ({:.0?})", began.elapsed());
             if !broken.acknowledged.is_empty() || !broken.seen.is_empty() || made.seen.is_empty() {
-                self.findings.push(result);
+                self.find(result);
             }
         }
     }
@@ -181,9 +186,8 @@ impl<'a> Trial<'a> {
                 self.loads.iter().for_each(|load| load.await_held_replies(owner));
                 // A restarted `run` would hide what the killed one has left.
                 self.systemctl(owner, &["kill --kill-whom=main --signal=KILL", "stop"]);
-                self.await_no_gate(owner);
+                self.check_no_gate(owner, "a killed `run`");
                 self.await_serving(backup);
-                self.await_no_unsent_reply(owner);
                 self.systemctl(owner, &["start --no-block"]);
                 Reconnect
             }
@@ -201,36 +205,43 @@ impl<'a> Trial<'a> {
         site.apply(heal, &[owner]);
     }
 
-    /// Waits until the site is whole, and checks that each service has a gate. Returns the owner
-    /// and the backup host.
-    fn await_gates(&mut self) -> [char; 2] {
-        let primaries = self.site.await_pairs(self.loads.len());
-        let owner = host_of(&primaries[0]);
-        for primary in &primaries {
-            assert_eq!(host_of(primary), owner);
-            if primary["protection"] != "gate" {
-                self.findings
-                    .push(format!("the protection on {owner} is {}", primary["protection"]));
-            }
-        }
-        if !self.site.on(owner, GATES).contains("table") {
-            self.findings.push(format!("{owner} has no table of a gate"));
-        }
+    /// Waits until the site is whole, and checks that no `run` has lacked a gate so far. Returns
+    /// the owner and the backup host.
+    fn await_hosts(&self) -> [char; 2] {
+        let owners = Vec::from_iter(self.site.await_pairs(self.loads.len()).iter().map(host_of));
+        assert!(owners.iter().all(|owner| *owner == owners[0]), "{owners:?}");
         for host in ['a', 'b'] {
             let log = self.site.on(host, "journalctl --unit 'outlive-run@*'");
-            self.findings.extend(
-                log.lines()
-                    .filter(|line| line.contains(NO_GATE))
-                    .map(str::to_owned),
-            );
+            if let Some(line) = log.lines().find(|line| line.contains(NO_GATE)) {
+                self.find(line.to_owned());
+            }
         }
-        if owner == 'a' { ['a', 'b'] } else { ['b', 'a'] }
+        if owners[0] == 'a' { ['a', 'b'] } else { ['b', 'a'] }
     }
 
-    fn await_no_gate(&self, host: char) {
-        promptly(&format!("no gate is left on {host}"), GATE_ENDS_WITHIN, || {
-            self.site.on(host, GATES).is_empty()
-        });
+    /// Writes that wait for their commit would lose nothing either, so gates must hold packets.
+    fn check_gates(&self, owner: char) {
+        let is_gated =
+            |primary: &Value| primary["protection"] == "gate" && primary["gate"]["held"].as_u64() > Some(0);
+        if !comes_within(A_MOMENT, || {
+            self.site.await_pairs(self.loads.len()).iter().all(is_gated)
+        }) {
+            self.find(format!("the status shows no gate that holds packets on {owner}"));
+        }
+        if !self.site.on(owner, GATES).contains("table") {
+            self.find(format!("{owner} has no table of a gate"));
+        }
+    }
+
+    fn check_no_gate(&self, host: char, after: &str) {
+        let gates = || self.site.on(host, GATES);
+        if !comes_within(A_MOMENT, || gates().is_empty()) {
+            self.find(format!("{after} has left this on {host}: {}", gates()));
+        }
+    }
+
+    fn find(&self, finding: String) {
+        self.findings.borrow_mut().push(finding);
     }
 
     /// The kernel goes on sending the replies of a dead program, so the clients must listen until
