@@ -17,7 +17,7 @@ use outlive_directory::{Recorder, lock, processes};
 use super::lack_of_netfilter;
 use super::network::{Namespace, Network};
 use super::release::Meter;
-use super::rules::Scope;
+use super::rules::Cgroups;
 use super::sweep::{Sweeper, reset_connections, sweep};
 use super::unix_clients::UnixClients;
 use crate::cgroup::Cgroup;
@@ -59,7 +59,7 @@ struct Installed {
 
 /// What the service consists of at one moment.
 struct Survey {
-    scope: Scope,
+    cgroups: Cgroups,
     /// By their ids, each with its addresses if it is a container's.
     namespaces: BTreeMap<u64, (Namespace, BTreeSet<IpAddr>)>,
 }
@@ -187,9 +187,9 @@ impl Coverage {
 
     /// Makes the tables match the service.
     fn look(&self) -> io::Result<()> {
-        let Survey { scope, namespaces } = self.survey()?;
+        let Survey { cgroups, namespaces } = self.survey()?;
         let is_stale = |(id, network): (&u64, &Network)| {
-            !namespaces.contains_key(id) || !network.table.scope().without(&scope).is_empty()
+            !namespaces.contains_key(id) || !network.table.cgroups().without(&cgroups).is_empty()
         };
         let has_shrunk = lock(&self.installed)
             .as_ref()
@@ -212,36 +212,33 @@ impl Coverage {
             network.lift()?;
             sweeper.forget(id);
         }
-        let all = BTreeSet::from_iter(namespaces.values().flat_map(|(_, addresses)| addresses).copied());
+        let mut covered = Vec::new();
         for (id, (namespace, addresses)) in namespaces {
-            let has_room = networks.len() < MOST_NETWORKS;
-            let network = match networks.entry(id) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) if has_room => {
-                    let network = new.insert(Network::open(namespace, &self.recorder, &self.meter)?);
-                    sweeper.add(id, network);
-                    network
-                }
-                Entry::Vacant(_) => continue,
-            };
-            let addresses = &all - &addresses;
-            cover(
-                network,
-                Scope {
-                    addresses,
-                    ..scope.clone()
-                },
-                may_uncover,
-            )?;
+            if !networks.contains_key(&id) && networks.len() < MOST_NETWORKS {
+                let network = Network::open(namespace, &self.recorder, &self.meter)?;
+                sweeper.add(id, &network);
+                networks.insert(id, network);
+            }
+            if let Some(network) = networks.get(&id) {
+                cover(network, &cgroups, may_uncover)?;
+                covered.push((id, addresses));
+            }
+        }
+        // Packets may go to another container unheld only once that one's own packets are held.
+        let all = BTreeSet::from_iter(covered.iter().flat_map(|(_, addresses)| addresses).copied());
+        for (id, own) in covered {
+            networks[&id]
+                .table
+                .change(|scope| scope.addresses = &all - &own)?;
         }
         Ok(())
     }
 
     fn survey(&self) -> io::Result<Survey> {
-        let (scope, home) = (Scope::of(&self.cgroups()), Namespace::of(std::process::id())?);
+        let (cgroups, home) = (Cgroups::of(&self.cgroups()), Namespace::of(std::process::id())?);
         let mut namespaces = BTreeMap::from([(home.id()?, (home, BTreeSet::new()))]);
         let has_containers = self.service.as_ref().is_some_and(|it| !it.is_unit());
-        for process in scope.cgroups.keys().flat_map(Cgroup::own_processes) {
+        for process in cgroups.all().flat_map(Cgroup::own_processes) {
             // A process that has ended has none.
             let Ok(namespace) = Namespace::of(process) else {
                 continue;
@@ -254,7 +251,7 @@ impl Coverage {
                 new.insert((namespace, addresses));
             }
         }
-        Ok(Survey { scope, namespaces })
+        Ok(Survey { cgroups, namespaces })
     }
 
     /// Commits all changes so far, unless that takes long.
@@ -286,18 +283,18 @@ impl Installed {
 }
 
 /// Unless it `may_uncover` them, it resets the connections of cgroups that have ended.
-fn cover(network: &Network, scope: Scope, may_uncover: bool) -> io::Result<()> {
-    let before = network.table.scope();
-    if before == scope {
+fn cover(network: &Network, cgroups: &Cgroups, may_uncover: bool) -> io::Result<()> {
+    let before = network.table.cgroups();
+    if before == *cgroups {
         return Ok(());
     }
-    let (ended, new) = (before.without(&scope), scope.without(&before));
+    let (ended, new) = (before.without(cgroups), cgroups.without(&before));
     if !ended.is_empty() && !may_uncover {
         reset_connections(&network.sockets, &ended)?;
     }
     // The table of a crashed supervisor would block a cgroup that its manager uses again.
     network.namespace.enter(|| sweep(&new))?;
-    network.table.cover(scope)
+    network.table.change(|scope| scope.cgroups = cgroups.clone())
 }
 
 /// Whether the address means the same in each namespace that can reach it.

@@ -38,7 +38,7 @@ use outlive::membership::{GateWaits, Protection};
 use outlive_directory::Owned;
 
 use self::coverage::Coverage;
-use self::rules::Scope;
+use self::rules::Cgroups;
 use self::table::Nftables;
 use super::Supervisor;
 use crate::cgroup::Cgroup;
@@ -181,7 +181,7 @@ pub(crate) fn is_gates(cgroup: &Cgroup) -> bool {
 fn try_out() -> Result<(), String> {
     let own = new_cgroup()?;
     let tried = network::free_queue()
-        .and_then(|queue| Nftables::open()?.try_out(queue.number(), &Scope::of(std::slice::from_ref(&own))));
+        .and_then(|queue| Nftables::open()?.try_out(queue.number(), Cgroups::of(std::slice::from_ref(&own))));
     // An empty cgroup does no harm.
     drop(own.remove());
     tried.map_err(|error| lack_of_netfilter(&error))

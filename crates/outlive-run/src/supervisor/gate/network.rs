@@ -96,7 +96,7 @@ impl Network {
 
     /// Lets all packets pass, and removes the table. All changes must be committed.
     pub(super) fn lift(self) -> io::Result<()> {
-        self.table.cover(Scope::default())?;
+        self.table.change(|scope| *scope = Scope::default())?;
         self.queue.release_all()?;
         self.table.delete()
     }

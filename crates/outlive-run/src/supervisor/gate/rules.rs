@@ -67,36 +67,39 @@ const TCP_ACK: u8 = 0x10;
 /// What the rules of one network namespace cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scope {
-    /// The service's cgroups and all below them, with their ids.
-    pub(super) cgroups: BTreeMap<Cgroup, u64>,
-    /// The addresses of the service's containers.
+    pub(super) cgroups: Cgroups,
+    /// The addresses of the service's other containers.
     pub(super) addresses: BTreeSet<IpAddr>,
 }
 
-impl Scope {
-    /// These cgroups as they are now, without any address.
-    pub(super) fn of(cgroups: &[Cgroup]) -> Self {
-        let all = cgroups.iter().flat_map(Cgroup::tree);
-        Self {
-            cgroups: all.filter_map(|it| it.id().map(|id| (it, id))).collect(),
-            addresses: BTreeSet::new(),
-        }
+/// Cgroups and all below them, with the ids that they had at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cgroups(BTreeMap<Cgroup, u64>);
+
+impl Cgroups {
+    pub(super) fn of(tops: &[Cgroup]) -> Self {
+        let all = tops.iter().flat_map(Cgroup::tree);
+        Self(all.filter_map(|it| it.id().map(|id| (it, id))).collect())
     }
 
-    /// The ids of its cgroups that the other one lacks.
-    pub(super) fn without(&self, other: &Self) -> Vec<u64> {
-        let own = self
-            .cgroups
-            .iter()
-            .filter(|(path, id)| other.cgroups.get(path) != Some(id));
-        own.map(|(_, id)| *id).collect()
+    pub(super) fn all(&self) -> impl Iterator<Item = &Cgroup> {
+        self.0.keys()
     }
 
-    /// The cgroups that are below no other one of them.
+    pub(super) fn has(&self, id: u64) -> bool {
+        self.0.values().any(|own| *own == id)
+    }
+
+    /// The ids of those that the others lack.
+    pub(super) fn without(&self, others: &Self) -> Vec<u64> {
+        self.0.values().copied().filter(|id| !others.has(*id)).collect()
+    }
+
+    /// Those that are below no other one of them.
     fn tops(&self) -> impl Iterator<Item = &Cgroup> {
-        let is_parent = |parent| self.cgroups.contains_key(&Cgroup::root().below(parent));
-        let cgroups = self.cgroups.keys();
-        cgroups.filter(move |it| !it.path().parent().is_some_and(is_parent))
+        let is_parent = |parent| self.0.contains_key(&Cgroup::root().below(parent));
+        self.all()
+            .filter(move |it| !it.path().parent().is_some_and(is_parent))
     }
 }
 
@@ -110,7 +113,7 @@ pub(super) fn of(scope: &Scope, queue: u16) -> Vec<Rule> {
     let enqueue = || xtables("target", "NFQUEUE", 0, queue.to_ne_bytes().into());
     let mut rules = Vec::new();
 
-    for cgroup in scope.tops() {
+    for cgroup in scope.cgroups.tops() {
         rules.push(rule("postrouting", [is_sent_from(cgroup), goto("sent")]));
     }
     for test in says_nothing().chain(scope.addresses.iter().map(is_sent_to)) {
@@ -124,7 +127,7 @@ pub(super) fn of(scope: &Scope, queue: u16) -> Vec<Rule> {
         "prerouting",
         [meta_is(MetaKey::Priority, &tag), goto("local")],
     ));
-    for (cgroup, id) in &scope.cgroups {
+    for (cgroup, id) in &scope.cgroups.0 {
         let mut within = rule("local", [is_received_in(cgroup, *id), accept()]);
         within.push(comment(&format!("{COMMENT}{id}")));
         rules.push(within);

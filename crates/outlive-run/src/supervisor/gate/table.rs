@@ -25,7 +25,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, netlink, recv, sockopt};
 
 use super::netlink::Netlink;
-use super::rules::{self, CHAINS, Rule, Scope};
+use super::rules::{self, CHAINS, Cgroups, Rule, Scope};
 
 const PREFIX: &str = "outlive-";
 /// Room for one transaction, which takes about a kilobyte for each container.
@@ -71,10 +71,14 @@ impl Nftables {
     }
 
     /// Has the kernel check a table without creating it.
-    pub(super) fn try_out(&self, queue: u16, scope: &Scope) -> io::Result<()> {
+    pub(super) fn try_out(&self, queue: u16, cgroups: Cgroups) -> io::Result<()> {
         // Removing a hook would drop the packets that wait at other gates.
         let chains = CHAINS.map(|(name, _)| (name, None));
-        self.0.call(transaction(contents(queue, None, chains, scope)))
+        let scope = Scope {
+            cgroups,
+            ..Scope::default()
+        };
+        self.0.call(transaction(contents(queue, None, chains, &scope)))
     }
 
     /// Creates a table, or replaces its rules. No packet sees a state in between.
@@ -148,20 +152,24 @@ impl Table {
         })
     }
 
-    pub(super) fn scope(&self) -> Scope {
-        lock(&self.written).scope.clone()
+    pub(super) fn cgroups(&self) -> Cgroups {
+        lock(&self.written).scope.cgroups.clone()
     }
 
     /// Whether the rules match the cgroup with this id.
     pub(super) fn covers(&self, cgroup: u64) -> bool {
-        lock(&self.written).scope.cgroups.values().any(|id| *id == cgroup)
+        lock(&self.written).scope.cgroups.has(cgroup)
     }
 
-    /// After a failure, the table is as it was.
-    pub(super) fn cover(&self, scope: Scope) -> io::Result<()> {
+    /// Changes what it covers. After a failure, the table is as it was.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Scope)) -> io::Result<()> {
         let mut written = lock(&self.written);
-        written.nftables.write(written.queue, written.flags, &scope)?;
-        written.scope = scope;
+        let mut scope = written.scope.clone();
+        change(&mut scope);
+        if scope != written.scope {
+            written.nftables.write(written.queue, written.flags, &scope)?;
+            written.scope = scope;
+        }
         Ok(())
     }
 
@@ -187,7 +195,7 @@ fn keep_restoring(written: &Weak<Mutex<Written>>, changes: &Netlink, end: &PipeR
         } = &mut *lock(&written);
         let is_whole = nftables
             .cgroups(*queue)
-            .is_ok_and(|found| found.len() == scope.cgroups.len());
+            .is_ok_and(|found| found.len() == scope.cgroups.all().count());
         if !is_whole && nftables.write(*queue, None, scope).is_err() {
             // Writes now wait for their commits, until the gate has covered the service again.
             *scope = Scope::default();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, unshare};
 
 use super::new_cgroup;
-use super::rules::Scope;
+use super::rules::Cgroups;
 use super::table::{Nftables, Table};
 
 #[test]
@@ -19,7 +19,9 @@ fn a_table_that_another_process_deletes_is_restored() {
             return eprintln!("SKIPPED: it needs root, a network namespace and a writable cgroup v2");
         };
         let (table, firewall) = (Table::restored(7).unwrap(), Nftables::open().unwrap());
-        table.cover(Scope::of(std::slice::from_ref(&own))).unwrap();
+        table
+            .change(|scope| scope.cgroups = Cgroups::of(std::slice::from_ref(&own)))
+            .unwrap();
         for _ in 0..3 {
             firewall.delete(7).unwrap();
             let deadline = Instant::now() + Duration::from_secs(60);
