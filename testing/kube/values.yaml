@@ -5,7 +5,7 @@ site:
 programs:
   redis:
     image: test.invalid/redis:1
-    command: [redis-server, --appendonly, "yes", --appendfsync, always, --protected-mode, "no"]
+    command: [redis-server, --appendonly, "yes", --appendfsync, "no", --protected-mode, "no"]
     port: 6379
     user: redis
     size: 64MiB
