@@ -76,6 +76,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-run/src/fork.rs",
     "crates/outlive-run/src/mount/allocator.rs",
     "crates/outlive-run/src/program/syncs.rs",
+    "crates/outlive-run/src/supervisor/gate/bypass.rs",
     "python/src/confined.rs",
     "python/src/lending.rs",
     "python/src/set.rs",

@@ -127,6 +127,12 @@ fn tables() -> Option<String> {
     Some(String::from_utf8(listed.stdout).unwrap())
 }
 
+/// The kernel's line about the only queue. Columns 5 and 6 count dropped packets, and 7 all.
+fn queue_statistics() -> Vec<u64> {
+    let line = fs::read_to_string("/proc/thread-self/net/netfilter/nfnetlink_queue").unwrap();
+    line.split_whitespace().map(|it| it.parse().unwrap()).collect()
+}
+
 /// Makes connections from another host.
 fn from_afar<T: Send>(connect: impl FnOnce() -> T + Send) -> T {
     let near = rustix::thread::gettid().as_raw_nonzero();
@@ -199,6 +205,27 @@ fn a_reply_needs_no_unit_while_nothing_is_uncommitted() {
 }
 
 #[test]
+fn reads_skip_the_queue_until_the_next_write() {
+    with_gate(|hosts| {
+        let (host, client) = hosts.service(&[]);
+        let read = |times| {
+            (0..times).for_each(|_| {
+                client.ask(&host, "r");
+                assert_eq!(client.reply().unwrap(), 'r');
+            })
+        };
+        read(1000);
+        assert!(queue_statistics()[7] < 500, "{:?}", queue_statistics());
+        hosts.await_member(|member| member["gate"]["packets"].as_u64() > Some(1000));
+
+        read(2);
+        hosts.serve.process.stop();
+        client.ask(&host, "w");
+        assert!(!client.hears_within(RETRANSMITS));
+    });
+}
+
+#[test]
 fn uploads_and_traffic_within_the_service_do_not_wait() {
     with_gate(|hosts| {
         let (host, client) = hosts.service_with_held_reply();
@@ -217,9 +244,7 @@ fn a_full_queue_lets_nothing_pass() {
         let (host, client) = hosts.service_with_held_reply();
         let flooded = Client::of(UdpSocket::bind("[::1]:7001").unwrap());
         client.ask(&host, "f");
-        let queues = fs::read_to_string("/proc/thread-self/net/netfilter/nfnetlink_queue").unwrap();
-        let mut dropped = queues.split_whitespace().skip(5).take(2);
-        assert!(dropped.any(|count| count != "0"), "{queues}");
+        assert_ne!(queue_statistics()[5..7], [0, 0]);
         assert!(!flooded.hears_within(RETRANSMITS) && !client.hears_within(Duration::ZERO));
         hosts.resume_unit();
         assert_eq!([client.reply().unwrap(), client.reply().unwrap()], ['w', 'f']);

@@ -8,15 +8,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outlive::membership::GateWaits;
 use outlive_directory::{Recorder, lock, processes};
 
+use super::bypass::Bypass;
 use super::lack_of_netfilter;
 use super::network::{Namespace, Network};
-use super::release::Meter;
+use super::release::{Meter, Shared};
 use super::rules::Cgroups;
 use super::sweep::{Sweeper, reset_connections, sweep};
 use super::unix_clients::UnixClients;
@@ -39,8 +41,7 @@ pub(super) struct Coverage {
     own: Cgroup,
     /// The program, if another manager starts it.
     service: Option<Arc<Service>>,
-    recorder: Weak<Recorder>,
-    pub(super) meter: Arc<Meter>,
+    shared: Arc<Shared>,
     /// `None` once the gate is closed.
     installed: Mutex<Option<Installed>>,
     /// Why a write of the service last had to wait, with a remedy, and when.
@@ -80,8 +81,11 @@ impl Coverage {
         let coverage = Arc::new(Self {
             own,
             service,
-            recorder: Arc::downgrade(recorder),
-            meter: Arc::default(),
+            shared: Arc::new(Shared {
+                recorder: Arc::downgrade(recorder),
+                bypass: Bypass::load().ok(),
+                meter: Meter::default(),
+            }),
             installed: Mutex::new(Some(installed)),
             obstacle: Mutex::default(),
             wake,
@@ -113,9 +117,13 @@ impl Coverage {
         }
     }
 
-    /// Whether the gate holds every reply that could confirm a change by this thread.
+    /// Call it between making a change and answering it. Returns whether the gate holds every reply
+    /// that could confirm it.
     pub(super) fn covers(&self, thread: u32) -> bool {
         self.look_soon();
+        if self.shared.bypass.as_ref().is_some_and(|it| it.close().is_err()) {
+            return false;
+        }
         let mut installed = lock(&self.installed);
         let Some(installed) = installed.as_mut() else {
             return false;
@@ -130,6 +138,13 @@ impl Coverage {
     pub(super) fn look_soon(&self) {
         // A look is due already if the channel is full.
         let _ = self.wake.try_send(());
+    }
+
+    /// Call it at least once a second.
+    pub(super) fn waits(&self) -> GateWaits {
+        let mut waits = self.shared.meter.read(Instant::now());
+        waits.packets += self.shared.bypass.as_ref().map_or(0, Bypass::passed);
+        waits
     }
 
     /// Why writes of the service have had to wait lately, with a remedy.
@@ -215,7 +230,7 @@ impl Coverage {
         let mut covered = Vec::new();
         for (id, (namespace, addresses)) in namespaces {
             if !networks.contains_key(&id) && networks.len() < MOST_NETWORKS {
-                let network = Network::open(namespace, &self.recorder, &self.meter)?;
+                let network = Network::open(namespace, &self.shared)?;
                 sweeper.add(id, &network);
                 networks.insert(id, network);
             }
@@ -226,10 +241,11 @@ impl Coverage {
         }
         // Packets may go to another container unheld only once that one's own packets are held.
         let all = BTreeSet::from_iter(covered.iter().flat_map(|(_, addresses)| addresses).copied());
+        let bypass = self.shared.bypass.as_ref().map(Bypass::program);
         for (id, own) in covered {
             networks[&id]
                 .table
-                .change(|scope| scope.addresses = &all - &own)?;
+                .change(|scope| (scope.addresses, scope.bypass) = (&all - &own, bypass))?;
         }
         Ok(())
     }
@@ -256,7 +272,7 @@ impl Coverage {
 
     /// Commits all changes so far, unless that takes long.
     fn commits(&self) -> bool {
-        self.recorder.upgrade().is_some_and(|recorder| {
+        self.shared.recorder.upgrade().is_some_and(|recorder| {
             let is_committed = matches!(recorder.journal.sync_within(COMMITS_WITHIN), Ok(None));
             recorder.acknowledge();
             is_committed

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The [`rules`] of a [`table`] send the service's packets to a [`queue`], in each of its
-//! [network namespaces](network). There they wait for their [`release`].
+//! [network namespaces](network). There they wait for their [`release`]. While nothing is
+//! uncommitted, they take the [`bypass`].
 //!
 //! - **A change is either covered or waits.** The mount asks about each change whether the gate
 //!   holds the replies of its writer; see [`coverage`]. If not, the change waits for its commit. So
@@ -16,6 +17,7 @@
 //!   directory was closed with everything committed. After any other end, a [`sweep`] resets the
 //!   service's connections before it removes the table.
 
+mod bypass;
 mod coverage;
 mod netlink;
 mod network;
@@ -32,13 +34,13 @@ use std::cell::RefCell;
 use std::fs;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
 
 use outlive::membership::{GateWaits, Protection};
 use outlive_directory::Owned;
 
+use self::bypass::Bypass;
 use self::coverage::Coverage;
-use self::rules::Cgroups;
+use self::rules::{Cgroups, Scope};
 use self::table::Nftables;
 use super::Supervisor;
 use crate::cgroup::Cgroup;
@@ -135,8 +137,7 @@ impl Supervisor<'_> {
         let protection = obstacle
             .as_ref()
             .map_or(Protection::Gate, |_| Protection::WaitingWrites);
-        self.state
-            .protect(protection, gate.coverage.meter.read(Instant::now()));
+        self.state.protect(protection, gate.coverage.waits());
         if let Some(cause) = obstacle.filter(|it| gate.said.replace(it.clone()) != *it) {
             self.say_that_writes_wait(&cause);
         }
@@ -180,8 +181,13 @@ pub(crate) fn is_gates(cgroup: &Cgroup) -> bool {
 /// The error is a cause with its remedy.
 fn try_out() -> Result<(), String> {
     let own = new_cgroup()?;
-    let tried = network::free_queue()
-        .and_then(|queue| Nftables::open()?.try_out(queue.number(), Cgroups::of(std::slice::from_ref(&own))));
+    let bypass = Bypass::load().ok();
+    let scope = Scope {
+        cgroups: Cgroups::of(std::slice::from_ref(&own)),
+        bypass: bypass.as_ref().map(Bypass::program),
+        ..Scope::default()
+    };
+    let tried = network::free_queue().and_then(|queue| Nftables::open()?.try_out(queue.number(), &scope));
     // An empty cgroup does no harm.
     drop(own.remove());
     tried.map_err(|error| lack_of_netfilter(&error))
@@ -214,7 +220,7 @@ fn lack_of_netfilter(error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => "give `run` the capability NET_ADMIN",
         _ => {
-            "use Linux 5.13 or newer with the modules nft_compat, nft_socket, nfnetlink_queue, xt_cgroup and xt_NFQUEUE"
+            "use Linux 5.13 or newer with the modules nft_compat, nft_socket, nfnetlink_queue, xt_bpf, xt_cgroup and xt_NFQUEUE"
         }
     };
     format!("the kernel refuses to hold the program's packets instead ({error}): {remedy}")

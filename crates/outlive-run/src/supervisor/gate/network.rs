@@ -4,16 +4,15 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::thread;
 
-use outlive_directory::Recorder;
 use rustix::net::netlink;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::netlink::Netlink;
 use super::queue::Queue;
-use super::release::{self, Meter};
+use super::release::{self, Shared};
 use super::rules::Scope;
 use super::table::{Nftables, Table};
 
@@ -71,11 +70,7 @@ pub(super) struct Network {
 
 impl Network {
     /// It covers nothing yet.
-    pub(super) fn open(
-        namespace: Namespace,
-        recorder: &Weak<Recorder>,
-        meter: &Arc<Meter>,
-    ) -> io::Result<Self> {
+    pub(super) fn open(namespace: Namespace, shared: &Arc<Shared>) -> io::Result<Self> {
         let (queue, table, sockets) = namespace.enter(|| {
             let (queue, sockets) = (free_queue()?, Netlink::open(netlink::SOCK_DIAG)?);
             Table::create(queue.number()).map(|table| (Arc::new(queue), table, sockets))
@@ -86,7 +81,7 @@ impl Network {
             sockets,
             queue,
         };
-        release::start(&network.queue, recorder, meter)?;
+        release::start(&network.queue, shared)?;
         Ok(network)
     }
 

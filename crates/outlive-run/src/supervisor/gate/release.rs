@@ -16,6 +16,7 @@ use outlive::Commit;
 use outlive::membership::GateWaits;
 use outlive_directory::{Recorder, lock};
 
+use super::bypass::Bypass;
 use super::queue::{Packets, Queue};
 
 /// Groups of packets that wait for their commits. Beyond that, packets wait unread.
@@ -30,21 +31,27 @@ struct Group {
     since: Instant,
 }
 
+/// What the queues of one gate share.
+pub(super) struct Shared {
+    /// It is weak, because the directory stays locked for as long as its recorder exists.
+    pub(super) recorder: Weak<Recorder>,
+    /// `None` where eBPF is not allowed, as in a user namespace. Every packet is queued then.
+    pub(super) bypass: Option<Bypass>,
+    pub(super) meter: Meter,
+}
+
 struct Releaser {
     queue: Arc<Queue>,
-    /// It is weak, because the directory stays locked for as long as its recorder exists.
-    recorder: Weak<Recorder>,
-    meter: Arc<Meter>,
+    shared: Arc<Shared>,
     /// Groups that the second thread has not released yet.
     waiting: AtomicUsize,
 }
 
 /// Serves the queue until it is closed.
-pub(super) fn start(queue: &Arc<Queue>, recorder: &Weak<Recorder>, meter: &Arc<Meter>) -> io::Result<()> {
+pub(super) fn start(queue: &Arc<Queue>, shared: &Arc<Shared>) -> io::Result<()> {
     let releaser = Arc::new(Releaser {
         queue: Arc::clone(queue),
-        recorder: Weak::clone(recorder),
-        meter: Arc::clone(meter),
+        shared: Arc::clone(shared),
         waiting: 0.into(),
     });
     let ((to_wait, groups), second) = (sync_channel(MOST_GROUPS), Arc::clone(&releaser));
@@ -67,6 +74,7 @@ impl Releaser {
         while let Some(packets) = self.queue.read(&mut buffer)? {
             let (recorder, since) = (self.recorder()?, Instant::now());
             recorder.journal.check()?;
+            let bypass = self.shared.bypass.as_ref().map(|it| (it, it.changes()));
             match recorder.journal.send()? {
                 // Packets keep their order, so they also follow a group that is being released.
                 Some(commit)
@@ -80,7 +88,12 @@ impl Releaser {
                         since,
                     })?;
                 }
-                _ => self.release(&recorder, packets, None),
+                _ => {
+                    self.release(&recorder, packets, None);
+                    if let Some((bypass, changes)) = bypass {
+                        bypass.open_after(changes);
+                    }
+                }
             }
         }
         Ok(())
@@ -100,11 +113,11 @@ impl Releaser {
         recorder.acknowledge();
         // If memory is short, these packets leave with the next ones.
         drop(self.queue.release(packets));
-        self.meter.count(packets.count, waited);
+        self.shared.meter.count(packets.count, waited);
     }
 
     fn recorder(&self) -> Result<Arc<Recorder>, outlive::Error> {
-        self.recorder.upgrade().ok_or(outlive::Error::Closed)
+        self.shared.recorder.upgrade().ok_or(outlive::Error::Closed)
     }
 }
 

@@ -4,6 +4,7 @@
 //! postrouting  the sender is in one of the service's cgroups    goto sent
 //! sent         a reset, or an acknowledgement without data      accept
 //!              to another container of the service              accept
+//!              the bypass is open                               accept
 //!              through the loopback interface                   tag it, and accept
 //!              otherwise                                        queue
 //! prerouting   it has the tag                                   goto local
@@ -25,6 +26,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt;
 
 use netlink_packet_core::DefaultNla;
@@ -70,6 +72,8 @@ pub(super) struct Scope {
     pub(super) cgroups: Cgroups,
     /// The addresses of the service's other containers.
     pub(super) addresses: BTreeSet<IpAddr>,
+    /// The program of the [bypass](super::bypass).
+    pub(super) bypass: Option<RawFd>,
 }
 
 /// Cgroups and all below them, with the ids that they had at one moment.
@@ -116,7 +120,11 @@ pub(super) fn of(scope: &Scope, queue: u16) -> Vec<Rule> {
     for cgroup in scope.cgroups.tops() {
         rules.push(rule("postrouting", [is_sent_from(cgroup), goto("sent")]));
     }
-    for test in says_nothing().chain(scope.addresses.iter().map(is_sent_to)) {
+    let is_within = scope.addresses.iter().map(is_sent_to);
+    for test in says_nothing()
+        .chain(is_within)
+        .chain(scope.bypass.map(matches_program))
+    {
         rules.push(rule("sent", [test, accept()]));
     }
     let is_local = meta_is(MetaKey::Oif, &LOOPBACK.to_ne_bytes());
@@ -207,6 +215,13 @@ fn is_sent_from(cgroup: &Cgroup) -> Vec<Expressions> {
     let mut info = [&[1, 0, 0, 0], cgroup.path().as_os_str().as_bytes()].concat();
     info.resize(528, 0);
     xtables("match", "cgroup", 2, info)
+}
+
+fn matches_program(program: RawFd) -> Vec<Expressions> {
+    // `struct xt_bpf_info_v1`: the mode in which a descriptor follows, and an unused length.
+    let mut info = [&2_u16.to_ne_bytes()[..], &[0, 0], &program.to_ne_bytes()].concat();
+    info.resize(528, 0);
+    xtables("match", "bpf", 1, info)
 }
 
 fn is_received_in(cgroup: &Cgroup, id: u64) -> Vec<Expressions> {

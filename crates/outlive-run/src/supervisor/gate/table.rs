@@ -71,14 +71,11 @@ impl Nftables {
     }
 
     /// Has the kernel check a table without creating it.
-    pub(super) fn try_out(&self, queue: u16, cgroups: Cgroups) -> io::Result<()> {
+    pub(super) fn try_out(&self, queue: u16, scope: &Scope) -> io::Result<()> {
         // Removing a hook would drop the packets that wait at other gates.
         let chains = CHAINS.map(|(name, _)| (name, None));
-        let scope = Scope {
-            cgroups,
-            ..Scope::default()
-        };
-        self.0.call(transaction(contents(queue, None, chains, &scope)))
+
+        self.0.call(transaction(contents(queue, None, chains, scope)))
     }
 
     /// Creates a table, or replaces its rules. No packet sees a state in between.
