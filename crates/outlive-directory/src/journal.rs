@@ -151,7 +151,7 @@ impl Journal {
     }
 
     /// Sends what was gathered. Returns the last set of all.
-    pub fn send(&self) -> Result<Option<Arc<Commit>>, Error> {
+    pub(crate) fn send(&self) -> Result<Option<Arc<Commit>>, Error> {
         let mut last = self.turn_to_send()?;
         self.send_in_order(&mut last)?;
         Ok(last.clone())

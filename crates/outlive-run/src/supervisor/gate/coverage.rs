@@ -73,7 +73,7 @@ impl Coverage {
     ) -> io::Result<Arc<Self>> {
         let installed = Installed {
             networks: BTreeMap::new(),
-            sweeper: Sweeper::start(&own, service.is_some())?,
+            sweeper: Sweeper::start(&own)?,
             unix_clients: UnixClients::default(),
             threads: (HashMap::new(), Instant::now()),
         };

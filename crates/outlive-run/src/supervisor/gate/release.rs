@@ -1,13 +1,11 @@
 //! Releases each packet when the changes before it are committed.
 //!
-//! One thread reads packets and sends those changes to the region. A second one waits for the
-//! commits, so the next commit never waits for the last. If the owner ends, both stop, and no
-//! further packet is released.
+//! Threads take turns to read packets. Each sends the changes so far to the region, waits for their
+//! commit, and releases what it has read. If the owner ends, they stop, and no further packet is
+//! released.
 
 use std::error::Error;
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,17 +17,11 @@ use outlive_directory::{Recorder, lock};
 use super::bypass::Bypass;
 use super::queue::{Packets, Queue};
 
-/// Groups of packets that wait for their commits. Beyond that, packets wait unread.
-const MOST_GROUPS: usize = 4096;
+/// Commits that are under way for one queue. With two, one travels while the other is flushed. More
+/// would each serve fewer packets, which costs more than it gains.
+const THREADS: usize = 2;
 /// The recent mean wait covers between one and two of these periods.
 const PERIOD: Duration = Duration::from_secs(5);
-
-/// Packets that wait for one commit.
-struct Group {
-    packets: Packets,
-    commit: Arc<Commit>,
-    since: Instant,
-}
 
 /// What the queues of one gate share.
 pub(super) struct Shared {
@@ -43,8 +35,17 @@ pub(super) struct Shared {
 struct Releaser {
     queue: Arc<Queue>,
     shared: Arc<Shared>,
-    /// Groups that the second thread has not released yet.
-    waiting: AtomicUsize,
+    /// The turn to read, and since when no thread has had it.
+    reading: Mutex<Instant>,
+    /// The turn to release, which keeps the packets in order.
+    releasing: Mutex<()>,
+}
+
+/// Packets that wait for one commit.
+struct Group {
+    packets: Packets,
+    commit: Arc<Commit>,
+    since: Instant,
 }
 
 /// Serves the queue until it is closed.
@@ -52,64 +53,62 @@ pub(super) fn start(queue: &Arc<Queue>, shared: &Arc<Shared>) -> io::Result<()> 
     let releaser = Arc::new(Releaser {
         queue: Arc::clone(queue),
         shared: Arc::clone(shared),
-        waiting: 0.into(),
+        reading: Mutex::new(Instant::now()),
+        releasing: Mutex::default(),
     });
-    let ((to_wait, groups), second) = (sync_channel(MOST_GROUPS), Arc::clone(&releaser));
-    spawn("run-gate-wait", move || second.await_commits(&groups))?;
-    spawn("run-gate-read", move || releaser.read_packets(&to_wait))
-}
-
-fn spawn(name: &str, work: impl FnOnce() -> Result<(), Box<dyn Error>> + Send + 'static) -> io::Result<()> {
-    let work = || {
-        if let Err(error) = work() {
-            tracing::debug!(%error, "the gate releases no more packets");
-        }
-    };
-    thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+    for releaser in std::iter::repeat_n(releaser, THREADS) {
+        thread::Builder::new()
+            .name("run-gate".to_owned())
+            .spawn(move || {
+                if let Err(error) = releaser.serve() {
+                    tracing::debug!(%error, "the gate releases no more packets");
+                }
+            })?;
+    }
+    Ok(())
 }
 
 impl Releaser {
-    fn read_packets(&self, to_wait: &SyncSender<Group>) -> Result<(), Box<dyn Error>> {
+    fn serve(&self) -> Result<(), Box<dyn Error>> {
         let mut buffer = Vec::new();
-        while let Some(packets) = self.queue.read(&mut buffer)? {
-            let (recorder, since) = (self.recorder()?, Instant::now());
-            recorder.journal.check()?;
-            let bypass = self.shared.bypass.as_ref().map(|it| (it, it.changes()));
-            match recorder.journal.send()? {
-                // Packets keep their order, so they also follow a group that is being released.
-                Some(commit)
-                    if self.waiting.load(Ordering::Acquire) > 0
-                        || commit.wait_for(Duration::ZERO)?.is_none() =>
-                {
-                    self.waiting.fetch_add(1, Ordering::AcqRel);
-                    to_wait.send(Group {
-                        packets,
-                        commit,
-                        since,
-                    })?;
-                }
-                _ => {
-                    self.release(&recorder, packets, None);
-                    if let Some((bypass, changes)) = bypass {
-                        bypass.open_after(changes);
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn await_commits(&self, groups: &Receiver<Group>) -> Result<(), Box<dyn Error>> {
-        for group in groups {
+        while let Some(group) = self.next_group(&mut buffer)? {
             let recorder = self.recorder()?;
             recorder.journal.wait(&group.commit)?;
             self.release(&recorder, group.packets, Some(group.since.elapsed()));
-            self.waiting.fetch_sub(1, Ordering::AcqRel);
         }
         Ok(())
     }
 
+    /// Reads and releases packets until some must wait. Returns `None` once the queue is closed.
+    fn next_group(&self, buffer: &mut Vec<u8>) -> Result<Option<Group>, Box<dyn Error>> {
+        let mut unread_since = lock(&self.reading);
+        // Packets have no time stamp. Those that wait now came, on average, halfway through the
+        // time in which no thread read.
+        let (began, unread_for) = (Instant::now(), unread_since.elapsed() / 2);
+        while let Some(packets) = self.queue.read(buffer)? {
+            let waited = unread_for.checked_sub(began.elapsed());
+            let since = Instant::now() - waited.unwrap_or_default();
+            let recorder = self.recorder()?;
+            recorder.journal.check()?;
+            let bypass = self.shared.bypass.as_ref().map(|it| (it, it.changes()));
+            if let Some(commit) = recorder.journal.sync_within(Duration::ZERO)? {
+                *unread_since = Instant::now();
+                return Ok(Some(Group {
+                    packets,
+                    commit,
+                    since,
+                }));
+            }
+            self.release(&recorder, packets, waited);
+            if let Some((bypass, changes)) = bypass {
+                bypass.open_after(changes);
+            }
+        }
+        Ok(None)
+    }
+
     fn release(&self, recorder: &Recorder, packets: Packets, waited: Option<Duration>) {
+        let _turn = lock(&self.releasing);
         recorder.acknowledge();
         // If memory is short, these packets leave with the next ones.
         drop(self.queue.release(packets));

@@ -124,9 +124,9 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
-    /// It also removes the gate's own cgroup. With `is_guarded`, it outlasts the supervisor's
-    /// cgroup, as the guard of a managed service does.
-    pub(super) fn start(own: &Cgroup, is_guarded: bool) -> io::Result<Self> {
+    /// It also removes the gate's own cgroup. If systemd has started the supervisor, the sweeper
+    /// leaves its cgroup, whose processes systemd kills together.
+    pub(super) fn start(own: &Cgroup) -> io::Result<Self> {
         let (ours, theirs) = Channel::pair()?;
         let mut command = stage::command(stage::SWEEP);
         command.arg(own.path()).current_dir("/").process_group(0);
@@ -138,7 +138,7 @@ impl Sweeper {
         thread::Builder::new()
             .name("run-reap".to_owned())
             .spawn(move || {
-                if is_guarded {
+                if std::env::var_os("INVOCATION_ID").is_some() {
                     // Otherwise the next start sweeps.
                     drop(move_to_guards(sweeper.id()));
                 }
