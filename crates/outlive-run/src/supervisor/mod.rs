@@ -378,6 +378,7 @@ impl Supervisor<'_> {
         let served = self.serve(&held);
         held.stage.take();
         observer.set_owned(None);
+        self.forget_gate(&held.safeguard);
         // The next owner has it.
         self.warn(Topic::LostPages, None);
         self.state.set(Doing::Starting { why: String::new() });

@@ -347,6 +347,14 @@ fn writes_wait_while_another_process_is_connected_to_a_unix_socket() {
         drop(client);
         hosts.serve.process.stop();
         by_tcp.ask(&host, "w");
+        hosts.resume_unit();
+
+        let _backup = hosts.host("b", IDLES);
+        hosts.await_backups(1);
+        hosts.switch_over();
+        hosts.await_backups(1);
+        let status = hosts.status();
+        assert!(!status.contains(WAITING), "{status}");
     });
 }
 

@@ -32,6 +32,8 @@ const REST: Duration = Duration::from_millis(100);
 const REST_FACTOR: u32 = 30;
 /// How long a look waits for the commit that lets the last packets of an ended part leave.
 const COMMITS_WITHIN: Duration = Duration::from_millis(500);
+/// Tries of one look, while the service keeps changing.
+const MOST_TRIES: usize = 8;
 /// Network namespaces of one service. Each has two threads. Writes in further ones wait.
 const MOST_NETWORKS: usize = 128;
 /// An obstacle is reported for so long after the last write that it has delayed.
@@ -58,12 +60,8 @@ struct Installed {
     threads: (HashMap<u32, bool>, Instant),
 }
 
-/// What the service consists of at one moment.
-struct Survey {
-    cgroups: Cgroups,
-    /// By their ids, each with its addresses if it is a container's.
-    namespaces: BTreeMap<u64, (Namespace, BTreeSet<IpAddr>)>,
-}
+/// Network namespaces by their ids, each with its addresses if it is a container's.
+type Namespaces = BTreeMap<u64, (Namespace, BTreeSet<IpAddr>)>;
 
 impl Coverage {
     pub(super) fn open(
@@ -96,8 +94,7 @@ impl Coverage {
             .name("run-gate-look".to_owned())
             .spawn(move || {
                 for coverage in wakes.iter().map_while(|()| weak.upgrade()) {
-                    // A part that ends during a look makes it fail.
-                    let (looked, took) = processes::timed(|| coverage.look().or_else(|_| coverage.look()));
+                    let (looked, took) = processes::timed(|| coverage.look());
                     if let Err(error) = looked {
                         coverage.note_obstacle(lack_of_netfilter(&error));
                     }
@@ -202,9 +199,21 @@ impl Coverage {
 
     /// Makes the tables match the service.
     fn look(&self) -> io::Result<()> {
-        let Survey { cgroups, namespaces } = self.survey()?;
+        for _ in 0..MOST_TRIES {
+            let cgroups = Cgroups::of(&self.cgroups());
+            match self.install(&cgroups, self.namespaces(&cgroups)?) {
+                // The kernel refuses a rule for a cgroup that has just ended.
+                Err(_) if Cgroups::of(&self.cgroups()) != cgroups => {}
+                installed => return installed,
+            }
+        }
+        // The writes of new parts wait, and cause the next look.
+        Ok(())
+    }
+
+    fn install(&self, cgroups: &Cgroups, namespaces: Namespaces) -> io::Result<()> {
         let is_stale = |(id, network): (&u64, &Network)| {
-            !namespaces.contains_key(id) || !network.table.cgroups().without(&cgroups).is_empty()
+            !namespaces.contains_key(id) || !network.table.cgroups().without(cgroups).is_empty()
         };
         let has_shrunk = lock(&self.installed)
             .as_ref()
@@ -235,7 +244,7 @@ impl Coverage {
                 networks.insert(id, network);
             }
             if let Some(network) = networks.get(&id) {
-                cover(network, &cgroups, may_uncover)?;
+                cover(network, cgroups, may_uncover)?;
                 covered.push((id, addresses));
             }
         }
@@ -250,8 +259,9 @@ impl Coverage {
         Ok(())
     }
 
-    fn survey(&self) -> io::Result<Survey> {
-        let (cgroups, home) = (Cgroups::of(&self.cgroups()), Namespace::of(std::process::id())?);
+    /// Those of the processes in these cgroups, and the supervisor's.
+    fn namespaces(&self, cgroups: &Cgroups) -> io::Result<Namespaces> {
+        let home = Namespace::of(std::process::id())?;
         let mut namespaces = BTreeMap::from([(home.id()?, (home, BTreeSet::new()))]);
         let has_containers = self.service.as_ref().is_some_and(|it| !it.is_unit());
         for process in cgroups.all().flat_map(Cgroup::own_processes) {
@@ -267,7 +277,7 @@ impl Coverage {
                 new.insert((namespace, addresses));
             }
         }
-        Ok(Survey { cgroups, namespaces })
+        Ok(namespaces)
     }
 
     /// Commits all changes so far, unless that takes long.

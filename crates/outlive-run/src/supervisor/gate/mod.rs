@@ -124,6 +124,13 @@ impl Supervisor<'_> {
         ));
     }
 
+    /// A backup host reports no waits, and no obstacle from the time when it was the owner.
+    pub(super) fn forget_gate(&self, safeguard: &Safeguard) {
+        if let Safeguard::Gate(_) = safeguard {
+            self.state.protect(Protection::Gate, GateWaits::default());
+        }
+    }
+
     /// Call it several times a second while the program runs.
     pub(super) fn mind_gate(&self, safeguard: &Safeguard, has_uncommitted: bool) {
         let Safeguard::Gate(gate) = safeguard else {
