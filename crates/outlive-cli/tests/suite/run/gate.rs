@@ -229,7 +229,8 @@ fn reads_skip_the_queue_until_the_next_write() {
 fn uploads_and_traffic_within_the_service_do_not_wait() {
     with_gate(|hosts| {
         let (host, client) = hosts.service_with_held_reply();
-        client.ask(&host, "i");
+        // As behind a web server, each request has a new connection.
+        (0..20).for_each(|_| client.ask(&host, "i"));
         let mut upload = TcpStream::connect("127.0.0.1:7000").unwrap();
         upload.set_write_timeout(Some(ARRIVES)).unwrap();
         upload.write_all(&vec![0; 64 << 20]).unwrap();

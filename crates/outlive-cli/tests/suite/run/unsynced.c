@@ -50,7 +50,10 @@ static void talk_to_itself(int unix_listener) {
         char letter = 'i';
         assert(write(file, &letter, 1) == 1);
         assert(write(clients[way], &letter, 1) == 1 && read(servers[way], &letter, 1) == 1);
+        close(clients[way]);
+        close(servers[way]);
     }
+    close(listener);
 }
 
 static void flood(void) {

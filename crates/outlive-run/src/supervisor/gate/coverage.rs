@@ -21,7 +21,7 @@ use super::network::{Namespace, Network};
 use super::release::{Meter, Shared};
 use super::rules::Cgroups;
 use super::sweep::{Sweeper, reset_connections, sweep};
-use super::unix_clients::UnixClients;
+use super::unix_clients::{Clients, UnixClients};
 use crate::cgroup::Cgroup;
 use crate::relay::own_addresses;
 use crate::supervisor::managed::Service;
@@ -125,11 +125,7 @@ impl Coverage {
         let Some(installed) = installed.as_mut() else {
             return false;
         };
-        if !installed.has_thread(thread) {
-            return false;
-        }
-        let obstacle = self.find_obstacle(installed);
-        obstacle.map(|it| self.note_obstacle(it)).is_none()
+        installed.has_thread(thread) && self.covers_sockets(installed)
     }
 
     pub(super) fn look_soon(&self) {
@@ -170,21 +166,23 @@ impl Coverage {
         drop(installed);
     }
 
-    /// A way on which the service can reply past the gate.
-    fn find_obstacle(&self, installed: &mut Installed) -> Option<String> {
-        if self.service.as_ref().is_some_and(|it| it.inherits_sockets()) {
-            return Some(
-                "systemd gives the unit its sockets, whose packets cannot be held: let the service open them itself".to_owned(),
-            );
-        }
-        let namespaces = installed.networks.values().map(|it| &it.sockets);
+    /// Whether the service has no socket through which it could reply past the gate.
+    fn covers_sockets(&self, installed: &mut Installed) -> bool {
+        let namespaces = Vec::from_iter(installed.networks.values().map(|it| &it.sockets));
         let family = || self.cgroups().iter().flat_map(Cgroup::processes).collect();
-        match installed.unix_clients.find(namespaces, family) {
-            Ok(socket) => socket.map(|name| {
-                format!("a process outside the service is connected to its Unix socket {name}, whose replies cannot be held: connect by TCP")
-            }),
-            Err(error) => Some(format!("the service's Unix sockets cannot be listed ({error}): load the module unix_diag")),
-        }
+        let obstacle = match installed.unix_clients.look(&namespaces, family) {
+            _ if self.service.as_ref().is_some_and(|it| it.inherits_sockets()) => {
+                "systemd gives the unit its sockets, whose packets cannot be held: let the service open them itself".to_owned()
+            }
+            Ok(Clients::Inside) => return true,
+            Ok(Clients::Unknown) => return false,
+            Ok(Clients::Outside(name)) => format!(
+                "a process outside the service is connected to its Unix socket {name}, whose replies cannot be held: connect by TCP"
+            ),
+            Err(error) => format!("the service's Unix sockets cannot be listed ({error}): load the module unix_diag"),
+        };
+        self.note_obstacle(obstacle);
+        false
     }
 
     fn note_obstacle(&self, text: String) {

@@ -212,15 +212,16 @@ fn new_cgroup() -> Result<Cgroup, String> {
     // Both may be those of other namespaces, or missing.
     let has_proc = fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*process.to_string());
     let parent = Cgroup::of_thread(process).filter(|it| has_proc && it.own_processes().contains(&process));
-    let name = format!("{CGROUP_PREFIX}{}", uuid::Uuid::new_v4().simple());
-    let own = parent
-        .map(|it| it.below(name))
-        .ok_or(io::ErrorKind::NotFound.into());
-    own.and_then(|own| own.create().map(|()| own)).map_err(|error| {
+    let lack = |cause: &str| {
         format!(
-            "no cgroup can be created to hold the program's packets instead ({error}): give `run` its own /proc and a writable cgroup v2 at /sys/fs/cgroup"
+            "no cgroup can be created to hold the program's packets instead ({cause}): give `run` a writable cgroup v2 at /sys/fs/cgroup"
         )
-    })
+    };
+    let parent =
+        parent.ok_or_else(|| lack("its own is hidden, as under `ip netns exec` or in some containers"))?;
+    let own = parent.below(format!("{CGROUP_PREFIX}{}", uuid::Uuid::new_v4().simple()));
+    own.create().map_err(|error| lack(&error.to_string()))?;
+    Ok(own)
 }
 
 fn lack_of_netfilter(error: &io::Error) -> String {
