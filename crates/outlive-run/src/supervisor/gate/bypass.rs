@@ -1,8 +1,9 @@
-//! Lets packets skip the queue while nothing is uncommitted, so that reads cost no thread's wake-up.
+//! Lets packets skip the queue while nothing is uncommitted, so that reads wake no thread.
 //!
 //! A rule asks a small eBPF program, which compares the clock with a deadline. The gate sets that
-//! deadline when a packet has not had to wait, and clears it before any change is answered. Changing
-//! a rule instead would be slower, and would make other firewall tools repeat their transactions.
+//! deadline when a packet has not had to wait, and clears it before any change is answered.
+//! Changing a rule instead would be slower, and would make other firewall tools repeat their
+//! transactions.
 //!
 //! `unsafe` is needed for `bpf(2)`. The libraries for that call load programs from object files,
 //! which would take a second compiler.
@@ -61,7 +62,8 @@ impl Bypass {
         lock(&self.state).changes
     }
 
-    /// Call it when these [changes](Self::changes) are committed. It does nothing after a later one.
+    /// Call it when these [changes](Self::changes) are committed. It does nothing after a later
+    /// one.
     pub(super) fn open_after(&self, changes: u64) {
         let mut state = lock(&self.state);
         if state.changes == changes {
@@ -158,7 +160,8 @@ impl Word {
             &raw const key as u64,
             &raw mut value as u64,
         );
-        // SAFETY: key and value have the sizes with which the map was created, and outlive the call.
+        // SAFETY: key and value have the sizes with which the map was created, and outlive the
+        // call.
         unsafe { bpf(command, &element) }?;
         Ok(value)
     }

@@ -13,9 +13,10 @@
 //! ```
 //!
 //! The kernel knows a packet's sender only before the loopback interface, and its receiver only
-//! after it. The tag connects the two chains. It is the packet's priority, which nothing uses there,
-//! whereas other firewalls use the mark. No other rule sees or changes it, because these chains are
-//! the last and the first of their hooks. For the same reason, they see addresses after NAT.
+//! after it. The tag connects the two chains. It is the packet's priority, which nothing uses
+//! there, whereas other firewalls use the mark. No other rule sees or changes it, because these
+//! chains are the last and the first of their hooks. For the same reason, they see addresses after
+//! NAT.
 //!
 //! The sender's test and the queue are those of xtables. Some kernels lack the queue of nftables,
 //! and its test of a cgroup does not work in `postrouting`.

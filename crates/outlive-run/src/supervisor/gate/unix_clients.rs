@@ -1,8 +1,9 @@
 //! Notices that a process outside the service is connected to one of its Unix sockets. No gate can
 //! hold the replies to it.
 //!
-//! The kernel lists a namespace's Unix sockets within microseconds, but does not say which processes
-//! have them. That takes a search through the service's open files, whose result is remembered.
+//! The kernel lists a namespace's Unix sockets within microseconds, but does not say which
+//! processes have them. That takes a search through the service's open files, whose result is
+//! remembered.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -17,8 +18,8 @@ use super::netlink::Netlink;
 
 /// A search that takes longer costs more than the commit that it may save.
 const SLOW_SEARCH: Duration = Duration::from_millis(5);
-/// After a slow search, none follows for so many times its length. A look that has found no listener
-/// of the service holds for as many times its own, which is usually under a millisecond.
+/// After a slow search, none follows for so many times its length. A look that has found no
+/// listener of the service holds for as many times its own, which is usually under a millisecond.
 const REST_FACTOR: u32 = 30;
 
 /// Who is connected to the service's Unix sockets.
