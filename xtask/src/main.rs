@@ -21,7 +21,6 @@ mod packages;
 mod policy;
 mod python;
 mod queues;
-mod released;
 mod simulate;
 mod sources;
 mod step;
@@ -89,8 +88,6 @@ Commands:
                 --picture also renew docs/operating/console.png
   sources       only the checks on our own sources and documents
   book          build the manual as a searchable site, in target/book (skipped without mdBook)
-  released FOLDER
-                print the public names, commands and flags of the sources in FOLDER, as a list for xtask/released
 
 Exit codes: 0 all holds, 1 something does not, 2 wrong usage
 ";
@@ -104,7 +101,6 @@ fn main() -> ExitCode {
         ["advisories"] => verify::advisories(),
         ["chart"] => verify::chart(),
         ["sources"] => verify::sources(),
-        ["released", folder] => released::print(std::path::Path::new(folder)),
         ["python"] => verify::python_lints().and_then(|()| verify::python()),
         ["torch"] => return verify::command(&["--all", "torch"]),
         ["console"] => console::check(false),

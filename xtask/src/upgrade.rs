@@ -6,13 +6,22 @@ use std::process::Command;
 use std::{env, fs};
 
 use crate::python;
-use crate::released::FOR_PROGRAMS;
 use crate::step::{self, Failure, Verdict, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::Tier;
 
 /// It must read the documentation's format of our version of Rust.
 const SEMVER_CHECKS: &str = "cargo-semver-checks@0.51.0";
+/// The crates that programs use. All other libraries are internal.
+const FOR_PROGRAMS: [&str; 7] = [
+    "outlive",
+    "outlive-c",
+    "outlive-embedded",
+    "outlive-heap",
+    "outlive-kv",
+    "outlive-pair",
+    "outlive-testing",
+];
 
 /// A release whose Python tests run against today's package.
 struct Release {

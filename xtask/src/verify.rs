@@ -9,8 +9,7 @@ use crate::step::{self, Failure, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::{self, Tier};
 use crate::{
-    advisories, book, chart, claims, console, dependencies, links, manual, python, released, sources, vm,
-    walks, weight,
+    advisories, book, chart, claims, console, dependencies, links, manual, python, sources, vm, walks, weight,
 };
 
 /// Checks that can be run by name.
@@ -340,7 +339,6 @@ pub(crate) fn python() -> Result<(), Failure> {
 pub(crate) fn sources() -> Result<(), Failure> {
     step::run("sources", sources::check)?;
     step::run("tiers of the tests", tiers::check)?;
-    step::run("released names", released::check)?;
     step::run("links in documents", links::check)?;
     step::run("walks through the code", walks::check)?;
     step::run("claims and their tests", claims::check)?;
