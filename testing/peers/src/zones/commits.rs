@@ -144,7 +144,11 @@ pub(super) fn load(
     clients: usize,
     round_time: Duration,
 ) -> Result<Throughput> {
-    let connect = |number| Client::connect(address, request, number, PATIENCE);
-    let mut clients = (0..clients).map(connect).collect::<std::io::Result<Vec<_>>>()?;
+    let mut clients = connect(address, request, clients)?;
     Throughput::measure(zones, || repeat(&mut clients, round_time))
+}
+
+pub(super) fn connect(address: SocketAddr, request: Request, clients: usize) -> std::io::Result<Vec<Client>> {
+    let connect = |number| Client::connect(address, request, number, PATIENCE);
+    (0..clients).map(connect).collect()
 }

@@ -4,16 +4,17 @@
 use std::io::{self, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use outlive::status::Protection;
 use outlive_harness::{Row, Summary, Target, Unit as Counts};
 
-use super::client::Request;
-use super::commits::{CLIENTS, load};
+use super::client::{Request, repeat};
+use super::commits::{CLIENTS, connect, load};
 use super::service::{Kind, Service};
 use super::{PATIENCE, Zones, nats};
 use crate::error::{PeerError, Result};
+use crate::server::Server;
 use crate::stage::{Stage, compile};
 
 pub(super) const SQLITE_PORT: u16 = 7000;
@@ -24,7 +25,10 @@ const REGION_MIB: usize = 512;
 const LONGER: u32 = 3;
 const MANY: usize = CLIENTS[1];
 /// Where the clients of reads are, and the target for each place.
-const READERS: [(&str, f64); 2] = [("another zone", 0.95), ("loopback", 0.7)];
+const READERS: [(&str, f64); 2] = [("another zone", 0.95), (LOOPBACK, 0.7)];
+const LOOPBACK: &str = "loopback";
+/// Some targets are within a twentieth of the peer, which takes more rounds than usual to tell.
+const ROUNDS: usize = 9;
 const TRUSTING: &str = "FULL under --trust-syncs";
 
 pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
@@ -41,88 +45,89 @@ pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
 }
 
 /// The server of `sqlite.c`, whose files are in the current directory.
-pub(super) fn sqlite(stage: &Stage<'_>, synchronous: &str) -> Command {
+pub(super) fn sqlite(stage: &Stage<'_>, port: u16, synchronous: &str) -> Command {
     let mut command = Command::new(stage.folder.join("sqlite"));
-    command.args([&SQLITE_PORT.to_string(), synchronous]);
+    command.args([&port.to_string(), synchronous]);
     command
 }
 
 fn compare_sqlite(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
-    let plain = plain_sqlite(zones)?;
-    let trusting = SqliteRates::measure(zones, Kind::SyncingSqlite, Protection::TrustedSyncs)?;
-    let gated = SqliteRates::measure(zones, Kind::GatedSqlite, Protection::Gate)?;
-    let [one, many] = gated.writes;
-    let case = |clients| format!("SQLite, NORMAL, clients: {clients}");
-    rows.push(row(case(MANY), many, ("FULL on one plain disk", plain), 7.0));
-    rows.push(Row {
-        target: None,
-        ..row(case(MANY), many, (TRUSTING, trusting.writes[1]), 1.0)
-    });
-    rows.push(row(case(1), one, (TRUSTING, trusting.writes[0]), 0.95));
-    for (at, (place, target)) in READERS.into_iter().enumerate() {
-        for (load, clients) in CLIENTS.into_iter().enumerate() {
-            let case = format!("SQLite, reads from {place}, clients: {clients}");
-            let theirs = ("--trust-syncs", trusting.reads[at][load]);
-            rows.push(row(case, gated.reads[at][load], theirs, target));
-        }
-    }
-    let case = format!("a download of {} MB", download_bytes(&zones.stage) / 1_000_000);
-    rows.push(Row {
-        unit: Counts::BytesPerSecond,
-        ..row(case, gated.download, ("--trust-syncs", trusting.download), 0.9)
-    });
-    Ok(())
-}
-
-fn plain_sqlite(zones: &Zones<'_>) -> Result<Summary> {
-    zones.clear()?;
-    let stage = zones.on(0);
-    let folder = stage.folder_of("sqlite")?;
-    let mut command = sqlite(&stage, "FULL");
-    let _server = stage.start("sqlite", &folder, command.current_dir(&folder), "Server is ready")?;
-    zones.begin()?;
-    writes(
-        zones,
-        (zones.host(0).address(), SQLITE_PORT).into(),
-        Request::Set,
-        MANY,
-    )
-}
-
-/// The rates of SQLite under `outlive run`, for each number of [`CLIENTS`].
-struct SqliteRates {
-    /// For each of the [`READERS`].
-    reads: [[Summary; 2]; 2],
-    download: Summary,
-    writes: [Summary; 2],
-}
-
-impl SqliteRates {
-    fn measure(zones: &Zones<'_>, kind: Kind, protection: Protection) -> Result<Self> {
-        let mut service = Service::start(zones, kind, REGION_MIB, 0)?;
+    let mut gated = Service::start(zones, Kind::GatedSqlite, REGION_MIB, 0)?;
+    let mut trusting = gated.beside(Kind::SyncingSqlite, REGION_MIB)?;
+    let ready = |service: &mut Service<'_>, protection| {
         let [owner, _] = service.await_health()?;
         let address = service.address(owner);
         zones.wait_for("a first write", || Ok(Request::Set.once(address).ok()))?;
-        service.require(protection)?;
-        let reads = |address| -> Result<_> {
-            let [one, many] = CLIENTS.map(|clients| {
-                load(zones, address, Request::Get, clients, zones.stage.round_time()).map(|it| it.rate)
-            });
-            Ok([one?, many?])
-        };
-        let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, SQLITE_PORT));
-        // The writes come last, so that both kinds read the same database.
-        let rates = Self {
-            reads: [reads(address)?, zones.host(owner).host().run(|| reads(loopback))?],
-            download: downloads(&zones.stage, address)?,
-            writes: [
-                writes(zones, address, Request::Set, 1)?,
-                writes(zones, address, Request::Set, MANY)?,
-            ],
-        };
-        service.stop()?;
-        Ok(rates)
+        service.require(protection).map(|()| (owner, address))
+    };
+    let owners = [
+        ready(&mut gated, Protection::Gate)?,
+        ready(&mut trusting, Protection::TrustedSyncs)?,
+    ];
+    let (stage, [ours, theirs]) = (&zones.stage, owners.map(|(_, address)| address));
+
+    // The writes come last, so that both read the same database.
+    for (place, target) in READERS {
+        for clients in CLIENTS {
+            let [gated, trusting] = stage.compare(
+                owners,
+                stage.rounds_or(ROUNDS),
+                Counts::PerSecond,
+                |&mut (owner, address)| {
+                    let read = |address| rate(address, Request::Get, clients, stage.round_time());
+                    match place {
+                        LOOPBACK => zones
+                            .host(owner)
+                            .host()
+                            .run(|| read((Ipv4Addr::LOCALHOST, address.port()).into())),
+                        _ => read(address),
+                    }
+                },
+            )?;
+            let case = format!("SQLite, reads from {place}, clients: {clients}");
+            rows.push(row(case, gated, ("--trust-syncs", trusting), target));
+        }
     }
+    let [gated_download, trusting_download] = downloads(stage, [ours, theirs])?;
+    let case = format!("a download of {} MB", download_bytes(stage) / 1_000_000);
+    rows.push(Row {
+        unit: Counts::BytesPerSecond,
+        ..row(case, gated_download, ("--trust-syncs", trusting_download), 0.9)
+    });
+
+    let write =
+        |address: SocketAddr, clients| rate(address, Request::Set, clients, LONGER * stage.round_time());
+    let case = |clients| format!("SQLite, NORMAL, clients: {clients}");
+    let [one, full] = stage.compare([ours, theirs], stage.rounds_or(ROUNDS), Counts::PerSecond, |it| {
+        write(*it, 1)
+    })?;
+    rows.push(row(case(1), one, (TRUSTING, full), 0.95));
+    let (_server, plain) = plain_sqlite(&zones.on(owners[0].0))?;
+    let [many, plain, full] = stage.compare(
+        [ours, plain, theirs],
+        stage.rounds_or(ROUNDS),
+        Counts::PerSecond,
+        |it| write(*it, MANY),
+    )?;
+    rows.push(row(case(MANY), many, ("FULL on one plain disk", plain), 7.0));
+    rows.push(Row {
+        target: None,
+        ..row(case(MANY), many, (TRUSTING, full), 1.0)
+    });
+    trusting.stop()?;
+    gated.stop()
+}
+
+fn plain_sqlite(stage: &Stage<'_>) -> Result<(Server, SocketAddr)> {
+    let (folder, address) = (stage.folder_of("sqlite")?, stage.address()?);
+    let mut command = sqlite(stage, address.port(), "FULL");
+    let server = stage.start("sqlite", &folder, command.current_dir(&folder), "Server is ready")?;
+    Ok((server, address))
+}
+
+/// The requests a second in one round.
+fn rate(address: SocketAddr, request: Request, clients: usize, time: Duration) -> Result<f64> {
+    Ok(repeat(&mut connect(address, request, clients)?, time)?.1)
 }
 
 fn compare_nats(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
@@ -159,9 +164,9 @@ fn download_bytes(stage: &Stage<'_>) -> u64 {
 }
 
 /// The server sends from its memory, so the rate depends only on the way of its packets.
-fn downloads(stage: &Stage<'_>, address: SocketAddr) -> Result<Summary> {
+fn downloads(stage: &Stage<'_>, addresses: [SocketAddr; 2]) -> Result<[Summary; 2]> {
     let bytes = download_bytes(stage);
-    let [rate] = stage.compare([address], stage.rounds_or(3), Counts::BytesPerSecond, |address| {
+    stage.compare(addresses, stage.rounds_or(3), Counts::BytesPerSecond, |address| {
         let began = Instant::now();
         let mut stream = TcpStream::connect_timeout(address, PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -173,8 +178,7 @@ fn downloads(stage: &Stage<'_>, address: SocketAddr) -> Result<Summary> {
                 answer: format!("with {got} of {bytes} bytes"),
             }),
         }
-    })?;
-    Ok(rate)
+    })
 }
 
 fn row(case: String, ours: Summary, baseline: (&'static str, Summary), target: f64) -> Row {

@@ -214,7 +214,7 @@ fn cause(zones: &Zones<'_>, service: &mut Service<'_>, fault: Fault, host: usize
     }
     match fault {
         Fault::KilledHost => machine.kill()?,
-        _ => service.site.stop(machine)?,
+        _ => service.site.borrow_mut().stop(machine)?,
     }
     let new_medium = (fault == Fault::BlankDisk).then_some("--new-medium");
     if new_medium.is_some() {
@@ -223,7 +223,7 @@ fn cause(zones: &Zones<'_>, service: &mut Service<'_>, fault: Fault, host: usize
     sleep(DOWN_FOR);
     machine.set_cut(false)?;
     let started = Instant::now();
-    service.site.serve(machine, new_medium.as_slice())?;
+    service.site.borrow_mut().serve(machine, new_medium.as_slice())?;
     Ok(started)
 }
 

@@ -1,9 +1,11 @@
 //! Outlive's side in zones: a site, and a service with a member on the host of each mirror.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use outlive::status::Protection;
@@ -48,6 +50,8 @@ pub(super) enum Kind {
 pub(super) struct Service<'a> {
     zones: Zones<'a>,
     kind: Kind,
+    /// The name of its region.
+    name: &'static str,
     /// The address and the command of a member on each host.
     places: Vec<(SocketAddr, Command)>,
     /// For a program, the database of each host.
@@ -55,19 +59,36 @@ pub(super) struct Service<'a> {
     members: BTreeMap<usize, Server>,
     mirrors: Vec<usize>,
     session: Session,
-    pub(super) site: Site<'a>,
+    pub(super) site: Rc<RefCell<Site<'a>>>,
 }
 
 impl<'a> Service<'a> {
     /// Starts it on empty hosts, in a region of `region_mib` with about `used_mb` of data.
     pub(super) fn start(zones: &Zones<'a>, kind: Kind, region_mib: usize, used_mb: usize) -> Result<Self> {
-        let began = Instant::now();
         zones.clear()?;
         let site = Site::start(zones.rig, zones.stage.outlive, zones.stage.folder)?;
+        Self::start_on(zones, Rc::new(site.into()), PAIR, kind, region_mib, used_mb)
+    }
+
+    /// Starts a second, empty service on the same site, so that the two can be measured in turns.
+    pub(super) fn beside(&self, kind: Kind, region_mib: usize) -> Result<Self> {
+        Self::start_on(&self.zones, Rc::clone(&self.site), "second", kind, region_mib, 0)
+    }
+
+    fn start_on(
+        zones: &Zones<'a>,
+        site: Rc<RefCell<Site<'a>>>,
+        name: &'static str,
+        kind: Kind,
+        region_mib: usize,
+        used_mb: usize,
+    ) -> Result<Self> {
+        let began = Instant::now();
         let context = Context::load(&zones.rig.client().context())?;
         let mut service = Self {
             zones: *zones,
             kind,
+            name,
             places: Vec::new(),
             databases: Vec::new(),
             members: BTreeMap::new(),
@@ -115,19 +136,22 @@ impl<'a> Service<'a> {
     }
 
     pub(super) fn directory(&self, host: usize) -> PathBuf {
-        self.zones.host(host).folder().join("directory")
+        self.zones
+            .host(host)
+            .folder()
+            .join(format!("{}-directory", self.name))
     }
 
     /// It rises by one with each new owner.
     pub(super) fn generation(&self) -> Result<u64> {
         let region = self.zones.wait_for("an answer of the manager", || {
-            Ok(self.session.describe(PAIR).ok())
+            Ok(self.session.describe(self.name).ok())
         })?;
         Ok(region.generation)
     }
 
     pub(super) fn switch_over(&self) -> Result<()> {
-        Ok(self.session.switchover(PAIR, PATIENCE).map(drop)?)
+        Ok(self.session.switchover(self.name, PATIENCE).map(drop)?)
     }
 
     /// Fails unless all members report this protection. `outlive run` lets each write wait where it
@@ -136,7 +160,11 @@ impl<'a> Service<'a> {
         let status = self
             .zones
             .wait_for("an answer of the manager", || Ok(self.session.status().ok()))?;
-        let members = status.pairs.iter().flat_map(|pair| &pair.members);
+        let members = status
+            .pairs
+            .iter()
+            .filter(|pair| pair.name == self.name)
+            .flat_map(|pair| &pair.members);
         let reported = Vec::from_iter(members.map(|member| member.protection));
         if reported.is_empty() || reported.iter().any(|it| *it != Some(protection)) {
             return Err(PeerError::Answer {
@@ -182,7 +210,7 @@ impl<'a> Service<'a> {
 
     /// The region, if the manager says that it has an owner, and that all members are in sync.
     pub(super) fn in_sync(&self) -> Option<RegionView> {
-        let region = self.session.describe(PAIR).ok()?;
+        let region = self.session.describe(self.name).ok()?;
         let members = region.members.iter();
         let good = members.filter(|member| member.reachable && member.state == Some(CopyState::InSync));
         (region.owner_alive && good.count() == SERVERS).then_some(region)
@@ -195,7 +223,7 @@ impl<'a> Service<'a> {
             self.start_members()?;
             Ok(self.in_sync().filter(|region| region.readers > 0))
         })?;
-        self.site.await_ok()?;
+        self.site.borrow().await_ok()?;
         zones.wait_for("an owner on a mirror's host", || {
             let owner = self.in_sync().map(|region| region.owner).unwrap_or_default();
             let mut orders = [[0, 1], [1, 0]]
@@ -212,7 +240,7 @@ impl<'a> Service<'a> {
         let keep = |address: SocketAddr, flags: &[&str], data: &Path, program: &Command| {
             let own = [
                 "--name",
-                PAIR,
+                self.name,
                 "--size",
                 &size,
                 "--advertise",
@@ -223,7 +251,7 @@ impl<'a> Service<'a> {
         match self.kind {
             Kind::Pair | Kind::LeasedPair => {
                 command
-                    .args(outlive_harness::member(PAIR, &size, &address.to_string()))
+                    .args(outlive_harness::member(self.name, &size, &address.to_string()))
                     .args((self.kind == Kind::LeasedPair).then_some(LEASED_READS))
                     .arg("--insecure");
             }
@@ -234,11 +262,21 @@ impl<'a> Service<'a> {
             }
             Kind::GatedSqlite => {
                 address.set_port(gate::SQLITE_PORT);
-                command = keep(address, &[], &directory, &gate::sqlite(&stage, "NORMAL"));
+                command = keep(
+                    address,
+                    &[],
+                    &directory,
+                    &gate::sqlite(&stage, address.port(), "NORMAL"),
+                );
             }
             Kind::SyncingSqlite => {
-                address.set_port(gate::SQLITE_PORT);
-                command = keep(address, &[TRUST_SYNCS], &directory, &gate::sqlite(&stage, "FULL"));
+                address.set_port(gate::SQLITE_PORT + 1);
+                command = keep(
+                    address,
+                    &[TRUST_SYNCS],
+                    &directory,
+                    &gate::sqlite(&stage, address.port(), "FULL"),
+                );
             }
             Kind::GatedNats => {
                 address.set_port(nats::PORT);
@@ -300,11 +338,11 @@ impl<'a> Service<'a> {
     /// The region has no owner meanwhile, so no mirror misses a write.
     fn finish_zeroing(&mut self) -> Result<()> {
         for machine in self.mirrors.iter().map(|host| self.zones.host(*host)) {
-            self.site.stop(machine)?;
+            self.site.borrow_mut().stop(machine)?;
             // Cached pages would count as data.
             machine.evict(&Site::medium(machine))?;
             super::zeroing::finish(&Site::medium(machine))?;
-            self.site.serve(machine, &[])?;
+            self.site.borrow_mut().serve(machine, &[])?;
         }
         Ok(())
     }
