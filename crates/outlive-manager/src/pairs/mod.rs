@@ -1,7 +1,7 @@
 //! Reports of the members of process pairs about themselves. They are kept in memory only: after a
 //! restart of the manager, the members report again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -35,11 +35,15 @@ mod succession;
 const POLLS_PER_MEMBER: u32 = 4;
 /// Most conditions in one report, with room for those of later releases.
 const CONDITIONS: usize = 64;
+/// Members that are remembered after they have left. A late report follows within minutes.
+const LEFT_MEMBERS: usize = 1024;
 
 /// All pairs whose members report.
 #[derive(Debug)]
 pub(crate) struct Pairs {
     pairs: Mutex<BTreeMap<String, Pair>>,
+    /// The ids of the last members that have left. Locked after `pairs`.
+    left: Mutex<VecDeque<Vec<u8>>>,
     /// The connections over which members report.
     pub(crate) lines: Lines,
     /// When this manager began to accept reports.
@@ -50,6 +54,7 @@ impl Default for Pairs {
     fn default() -> Self {
         Self {
             pairs: Mutex::default(),
+            left: Mutex::default(),
             lines: Lines::default(),
             since: Instant::now(),
         }
@@ -198,7 +203,8 @@ impl Pairs {
         shown.map(|(name, pair)| pair.status(name)).collect()
     }
 
-    /// Records a report. Returns what a long poll needs, or `None` for a member that leaves.
+    /// Records a report. Returns what a long poll needs, or `None` for a member that leaves or has
+    /// left.
     fn record(
         &self,
         request: ReportMemberRequest,
@@ -209,7 +215,15 @@ impl Pairs {
             .ok_or_else(|| invalid("the report names no member"))?;
         check_report(&request.pair, &status)?;
         status.bound_transports();
-        let mut pairs = self.lock();
+        let (mut pairs, mut left) = (self.lock(), lock(&self.left));
+        // After a partition, TCP still delivers a report on a connection that the member gave up.
+        if left.contains(&status.id) {
+            return Ok(None);
+        }
+        if request.leaving {
+            left.truncate(LEFT_MEMBERS - 1);
+            left.push_front(status.id.clone());
+        }
         if !pairs.contains_key(&request.pair) {
             make_room(&mut pairs)?;
         }

@@ -659,3 +659,17 @@ async fn a_watch_is_no_sign_of_life() {
     tokio::join!(watch_orders(&pairs), look);
     assert!(pairs.status(|_| true)[0].members.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_report_that_arrives_after_its_member_has_left_changes_nothing() {
+    let pairs = pair().await;
+    let late = || pairs.report(report(1, Role::Primary, 4, 0), None);
+    leave(&pairs, 1, Role::Backup).await;
+    let before = said(&pairs);
+    late().await.unwrap();
+    assert_eq!(said(&pairs), before);
+
+    pairs.forget("p");
+    late().await.unwrap();
+    assert!(pairs.status(|_| true).is_empty());
+}
