@@ -114,8 +114,7 @@ fn compare_sqlite(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
         target: None,
         ..row(case(MANY), many, (TRUSTING, full), 1.0)
     });
-    trusting.stop()?;
-    gated.stop()
+    Service::stop(&mut [trusting, gated])
 }
 
 fn plain_sqlite(stage: &Stage<'_>) -> Result<(Server, SocketAddr)> {
@@ -145,7 +144,7 @@ fn compare_nats(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
     let ours = writes(zones, service.address(owner), Request::Publish, MANY)?;
     let case = format!("NATS JetStream, publishers: {MANY}");
     rows.push(row(case, ours, ("its cluster of three, always", theirs), 2.0));
-    service.stop()
+    Service::stop(&mut [service])
 }
 
 fn writes(zones: &Zones<'_>, address: SocketAddr, request: Request, clients: usize) -> Result<Summary> {

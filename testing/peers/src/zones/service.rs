@@ -175,13 +175,15 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    /// Ends the members with SIGTERM, the standby first. A killed member would leave the rules of
+    /// Ends their members with SIGTERM, the standby first. A killed member would leave the rules of
     /// its gate to the next system.
-    pub(super) fn stop(mut self) -> Result<()> {
-        let hosts = self.await_health()?.into_iter().rev();
-        hosts
-            .filter_map(|host| self.members.remove(&host))
-            .for_each(Server::stop);
+    pub(super) fn stop(services: &mut [Self]) -> Result<()> {
+        // The site is not healthy once one of them is stopped.
+        let hosts: Result<Vec<_>> = services.iter_mut().map(Self::await_health).collect();
+        for (service, hosts) in services.iter_mut().zip(hosts?) {
+            let members = hosts.iter().rev().filter_map(|host| service.members.remove(host));
+            members.for_each(Server::stop);
+        }
         Ok(())
     }
 
