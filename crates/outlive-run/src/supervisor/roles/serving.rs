@@ -308,7 +308,12 @@ impl Supervisor<'_> {
         (self.tell)(Notice::Lost { reason });
         let bytes = held.directory.status().uncommitted_bytes;
         if bytes > 0 {
-            self.remark(format!("up to {bytes} bytes of changes that no `fsync` had confirmed are lost, as after a loss of power"));
+            let confirmation = if self.supervision.trusts_syncs {
+                "`fsync`"
+            } else {
+                "reply"
+            };
+            self.remark(format!("up to {bytes} bytes of changes that no {confirmation} had confirmed are lost, as after a loss of power"));
         }
         Ok(None)
     }
