@@ -55,12 +55,16 @@ pub fn family(ancestor: u32) -> Vec<u32> {
     family
 }
 
+/// Whether `/proc` has the process ids of this namespace, and not those of another one.
+pub fn shows_own_numbers() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*std::process::id().to_string())
+}
+
 /// Whether a thread belongs neither to this process nor to one that it has started. `None` if
 /// `/proc` does not tell.
 pub fn is_foreign(mut thread: u32) -> Option<bool> {
     let own = std::process::id();
-    // It may show another namespace's numbers.
-    if fs::read_link("/proc/self").ok()?.to_str()? != own.to_string() {
+    if !shows_own_numbers() {
         return None;
     }
     for _ in 0..GENERATIONS {

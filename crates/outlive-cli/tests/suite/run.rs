@@ -44,6 +44,16 @@ done"#;
 /// Does nothing, for longer than any test.
 const IDLES: &str = "exec sleep 1000";
 
+/// Options for a region that is soon full, with writes that the kernel gathers.
+const SMALL_AND_CACHED: [&str; 6] = [
+    "--size",
+    "16MiB",
+    "--max-size",
+    "16MiB",
+    "--cache",
+    "--trust-syncs",
+];
+
 /// Whether this machine allows what `outlive run` needs. If not, says so.
 pub(crate) fn can_run_programs() -> bool {
     let is_root = rustix::process::geteuid().is_root();

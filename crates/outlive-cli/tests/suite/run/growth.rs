@@ -74,18 +74,7 @@ fn a_full_unit_is_announced_before_any_refusal_and_its_remedy_works() {
 #[test]
 fn cached_changes_that_find_no_room_are_reported() {
     let Some(hosts) = Hosts::new() else { return };
-    let host = hosts.host_with(
-        "a",
-        &[
-            "--size",
-            "16MiB",
-            "--max-size",
-            "16MiB",
-            "--cache",
-            "--trust-syncs",
-        ],
-        IDLES,
-    );
+    let host = hosts.host_with("a", &super::SMALL_AND_CACHED, IDLES);
     host.await_event("running", 1);
     let path = host.dir.join("large");
     // The close writes the pages back, and nobody sees its error.
@@ -101,14 +90,7 @@ fn changes_that_are_lost_while_the_program_ends_are_reported_by_the_next_host() 
     let Some(hosts) = Hosts::new() else { return };
     let script = r#"trap '[ $HOST = a ] && head -c 20M /dev/urandom > large; rm -f large; exit' TERM
         echo trapped; while sleep 0.01; do :; done"#;
-    let options = [
-        "--size",
-        "16MiB",
-        "--max-size",
-        "16MiB",
-        "--cache",
-        "--trust-syncs",
-    ];
+    let options = super::SMALL_AND_CACHED;
     let (first, second) = hosts.pair(&options, script);
     first.process.line();
     let lost = "could not be stored";

@@ -51,14 +51,7 @@ impl Drop for Hanging<'_> {
 #[test]
 fn a_file_that_the_disk_refuses_after_its_write_is_not_trusted() {
     // With the kernel's cache, this disk is full only when the pages are written back.
-    let small = [
-        "--size",
-        "16MiB",
-        "--max-size",
-        "16MiB",
-        "--cache",
-        "--trust-syncs",
-    ];
+    let small = super::SMALL_AND_CACHED;
     let Some((disk, hosts)) = Disk::with(&small).zip(Hosts::new()) else {
         return;
     };

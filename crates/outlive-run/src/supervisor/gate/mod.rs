@@ -31,12 +31,11 @@ mod tests;
 mod unix_clients;
 
 use std::cell::RefCell;
-use std::fs;
 use std::io;
 use std::sync::Arc;
 
 use outlive::membership::{GateWaits, Protection};
-use outlive_directory::Owned;
+use outlive_directory::{Owned, processes};
 
 use self::bypass::Bypass;
 use self::coverage::Coverage;
@@ -209,9 +208,9 @@ fn new_cgroup() -> Result<Cgroup, String> {
         );
     }
     let process = std::process::id();
-    // Both may be those of other namespaces, or missing.
-    let has_proc = fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*process.to_string());
-    let parent = Cgroup::of_thread(process).filter(|it| has_proc && it.own_processes().contains(&process));
+    // `/proc` and the cgroups may be those of other namespaces, or missing.
+    let parent = Cgroup::of_thread(process)
+        .filter(|it| processes::shows_own_numbers() && it.own_processes().contains(&process));
     let lack = |cause: &str| {
         format!(
             "no cgroup can be created to hold the program's packets instead ({cause}): give `run` a writable cgroup v2 at /sys/fs/cgroup"
