@@ -68,6 +68,7 @@ mod client;
 mod compat;
 mod credentials;
 mod der;
+pub mod durable;
 mod error;
 mod file;
 pub mod fixed_end;

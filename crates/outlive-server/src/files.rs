@@ -4,6 +4,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use outlive_identity::durable;
+pub use outlive_identity::durable::folder_of;
+
 /// Checks early whether a file can be written later. Creates its folder.
 ///
 /// # Errors
@@ -13,7 +16,7 @@ pub fn try_writing(path: &Path) -> io::Result<()> {
         return Err(io::Error::new(ErrorKind::IsADirectory, "it is a folder"));
     }
     let folder = folder_of(path);
-    std::fs::create_dir_all(folder)?;
+    durable::create_folder(folder, 0o777)?;
     // The file is replaced atomically by one that is written beside it. So the folder must be
     // writable; the file's own mode does not matter.
     let (probe, _) = probe(folder)?;
@@ -46,15 +49,6 @@ fn probe(folder: &Path) -> io::Result<(PathBuf, File)> {
 #[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-}
-
-/// The folder that contains a file.
-#[must_use]
-pub fn folder_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    }
 }
 
 /// `$HOME/.outlive`, the default folder for files without an explicit place.

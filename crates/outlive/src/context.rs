@@ -6,12 +6,12 @@ mod renewal;
 use std::ffi::OsString;
 use std::fmt;
 use std::fs;
-use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use outlive_fabric::tcp::Rdma;
+use outlive_identity::durable::{self, Mode};
 use outlive_identity::{ClientTls, Credentials, IdentityError, Source};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -351,23 +351,8 @@ impl Context {
         {
             return Ok(());
         }
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            fs::create_dir_all(folder)?;
-        }
-        let mut name = path.file_name().map(OsString::from).unwrap_or_default();
-        name.push(format!(".{}", std::process::id()));
-        let temporary = path.with_file_name(name);
-        // Remove a leftover, or a link that another user placed there to catch the key.
-        match fs::remove_file(&temporary) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        write_new(&temporary, &text)
-            .and_then(|()| fs::rename(&temporary, path))
-            .inspect_err(|_| {
-                // On a full disk, leave no part of a key behind, and do not keep the space.
-                let _ = fs::remove_file(&temporary);
-            })
+        durable::create_folder(durable::folder_of(path), 0o777)?;
+        durable::replace(path, &text, Mode::Exactly(PRIVATE))
     }
 
     fn encode(&self) -> std::io::Result<Zeroizing<Vec<u8>>> {
@@ -387,18 +372,6 @@ impl Context {
         encoded?;
         Ok(text)
     }
-}
-
-fn write_new(path: &Path, text: &[u8]) -> std::io::Result<()> {
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(PRIVATE)
-        .open(path)?;
-    // Restore the bits that the process's umask removed.
-    file.set_permissions(fs::Permissions::from_mode(PRIVATE))?;
-    file.write_all(text)?;
-    file.sync_all()
 }
 
 fn read(path: &Path) -> std::io::Result<(Zeroizing<Vec<u8>>, u32)> {
@@ -465,6 +438,8 @@ impl fmt::Debug for Context {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     const KEY: &str = "-----BEGIN PRIVATE KEY-----\nsecret\n-----END PRIVATE KEY-----\n";
@@ -501,20 +476,6 @@ mod tests {
         let mode = fs::metadata(&path).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert!(!format!("{context:?} {:?}", context.client_tls()).contains("secret"));
-    }
-
-    #[test]
-    fn nothing_is_written_into_what_stands_in_the_temporarys_place() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().join("context.json");
-        let theirs = folder.path().join("theirs");
-        fs::write(&theirs, "theirs").expect("written");
-        let temporary = folder.path().join(format!("context.json.{}", std::process::id()));
-        std::os::unix::fs::symlink(&theirs, &temporary).expect("linked");
-        context().save(&path).expect("saved");
-        assert_eq!(fs::read_to_string(&theirs).expect("there"), "theirs");
-        Context::load(&path).expect("loaded");
-        assert!(!temporary.exists());
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! `outlive install`: copies this program into a folder.
 
-use std::fs::{self, File, Permissions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use outlive_identity::durable::{self, Mode, Replacement};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -33,12 +33,10 @@ impl Install {
 }
 
 fn copy(folder: &Path, path: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    let mut copy = tempfile::Builder::new().prefix(".outlive.").tempfile_in(folder)?;
+    durable::create_folder(folder, 0o777)?;
+    let mut copy = Replacement::begin(path, Mode::Exactly(0o755))?;
     // Not by its name: an upgrade may have replaced that file.
-    io::copy(&mut File::open("/proc/self/exe")?, copy.as_file_mut())?;
-    copy.as_file().set_permissions(Permissions::from_mode(0o755))?;
-    copy.as_file().sync_all()?;
-    copy.persist(path)?;
-    File::open(folder)?.sync_all()
+    io::copy(&mut File::open("/proc/self/exe")?, copy.file())?;
+    copy.rename()?;
+    durable::sync_folder(folder)
 }

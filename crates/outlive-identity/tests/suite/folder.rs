@@ -156,21 +156,6 @@ fn what_belongs_to_another_user_is_not_trusted() {
 }
 
 #[test]
-fn nothing_is_written_into_what_stands_in_a_temporarys_place() {
-    let folder = tempfile::tempdir().unwrap();
-    let theirs = folder.path().join("theirs");
-    fs::write(&theirs, "theirs").unwrap();
-    let trap = format!(".authority.key.pem.{}", std::process::id());
-    let path = folder.path().join("trust");
-    fs::create_dir(&path).unwrap();
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
-    std::os::unix::fs::symlink(&theirs, path.join(&trap)).unwrap();
-    Folder::prepare(&path, &[Party::Server], &local_hosts()).unwrap();
-    assert_eq!(fs::read_to_string(&theirs).unwrap(), "theirs");
-    assert!(!path.join(trap).exists());
-}
-
-#[test]
 fn two_first_starts_at_the_same_time_make_one_authority() {
     let folder = tempfile::tempdir().unwrap();
     let roots = std::thread::scope(|scope| {

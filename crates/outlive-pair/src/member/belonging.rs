@@ -5,11 +5,11 @@
 //! If it is lost, only this protection is lost, so errors with it are just warnings.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use outlive::RegionId;
+use outlive_identity::durable::{self, Mode};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -131,29 +131,11 @@ fn read(path: &Path) -> io::Result<Belonging> {
     serde_json::from_slice(&fs::read(path)?).map_err(io::Error::other)
 }
 
-/// Replaces the file atomically, so that a full disk leaves the old content.
 fn write(path: &Path, known: &Belonging) -> io::Result<()> {
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        fs::create_dir_all(folder)?;
-    }
     let mut text = serde_json::to_vec_pretty(known).map_err(io::Error::other)?;
     text.push(b'\n');
-    // Distinct temporary names, because several members of one process may write concurrently.
-    static WRITES: AtomicU64 = AtomicU64::new(0);
-    let number = WRITES.fetch_add(1, Ordering::Relaxed);
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.{number}", std::process::id()));
-    let temporary = path.with_file_name(name);
-    let written = fs::File::create(&temporary).and_then(|mut file| {
-        file.write_all(&text)?;
-        file.sync_all()
-    });
-    written
-        .and_then(|()| fs::rename(&temporary, path))
-        .inspect_err(|_| {
-            // Leave no partial file behind, for example when the disk is full.
-            let _ = fs::remove_file(&temporary);
-        })
+    durable::create_folder(durable::folder_of(path), 0o777)?;
+    durable::replace(path, &text, Mode::Usual)
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 //! An identity proves itself on the control connection, and gets a code. A browser exchanges the
 //! code, once, for a cookie. So no private key has to be put into a browser.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use outlive_identity::durable::{self, Mode};
 use outlive_identity::{Caller, Folder, Party, ServerTls};
-use tempfile::NamedTempFile;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -17,7 +17,6 @@ use tokio_rustls::server::TlsStream;
 use super::logins::{Logins, Proof};
 use super::unix_ms;
 use crate::ServerError;
-use crate::files::folder_of;
 use crate::locks::lock;
 use crate::text::hex;
 
@@ -117,10 +116,9 @@ impl Gate {
 
     fn save(&self) {
         let write = || -> io::Result<()> {
-            let mut file = NamedTempFile::new_in(folder_of(&self.file))?;
-            file.write_all(&serde_json::to_vec(&*lock(&self.logins))?)?;
-            file.persist(&self.file)?;
-            Ok(())
+            // The lock is held until the rename, so that an earlier state cannot replace a later one.
+            let logins = lock(&self.logins);
+            durable::replace(&self.file, &serde_json::to_vec(&*logins)?, Mode::Exactly(0o600))
         };
         if let Err(error) = write() {
             tracing::warn!(%error, "logins to the console cannot be saved: they end with this process");

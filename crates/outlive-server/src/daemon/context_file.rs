@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use outlive::Context;
-use outlive_identity::{ConnectError, connector};
+use outlive_identity::{ConnectError, connector, durable};
 
 use crate::ServerError;
 use crate::files::{self, home_folder};
@@ -118,12 +118,13 @@ impl ContextFile {
         }
         keep_foreign_key(link, context);
         let linked = || {
-            fs::create_dir_all(files::folder_of(link))?;
+            durable::create_folder(files::folder_of(link), 0o777)?;
             // Replaced atomically, because a client may read it at any time.
             let temporary = beside(link, &format!(".{}", std::process::id()));
             let _ = fs::remove_file(&temporary);
             symlink(&self.path, &temporary)?;
-            fs::rename(&temporary, link)
+            fs::rename(&temporary, link)?;
+            durable::sync_folder(files::folder_of(link))
         };
         if let Err(error) = linked() {
             tracing::warn!(%error, link = %link.display(), "without XDG_RUNTIME_DIR the context file is not found");

@@ -3,12 +3,11 @@
 //! A host gets a key of its own and never that of the authority, so it cannot pass for another unit
 //! or issue certificates.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use outlive_identity::durable::{self, Mode};
 use outlive_identity::{Folder, Party};
 
 use super::hosts;
@@ -41,28 +40,20 @@ pub(super) fn prepare(trust: &Folder, address: &str) -> Result<(), ServerError> 
     let issued = authority.issue_server(&Party::Unit.name(), &[host.to_owned()], VALIDITY)?;
     let failed = ServerError::file("make the folder", &path);
     let units = path.parent().expect("it is in the folder `units`");
-    fs::create_dir_all(units).map_err(failed)?;
+    durable::create_folder(units, 0o777).map_err(failed)?;
     // Renamed when it is complete, so that an operator cannot copy half of it.
     let new = tempfile::tempdir_in(units).map_err(failed)?;
+    let roots = trust.roots_pem()?;
     let files = [
-        ("authority.pem", trust.roots_pem()?, 0o644),
-        ("unit.pem", issued.certificate_pem, 0o644),
+        ("authority.pem", &roots, 0o644),
+        ("unit.pem", &issued.certificate_pem, 0o644),
+        ("unit.key.pem", &*issued.key_pem, 0o600),
     ];
     for (name, text, mode) in files {
-        write(&new.path().join(name), &text, mode).map_err(failed)?;
+        durable::replace(&new.path().join(name), text.as_bytes(), Mode::Exactly(mode)).map_err(failed)?;
     }
-    write(&new.path().join("unit.key.pem"), &issued.key_pem, 0o600).map_err(failed)?;
     fs::rename(new.keep(), &path).map_err(failed)?;
+    durable::sync_folder(units).map_err(failed)?;
     tracing::info!(folder = %path.display(), "made a trust folder for a unit: copy it to the unit's host");
     Ok(())
-}
-
-fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
 }

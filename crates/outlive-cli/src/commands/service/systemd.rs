@@ -1,13 +1,12 @@
 //! Calls systemd, and writes its files.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use outlive_server::files::folder_of;
+use outlive_identity::durable::{self, Mode, folder_of};
 
 use super::settings::Instance;
 use crate::exit::Exit;
@@ -79,24 +78,15 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<bool, Failure>
     if fs::read(path).is_ok_and(|had| had == text.as_bytes()) {
         return Ok(false);
     }
-    let replace = || -> io::Result<()> {
-        let folder = folder_of(path);
-        fs::create_dir_all(folder)?;
-        let mut new = tempfile::Builder::new().prefix(".outlive.").tempfile_in(folder)?;
-        new.write_all(text.as_bytes())?;
-        new.as_file().set_permissions(Permissions::from_mode(mode))?;
-        new.as_file().sync_all()?;
-        new.persist(path)?;
-        File::open(folder)?.sync_all()
-    };
-    replace()
+    durable::create_folder(folder_of(path), 0o777)
+        .and_then(|()| durable::replace(path, text.as_bytes(), Mode::Exactly(mode)))
         .map(|()| true)
         .map_err(|error| Failure::file("write", path, &error))
 }
 
 /// Returns whether the file was there.
 pub(super) fn remove(path: &Path) -> Result<bool, Failure> {
-    match fs::remove_file(path) {
+    match fs::remove_file(path).and_then(|()| durable::sync_folder(folder_of(path))) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         removed => removed
             .map(|()| true)

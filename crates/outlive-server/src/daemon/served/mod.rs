@@ -9,11 +9,12 @@
 mod record;
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use outlive_identity::durable::{self, Mode};
 use outlive_media::superblock::BLOCK_BYTES;
 use outlive_media::{DaxMedia, Media, MediaSpec, Trap, UnitId, file_system};
 
@@ -255,12 +256,8 @@ fn read(path: &Path) -> Option<Record> {
 /// Replaces the record atomically. If two servers do so at the same moment, one entry may be lost;
 /// the next start writes it again.
 fn write(path: &Path, record: &Record) -> io::Result<()> {
-    let folder = folder_of(path);
-    std::fs::create_dir_all(folder)?;
-    let mut file = tempfile::Builder::new().prefix(".outlive.").tempfile_in(folder)?;
-    serde_json::to_writer(&mut file, record)?;
-    file.write_all(b"\n")?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    Ok(())
+    let mut text = serde_json::to_vec(record)?;
+    text.push(b'\n');
+    durable::create_folder(folder_of(path), 0o777)?;
+    durable::replace(path, &text, Mode::Exactly(0o600))
 }
