@@ -4,6 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::spool;
 
 /// Returns if `yes` was given or the user at the terminal agrees. Without a terminal, `yes` is
 /// required.
@@ -17,6 +18,15 @@ pub(crate) fn destroying(what: &str, yes: bool) -> Result<(), Failure> {
         return Err(Failure::new(Exit::NotConfirmed, message));
     }
     ask(what, &mut stdin.lock(), &mut io::stderr())
+}
+
+/// The same for data that the user can still save. `way_out` says how.
+pub(crate) fn destroying_unless(what: &str, way_out: &str, yes: bool) -> Result<(), Failure> {
+    if !yes && io::stdin().is_terminal() {
+        spool::say(way_out);
+        return destroying(what, yes);
+    }
+    destroying(what, yes).map_err(|failure| failure.and(way_out))
 }
 
 fn ask(what: &str, answers: &mut impl BufRead, questions: &mut impl Write) -> Result<(), Failure> {

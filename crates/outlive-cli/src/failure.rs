@@ -43,13 +43,7 @@ impl Failure {
 
     /// Standard output could not be written.
     pub(crate) fn output(error: &io::Error) -> Self {
-        if error.kind() == ErrorKind::BrokenPipe {
-            // The reader closed the pipe. That is no error: there is nothing left to do or to
-            // report.
-            Self::reported(Exit::Success)
-        } else {
-            Self::new(Exit::Failure, format!("cannot write the output: {error}"))
-        }
+        Self::new(Exit::Failure, format!("cannot write the output: {error}"))
     }
 
     /// A file could not be read or written.
@@ -269,12 +263,5 @@ mod tests {
         struct Outer(#[source] io::Error);
         let failure = Failure::from_error(Exit::Failure, &Outer(io::Error::other("disk on fire")));
         assert_eq!(failure.message, "cannot read the catalog: disk on fire");
-    }
-
-    #[test]
-    fn a_closed_pipe_is_no_failure() {
-        let closed = io::Error::from(ErrorKind::BrokenPipe);
-        assert_eq!(Failure::output(&closed).exit, Exit::Success);
-        assert_eq!(Failure::output(&io::Error::other("full")).exit, Exit::Failure);
     }
 }

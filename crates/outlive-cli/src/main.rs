@@ -5,7 +5,6 @@ mod background;
 mod backup_store;
 mod browser;
 mod commands;
-mod compat;
 mod confirm;
 mod contents;
 mod copier;

@@ -14,100 +14,105 @@ const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
 const DAY_S: i64 = 86_400;
+const BEFORE_1970: &str = "it is before 1970";
 
 /// A point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
     pub(crate) unix_ms: u64,
-    form: Form,
-}
-
-/// How a moment was written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
-    Exact,
-    WithoutZone,
     /// `yesterday` has no time of day.
-    Yesterday,
+    is_yesterday: bool,
 }
 
 impl Moment {
-    /// Accepts `2026-12-20T18:00`, `2026-12-20 18:00:05`, `2026-12-20` and
-    /// `2026-12-20T18:00+01:00`, in UTC unless an offset is given. Also accepts `now`, `yesterday`,
-    /// `3h ago`, `@1797789600.25` (seconds since 1970), and what `date` prints in English.
+    /// Accepts `2026-12-20T18:00+01:00`, and where local time is UTC also `2026-12-20 18:00:05` and
+    /// `2026-12-20`. Also accepts `now`, `yesterday`, `3h ago`, `@1797789600.25` (seconds since
+    /// 1970), and what `date` prints in English.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        Self::parse_at(text.trim(), OffsetDateTime::now_utc())
+        Self::parse_at(text, OffsetDateTime::now_utc(), local_zone().as_ref())
     }
 
-    fn parse_at(text: &str, now: OffsetDateTime) -> Result<Self, String> {
-        let before_1970 = || "it is before 1970".to_owned();
+    fn parse_at(text: &str, now: OffsetDateTime, local: Option<&TimeZone>) -> Result<Self, String> {
+        let text = text.trim();
+        let is_yesterday = text == "yesterday";
         let ago = |time: Duration| {
             let moment = time.try_into().ok().and_then(|time| now.checked_sub(time));
-            moment.ok_or_else(before_1970)
+            moment.ok_or(BEFORE_1970)
         };
         if let Some(seconds) = text.strip_prefix('@') {
             // Round: a binary fraction is rarely a whole number of milliseconds.
             let rounded = parse_any_time(seconds)?.saturating_add(Duration::from_micros(500));
             let unix_ms = u64::try_from(rounded.as_millis()).map_err(|error| error.to_string())?;
-            let form = Form::Exact;
-            return Ok(Self { unix_ms, form });
+            return Ok(Self {
+                unix_ms,
+                is_yesterday,
+            });
         }
-        let (moment, form) = match (text, text.strip_suffix(" ago")) {
-            ("now", _) => (now, Form::Exact),
-            ("yesterday", _) => (ago(Duration::from_secs(24 * 3600))?, Form::Yesterday),
-            (_, Some(time)) => (ago(parse_any_time(time)?)?, Form::Exact),
-            (_, None) => calendar(text, local_zone().as_ref())?,
+        let moment = match (text, text.strip_suffix(" ago")) {
+            ("now", _) => now,
+            ("yesterday", _) => ago(Duration::from_secs(24 * 3600))?,
+            (_, Some(time)) => ago(parse_any_time(time)?)?,
+            (_, None) => calendar(text, local)?,
         };
-        let unix_ms = u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).map_err(|_| before_1970())?;
-        Ok(Self { unix_ms, form })
+        let unix_ms = u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).map_err(|_| BEFORE_1970)?;
+        Ok(Self {
+            unix_ms,
+            is_yesterday,
+        })
     }
 
     /// Says which moment was taken, if the user may have meant another one.
     pub(crate) fn remark(self) -> Option<String> {
-        self.remark_in(local_zone().as_ref())
-    }
-
-    fn remark_in(self, zone: Option<&TimeZone>) -> Option<String> {
-        let taken = time(self.unix_ms);
-        match self.form {
-            Form::Exact => None,
-            Form::Yesterday => Some(format!("yesterday is taken as 24 hours ago, {taken}")),
-            Form::WithoutZone => {
-                let local = zone.zip(i64::try_from(self.unix_ms / 1000).ok());
-                let local = local.and_then(|(zone, seconds)| zone.find_local_time_type(seconds).ok());
-                let offset = match local.map(|local| local.ut_offset() / 60) {
-                    Some(0) => return None,
-                    Some(minutes) => {
-                        let sign = if minutes < 0 { '-' } else { '+' };
-                        format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60)
-                    }
-                    None => "its offset".to_owned(),
-                };
-                Some(format!(
-                    "has no zone, so it is taken as UTC: {taken}. For local time, add {offset} to the time of day"
-                ))
-            }
-        }
+        let remark = || format!("yesterday is taken as 24 hours ago, {}", time(self.unix_ms));
+        self.is_yesterday.then(remark)
     }
 }
 
-fn calendar(text: &str, local: Option<&TimeZone>) -> Result<(OffsetDateTime, Form), String> {
+fn calendar(text: &str, local: Option<&TimeZone>) -> Result<OffsetDateTime, String> {
     if has_point_before_seconds(text) {
         return Err("write the time of day with colons, as in 14:30 or 14:30:15".to_owned());
     }
-    if let Some(moment) = iso(text) {
-        return Ok(moment);
+    match iso(text) {
+        Some((moment, true)) => return Ok(moment),
+        Some((moment, false)) => return without_zone(moment, local),
+        None => {}
     }
     let (moment, zone) = worded(text).ok_or_else(|| {
-        format!("{text:?} is no time; write for example 2026-12-20T18:00, yesterday, \"3h ago\", or what `date -R` prints")
+        format!("{text:?} is no time; write for example 2026-12-20T18:00+01:00, yesterday, \"3h ago\", or what `date -R` prints")
     })?;
     let Some(zone) = zone else {
-        return Ok((moment, Form::WithoutZone));
+        return without_zone(moment, local);
     };
     let offset = offset_s(zone, moment.unix_timestamp(), local)
         .and_then(|seconds| UtcOffset::from_whole_seconds(seconds).ok())
         .ok_or_else(|| format!("the zone {zone} is not this host's on that day, and such names are ambiguous: write its offset, as in +01:00"))?;
-    Ok((moment.replace_offset(offset), Form::Exact))
+    Ok(moment.replace_offset(offset))
+}
+
+/// Outlive prints UTC, and the host's clock shows local time. A time without a zone may come from
+/// either, so it is accepted only if both mean the same moment.
+fn without_zone(as_utc: OffsetDateTime, local: Option<&TimeZone>) -> Result<OffsetDateTime, String> {
+    let offset_at = |unix_s| Some(local?.find_local_time_type(unix_s).ok()?.ut_offset());
+    let clock_s = as_utc.unix_timestamp();
+    // When the clocks change, a time of day comes twice or never.
+    let near = [clock_s - DAY_S, clock_s + DAY_S].map(offset_at);
+    let mut valid = near
+        .into_iter()
+        .flatten()
+        .filter(|it| offset_at(clock_s - i64::from(*it)) == Some(*it));
+    let offset = match valid.clone().find(|offset| *offset != 0) {
+        None if valid.next().is_some() => return Ok(as_utc),
+        None => "+HH:MM".to_owned(),
+        Some(seconds) => {
+            let (sign, minutes) = (if seconds < 0 { '-' } else { '+' }, seconds.abs() / 60);
+            format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
+        }
+    };
+    let utc = time(u64::try_from(as_utc.unix_timestamp_nanos() / 1_000_000).map_err(|_| BEFORE_1970)?);
+    let clock = utc.trim_end_matches('Z').trim_end_matches(".000");
+    Err(format!(
+        "it has no zone, and this host's is not UTC: write {clock}{offset} for local time, or {clock}Z for UTC"
+    ))
 }
 
 /// People mean 14:30 by 14.30, which in ISO 8601 is 14:18.
@@ -119,12 +124,13 @@ fn has_point_before_seconds(text: &str) -> bool {
     parts.any(|(whole, fraction)| !fraction.is_empty() && whole.replace(':', "").len() < "hhmmss".len())
 }
 
-fn iso(text: &str) -> Option<(OffsetDateTime, Form)> {
+/// Also returns whether the text has a zone. Without one, the time is read as if it were UTC.
+fn iso(text: &str) -> Option<(OffsetDateTime, bool)> {
     let text = text.replacen(' ', "T", 1);
     // `date` and PostgreSQL put a space before the zone.
     let text = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
     if let Ok(moment) = OffsetDateTime::parse(&text, &Iso8601::DEFAULT) {
-        return Some((moment, Form::Exact));
+        return Some((moment, true));
     }
     // These parsers would ignore a time or an offset that they cannot use.
     let moment = match text.split_once('T') {
@@ -132,7 +138,7 @@ fn iso(text: &str) -> Option<(OffsetDateTime, Form)> {
         Some(_) => PrimitiveDateTime::parse(&text, &Iso8601::DEFAULT),
         None => Date::parse(&text, &Iso8601::DEFAULT).map(Date::midnight),
     };
-    Some((moment.ok()?.assume_utc(), Form::WithoutZone))
+    Some((moment.ok()?.assume_utc(), false))
 }
 
 /// Reads the words of `Sun Dec 20 06:00:00 PM CET 2026`, whose order differs between locales.
@@ -224,7 +230,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
 
     fn parse_moment(text: &str) -> Result<u64, String> {
-        Moment::parse(text).map(|moment| moment.unix_ms)
+        Moment::parse_at(text, OffsetDateTime::now_utc(), Some(&TimeZone::utc())).map(|moment| moment.unix_ms)
     }
 
     #[test]
@@ -271,8 +277,8 @@ mod tests {
             assert_eq!(read(text), Ok(read("2026-12-06T18:00Z").unwrap()), "{text}");
         }
         // This time of day comes twice.
-        let [summer, winter] = ["Sun Oct 25 02:30:00 CEST 2026", "Sun Oct 25 02:30:00 CET 2026"]
-            .map(|text| read(text).unwrap().0);
+        let [summer, winter] =
+            ["Sun Oct 25 02:30:00 CEST 2026", "Sun Oct 25 02:30:00 CET 2026"].map(|text| read(text).unwrap());
         assert_eq!((winter - summer).whole_minutes(), 60);
         assert!(
             read("Sun Dec  6 18:00:00 IST 2026")
@@ -310,8 +316,8 @@ mod tests {
 
     #[test]
     fn moments_count_back_from_now() {
-        let now = calendar("2026-12-20T18:00", None).unwrap().0;
-        let hours = |text| (EVENING - Moment::parse_at(text, now).unwrap().unix_ms) / HOUR;
+        let now = calendar("2026-12-20T18:00Z", None).unwrap();
+        let hours = |text| (EVENING - Moment::parse_at(text, now, None).unwrap().unix_ms) / HOUR;
         assert_eq!(
             ["now", "yesterday", "3h ago", "2 weeks ago"].map(hours),
             [0, 24, 3, 336]
@@ -319,19 +325,30 @@ mod tests {
     }
 
     #[test]
-    fn a_time_without_a_zone_is_named_where_local_time_differs() {
-        let remark = |text, zone| {
-            let zone = TimeZone::from_posix_tz(zone).unwrap();
-            Moment::parse(text).unwrap().remark_in(Some(&zone))
-        };
+    fn a_time_without_a_zone_is_refused_where_local_time_differs() {
+        let read = |text, zone| calendar(text, Some(&TimeZone::from_posix_tz(zone).unwrap()));
         let london = "GMT0BST,M3.5.0/1,M10.5.0";
-        assert_eq!(remark("2026-12-20 18:00", london), None);
-        let summer = remark("2026-07-20 18:00", london).unwrap();
-        assert!(
-            summer.contains("2026-07-20T18:00:00.000Z") && summer.contains("+01:00"),
-            "{summer}"
+        assert_eq!(
+            read("2026-12-20 18:00", london),
+            read("2026-12-20T18:00Z", london)
         );
-        assert!(remark("2026-12-20", "NST3:30").unwrap().contains("-03:30"));
-        assert_eq!(remark("2026-07-20T18:00Z", london), None);
+        for summer in ["2026-07-20 18:00", "Mon Jul 20 18:00:00 2026"] {
+            let refusal = read(summer, london).unwrap_err();
+            for spelling in ["2026-07-20T18:00:00+01:00", "2026-07-20T18:00:00Z"] {
+                assert!(
+                    refusal.contains(spelling) && read(spelling, london).is_ok(),
+                    "{refusal}"
+                );
+            }
+        }
+        // This time of day comes twice, and only the second one is UTC.
+        assert!(read("2026-10-25 01:30", london).is_err());
+        assert!(read("2026-10-25 02:30", london).is_ok());
+        assert!(
+            read("2026-12-20", "NST3:30")
+                .unwrap_err()
+                .contains("T00:00:00-03:30")
+        );
+        assert!(calendar("2026-12-20", None).is_err());
     }
 }

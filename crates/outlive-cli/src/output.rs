@@ -5,12 +5,15 @@ use std::num::NonZeroU8;
 
 pub(crate) use outlive_harness::table;
 pub(crate) use outlive_server::text::{count, hex, size};
+use rustix::io::Errno;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 use time::format_description::well_known::iso8601::{Config, EncodedConfig, TimePrecision};
 
+use crate::exit::Exit;
 use crate::failure::Failure;
+pub(crate) use crate::spool::is_closed;
 use crate::spool::{self, Stream};
 use crate::terminal::harmless;
 
@@ -63,6 +66,22 @@ pub(crate) fn takes_colours(to: &impl io::IsTerminal) -> bool {
 pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
     let written = Stream::Out.write_all(bytes);
     written.map_err(|error| Failure::output(&error))
+}
+
+/// For a command that records what it has printed. Fails if some output was dropped, and syncs an
+/// output that is a file.
+pub(crate) fn require_delivery() -> Result<(), Failure> {
+    if is_closed() {
+        return Err(Failure::new(
+            Exit::Failure,
+            "the output was closed before its end",
+        ));
+    }
+    match rustix::fs::fsync(io::stdout()) {
+        // Pipes, sockets and terminals cannot be synced.
+        Ok(()) | Err(Errno::INVAL | Errno::ROFS) => Ok(()),
+        Err(error) => Err(Failure::output(&error.into())),
+    }
 }
 
 /// The end of the year 9999. A damaged medium can name any time.

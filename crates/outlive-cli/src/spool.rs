@@ -1,8 +1,10 @@
-//! The standard streams of a server, which must go on when nobody reads them or their disk is full.
-//! Notices and the log both pass through here, so they keep their order.
+//! The standard streams. No command ends because its output was closed, and a server also goes on
+//! when nobody reads them or their disk is full. Notices and the log both pass through here, so
+//! they keep their order.
 
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,6 +17,8 @@ const LAST_LINES: Duration = Duration::from_secs(5);
 /// One for each [`Stream`], so that neither holds the other up.
 static QUEUES: [Mutex<Queue>; 2] = [const { Mutex::new(Queue::UNUSED) }; 2];
 static CHANGED: [Condvar; 2] = [const { Condvar::new() }; 2];
+/// The reader of standard output has closed it.
+static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 
 struct Queue {
     /// A thread prints these lines.
@@ -56,6 +60,11 @@ pub(crate) fn is_started() -> bool {
     Stream::Err.queue().is_used
 }
 
+/// Whether a write has found standard output closed. A command that only prints can then end.
+pub(crate) fn is_closed() -> bool {
+    IS_CLOSED.load(Ordering::Relaxed)
+}
+
 /// Waits, for a bounded time, until all lines are printed.
 pub(crate) fn drain() {
     let end = Instant::now() + LAST_LINES;
@@ -84,7 +93,15 @@ impl Stream {
 
     fn print(self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Self::Out => io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()),
+            Self::Out => match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
+                // A reader such as `head` has seen enough. That must change neither what the
+                // command does nor its exit code, so the rest of the output is dropped.
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => {
+                    IS_CLOSED.store(true, Ordering::Relaxed);
+                    Ok(())
+                }
+                written => written,
+            },
             Self::Err => io::stderr().write_all(bytes),
         }
     }

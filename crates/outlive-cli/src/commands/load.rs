@@ -4,19 +4,19 @@ mod printing;
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use outlive::{Backup, SetKind};
-use outlive_server::files::folder_of;
+use outlive_identity::durable::{self, Mode, Replacement};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::fetch::{self, Follower, Item, Stash, Wanted};
 use crate::invocation::Invocation;
 use crate::moment::Moment;
-use crate::output::{json_line, time};
+use crate::output::{self, json_line, time};
+use crate::spool::Stream;
 use crate::terminal::harmless;
 use crate::{contents, progress, views};
 
@@ -49,9 +49,9 @@ pub(crate) struct Load {
     #[arg(long)]
     sequence: Option<u64>,
     /// The last snapshot before this time, and with --all the updates up to it that are still kept.
-    /// Examples: 2026-12-20T18:00, 2026-12-20, yesterday, "3h ago". A time is in UTC unless it ends
-    /// with an offset such as +01:00. A set's time comes from the clock of the process that saved
-    /// it
+    /// Examples: 2026-12-20T18:00+01:00, yesterday, "3h ago". Where local time is not UTC,
+    /// a time must end with an offset, such as +01:00 or Z. A set's time comes from the clock of
+    /// the process that saved it
     #[arg(long, value_name = "TIME", value_parser = Moment::parse, conflicts_with_all = ["after", "sequence", "since", "cleared"])]
     at: Option<Moment>,
     /// The checkpoint that the last `outlive clear` hid
@@ -139,8 +139,8 @@ impl Load {
         !self.updates && !self.all && self.after.or(self.sequence).is_none()
     }
 
-    /// Loads the sets after the position in the file, then updates the file. It is written last, so
-    /// sets that were not output completely are loaded again.
+    /// Loads the sets after the position in the file, then updates the file. It is written after
+    /// the sets are durable, so sets that were not output completely are loaded again.
     fn load_since(&self, invocation: &Invocation, backup: &mut Backup, file: &Path) -> Result<(), Failure> {
         let mut follower = match fs::read(file) {
             Ok(position) => Follower::resumed(backup, &position).map_err(|error| {
@@ -167,8 +167,15 @@ impl Load {
             }
         }
         self.put(invocation, &mut sets)?;
+        if self.into.is_none() {
+            let advice = format!(
+                "{} is unchanged, so the next call loads these sets again",
+                file.display()
+            );
+            output::require_delivery().map_err(|failure| failure.and(&advice))?;
+        }
         let position = backup.position().expect("everything was read");
-        write_whole(file, |out| out(&position))
+        durable::replace(file, &position, Mode::Usual).map_err(|error| Failure::file("write", file, &error))
     }
 
     fn put(&self, invocation: &Invocation, sets: &mut Stash<'_>) -> Result<(), Failure> {
@@ -197,13 +204,16 @@ impl Load {
 
     fn print(&self, invocation: &Invocation, sets: &mut Stash<'_>) -> Result<(), Failure> {
         let bar = progress::bytes("writing", Some(sets.end()));
-        let mut out = BufWriter::new(io::stdout().lock());
+        let mut out = BufWriter::new(Stream::Out);
         let mut write = |bytes: &[u8]| {
             bar.inc(bytes.len() as u64);
             out.write_all(&harmless(bytes))
                 .map_err(|error| Failure::output(&error))
         };
         let written = sets.each(|item, mut payload| {
+            if output::is_closed() {
+                return Ok(());
+            }
             if invocation.output.is_json() {
                 return printing::json(&item, &mut payload, &mut write);
             }
@@ -234,27 +244,18 @@ fn no_such_set(backup: &mut Backup, region: String, sequence: u64) -> Failure {
     }
 }
 
-/// Replaces the file atomically: the old content survives a full disk or Ctrl-C.
-fn write_whole(
-    path: &Path,
-    fill: impl FnOnce(printing::Sink<'_, [u8]>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let failed = |error| Failure::file("write", path, &error);
-    // The default permissions of a new file; the process's umask applies.
-    let mode = fs::Permissions::from_mode(0o666);
-    let mut file = tempfile::Builder::new()
-        .prefix(".outlive.")
-        .permissions(mode)
-        .tempfile_in(folder_of(path))
-        .map_err(failed)?;
-    fill(&mut |bytes| file.write_all(bytes).map_err(failed))?;
-    file.persist(path).map(drop).map_err(|error| failed(error.into()))
-}
-
+/// Returns when all files survive a power cut.
 fn write_files(folder: &Path, sets: &mut Stash<'_>) -> Result<(), Failure> {
-    fs::create_dir_all(folder).map_err(|error| Failure::file("make the folder", folder, &error))?;
+    durable::create_folder(folder, 0o777)
+        .map_err(|error| Failure::file("make the folder", folder, &error))?;
     sets.each(|item, mut payload| {
         let path = folder.join(format!("{:020}.{}", item.sequence, item.kind));
-        write_whole(&path, |out| printing::bytes(&item, &mut payload, out))
-    })
+        let failed = |error| Failure::file("write", &path, &error);
+        let mut new = Replacement::begin(&path, Mode::Usual).map_err(failed)?;
+        printing::bytes(&item, &mut payload, &mut |bytes| {
+            new.file().write_all(bytes).map_err(failed)
+        })?;
+        new.rename().map_err(failed)
+    })?;
+    durable::sync_folder(folder).map_err(|error| Failure::file("sync", folder, &error))
 }

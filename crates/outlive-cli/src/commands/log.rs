@@ -9,6 +9,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::time;
+use crate::spool::Stream;
 use crate::{open_args, views};
 
 const HEADINGS: [&str; 6] = ["sequence", "kind", "generation", "bytes", "time", "seal"];
@@ -27,7 +28,7 @@ pub(crate) struct Log {
 impl Log {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let sets = open_args::backup(&invocation.session()?, &self.name)?.log()?;
-        let mut out = BufWriter::new(io::stdout().lock());
+        let mut out = BufWriter::new(Stream::Out);
         let written = match invocation.output.is_json() {
             true => sets
                 .iter()

@@ -7,7 +7,7 @@ use outlive::{Directed, MemberState, MemberView, PairOrder, Session};
 use outlive_server::health::views::members;
 use serde_json::json;
 
-use crate::compat;
+use crate::confirm;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -116,15 +116,13 @@ impl Stop {
         let pairs = session.status()?.pairs;
         let all = || pairs.iter().filter(|pair| pair.name == name).flat_map(members);
         // A member that is holding may have the only copy of its state.
-        if !self.yes
-            && let Some(holder) = all().find(|it| it.state == MemberState::Holding && it.held.is_some())
-        {
+        if let Some(holder) = all().find(|it| it.state == MemberState::Holding && it.held.is_some()) {
             let what = format!(
                 "discarding the state of {}, which its region lacks",
                 holder.address
             );
             let way_out = format!("`outlive status {name}` says how to keep that state");
-            compat::ask_or_warn(&what, &way_out, invocation.output)?;
+            confirm::destroying_unless(&what, &way_out, self.yes)?;
         }
         let primary = all().find(|it| it.state == MemberState::Primary);
         let local = all().filter_map(|member| Some((member, Process::of_member(name, member)?)));

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::input::Payload;
 use crate::invocation::Invocation;
 use crate::open_args::{self, LevelName, Owned};
-use crate::output::{raw, size};
+use crate::output::{is_closed, raw, size};
 use crate::progress;
 use crate::quantity::{parse_offset, parse_size};
 use crate::terminal::harmless;
@@ -64,7 +64,7 @@ impl Read {
         let bar = progress::bytes("reading", Some(length));
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut read = 0;
-        while read < length {
+        while read < length && !is_closed() {
             let take = usize::try_from(length - read).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             region.read(self.offset + read, &mut chunk[..take])?;
             raw(&harmless(&chunk[..take]))?;

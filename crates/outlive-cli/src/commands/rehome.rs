@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::{compat, member, views};
+use crate::{confirm, member, views};
 
 /// Overwrite a pair's region with the state of its running members
 ///
@@ -18,8 +18,8 @@ use crate::{compat, member, views};
 /// one. If the right medium still exists, bring that back instead.
 ///
 /// The member with the newest state writes it to the region that has the pair's name, and creates
-/// that region if it is missing. Whatever the region held is lost, so at a terminal the command
-/// asks first. To keep the region's state instead, restart each member with
+/// that region if it is missing. Whatever the region held is lost, so the command asks first, and
+/// needs --yes without a terminal. To keep the region's state instead, restart each member with
 /// `outlive kv --discard-state`.
 #[derive(Debug, Args)]
 pub(crate) struct Rehome {
@@ -36,7 +36,7 @@ pub(crate) struct Rehome {
 impl Rehome {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
-        self.confirm(&session, invocation)?;
+        self.confirm(&session)?;
         let lacks = "`holding` member (a `starting` one keeps its state, and waits for that region)";
         let explained = |error| member::explain_absence(&session, &self.pair, lacks, error);
         let done = session.rehome(&self.pair, self.timeout).map_err(explained)?;
@@ -51,15 +51,15 @@ impl Rehome {
         })
     }
 
-    fn confirm(&self, session: &Session, invocation: &Invocation) -> Result<(), Failure> {
+    fn confirm(&self, session: &Session) -> Result<(), Failure> {
         let name = &self.pair;
-        if self.yes || !self.would_overwrite(session)? {
+        if !self.would_overwrite(session)? {
             return Ok(());
         }
         let what = format!("overwriting region {name} with the state of its pair's members");
         let way_out =
             format!("to keep what the region holds as well, first run `outlive copy {name} {name}-before`");
-        compat::ask_or_warn(&what, &way_out, invocation.output)
+        confirm::destroying_unless(&what, &way_out, self.yes)
     }
 
     fn would_overwrite(&self, session: &Session) -> Result<bool, Failure> {

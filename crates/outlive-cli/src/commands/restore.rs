@@ -38,8 +38,8 @@ pub(crate) struct RestoreCommand {
     /// the same command continues
     #[arg(long, conflicts_with_all = ["region", "name", "into"])]
     all: bool,
-    /// The moment: "2026-12-26 14:05 +01:00", "3h ago" or @SECONDS, in UTC unless it has an offset;
-    /// default: the newest
+    /// The moment: "2026-12-26 14:05 +01:00", "3h ago" or @SECONDS. The offset is needed where
+    /// local time is not UTC; default: the newest
     #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
     at: Option<Moment>,
     /// Name of the new region; default: the original's

@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::takes_colours;
+use crate::output::{is_closed, takes_colours};
 use crate::quantity::parse_time;
 use crate::views;
 
@@ -72,7 +72,7 @@ impl Status {
         let session = invocation.session()?;
         let interrupt = Interrupt::catch()?;
         let clear = if stdout().is_terminal() { CLEAR } else { "" };
-        while !interrupt.is_set() {
+        while !interrupt.is_set() && !is_closed() {
             match self.judge(invocation, &session) {
                 Ok((status, health)) => self.show(invocation, &status, &health, clear)?,
                 // Keep watching: the status appears again when the manager can be reached.

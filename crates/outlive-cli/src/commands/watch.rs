@@ -8,7 +8,7 @@ use outlive::{Fresh, Set};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::{json_line, raw, time};
+use crate::output::{is_closed, json_line, raw, time};
 use crate::quantity::parse_time;
 use crate::terminal::harmless;
 use crate::{open_args, views};
@@ -39,7 +39,7 @@ impl Watch {
         let mut backup = open_args::backup(&invocation.session()?, &self.name)?;
         let mut left = self.count.unwrap_or(u64::MAX);
         let mut fresh = Fresh::default();
-        while left > 0 && !interrupt.is_set() {
+        while left > 0 && !interrupt.is_set() && !is_closed() {
             backup.read_new_into(&mut fresh)?;
             self.print(invocation, &fresh, &mut left)?;
             if !fresh.more && left > 0 {

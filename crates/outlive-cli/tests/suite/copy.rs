@@ -103,9 +103,9 @@ fn a_copy_has_the_earlier_snapshots_and_their_times() {
         let at = |time: &str| world.ok(&["load", "orders", "--at", time]);
         assert_eq!(at(&times[1]), b"second");
         assert_eq!(at(&times[2]), b"third");
-        assert_eq!(at("2100-01-01"), b"fourth");
+        assert_eq!(at("2100-01-01T00:00Z"), b"fourth");
         assert_eq!(
-            world.ok(&["load", "orders", "--at", "2100-01-01", "--all"]),
+            world.ok(&["load", "orders", "--at", "2100-01-01T00:00Z", "--all"]),
             b"fourth and more"
         );
         // The region keeps three snapshots.
@@ -117,7 +117,7 @@ fn a_copy_has_the_earlier_snapshots_and_their_times() {
         // A clear is a state, too, and leaves the earlier states in place.
         world.ok(&["clear", "orders", "--yes"]);
         assert_eq!(world.ok(&["load", "orders", "--at", &times[2]]), b"third");
-        let now = ["load", "orders", "--at", "2100-01-01"];
+        let now = ["load", "orders", "--at", "2100-01-01T00:00Z"];
         world.fails(&now, 15, "no snapshot from before");
     }
 }

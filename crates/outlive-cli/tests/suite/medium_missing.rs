@@ -200,6 +200,7 @@ fn rehome_asks_at_a_terminal_before_it_overwrites_a_region() {
         assert_eq!(ended.status.code(), Some(code), "{ended:?}");
         String::from_utf8(ended.stdout).unwrap()
     };
+    world.fails(&["rehome", "cache"], 14, "outlive copy cache cache-before");
     assert!(answer("stop", "no", 14).contains("discarding the state"));
     assert!(answer("rehome", "no", 14).contains("outlive copy cache cache-before"));
     world.ok(&["copy", "cache", "cache-before"]);
@@ -209,26 +210,17 @@ fn rehome_asks_at_a_terminal_before_it_overwrites_a_region() {
 }
 
 #[test]
-fn stop_does_not_ask_with_yes_or_if_a_script_takes_its_output() {
-    if Command::new("script").arg("--version").output().is_err() {
-        return eprintln!("SKIPPED: `script` is not installed");
-    }
-    for (more, warns) in [("--yes", false), ("> /dev/null", true)] {
-        let world = World::with_media("128MiB");
-        let serve = world.serve();
-        let (_primary, address) = member(&world, "primary", &[]);
-        count(&mut SessionClient::connect(vec![address], SessionOptions::default()).unwrap());
-        let before = serve.stop();
-        unmount(&world);
-        let _serve = world.serve_again(&before);
-        await_problem(&world, Kind::Holding);
-        let line = format!("'{}' stop cache {more}", env!("CARGO_BIN_EXE_outlive"));
-        let mut script = world.on(Command::new("script"), &["-qec", &line, "/dev/null"]);
-        let ended = script.env("SHELL", "/bin/sh").output().unwrap();
-        assert!(ended.status.success(), "{ended:?}");
-        assert_eq!(
-            String::from_utf8_lossy(&ended.stdout).contains("discarding"),
-            warns
-        );
-    }
+fn a_script_needs_yes_to_stop_the_only_copy_of_a_state() {
+    let world = World::with_media("128MiB");
+    let serve = world.serve();
+    let (mut primary, address) = member(&world, "primary", &[]);
+    count(&mut SessionClient::connect(vec![address], SessionOptions::default()).unwrap());
+    let before = serve.stop();
+    unmount(&world);
+    let _serve = world.serve_again(&before);
+    await_problem(&world, Kind::Holding);
+    world.fails(&["stop", "cache"], 14, "add --yes");
+    assert!(!primary.has_ended());
+    world.ok(&["stop", "cache", "--yes"]);
+    primary.wait();
 }

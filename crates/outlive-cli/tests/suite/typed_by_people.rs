@@ -30,12 +30,16 @@ fn a_time_that_may_be_meant_otherwise_is_spelled_out() {
         7 * 365 * 86_400
     );
     world.ok_with_input(&["save", "orders"], b"state");
-    let said = |zone| {
-        let mut load = world.command(["load", "orders", "--at", "2200-01-01 18:00"]);
-        ends_well(load.env("TZ", zone), &[0]).stderr
+    let load = |zone, time, code| {
+        let mut load = world.command(["load", "orders", "--at", time]);
+        ends_well(load.env("TZ", zone), &[code]).stderr
     };
-    assert!(said("CET-1").contains("taken as UTC: 2200-01-01T18:00:00.000Z"));
-    assert_eq!(said("UTC"), "");
+    let refusal = load("CET-1", "2200-01-01 18:00", 2);
+    for spelling in ["2200-01-01T18:00:00+01:00", "2200-01-01T18:00:00Z"] {
+        assert!(refusal.contains(spelling), "{refusal}");
+        assert_eq!(load("CET-1", spelling, 0), "");
+    }
+    assert_eq!(load("UTC", "2200-01-01 18:00", 0), "");
 }
 
 #[test]

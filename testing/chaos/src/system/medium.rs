@@ -158,7 +158,7 @@ impl System {
 
     /// Runs `outlive rehome`. Returns its result, as text for people.
     fn rehome(&self) -> Result<String, ChaosError> {
-        let rehome = ["rehome", PAIR, "--timeout", REHOME_WITHIN, "--json"];
+        let rehome = ["rehome", PAIR, "--yes", "--timeout", REHOME_WITHIN, "--json"];
         let output = self.client_program(&rehome).command().output()?;
         if !output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stderr).trim().to_owned());
