@@ -176,7 +176,10 @@ fn check_renewal(name: &str) {
     let text = std::fs::read_to_string(services.join(name)).unwrap();
     let settings = settings(&text, "Service");
     assert!(settings["Environment"].contains("OUTLIVE_CONTEXT=%S/"));
-    let script = settings["ExecStartPre"].strip_prefix("/bin/sh -ec ").unwrap();
+    let script = text
+        .lines()
+        .find_map(|line| line.strip_prefix("ExecStartPre=/bin/sh -ec "))
+        .unwrap();
     let script = script.trim_matches('\'').replace("$$", "$");
     let folder = tempfile::tempdir().unwrap();
     let (given, copy) = (folder.path().join("context.json"), folder.path().join("copy"));

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::arguments::Arguments;
 use crate::failure::Failure;
@@ -25,8 +25,13 @@ pub(crate) enum Unparsed {
 
 /// Parses a command line that starts with the program's name.
 pub(crate) fn parse(line: &[OsString]) -> Result<Arguments, Unparsed> {
+    parse_with_matches(line).map(|(arguments, _)| arguments)
+}
+
+/// The same, with the matches that say where each value came from.
+pub(crate) fn parse_with_matches(line: &[OsString]) -> Result<(Arguments, ArgMatches), Unparsed> {
     let found = groups::grouped(command()).try_get_matches_from(line);
-    let parsed = found.and_then(|matches| Arguments::from_arg_matches(&matches));
+    let parsed = found.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
     parsed.map_err(|error| {
         let json = asks_for_json(line);
         let shown = match error.kind() {

@@ -1,6 +1,8 @@
 //! `outlive service`: runs a command of Outlive permanently, as a service of systemd.
 
 mod enable;
+mod given;
+mod plan;
 mod settings;
 mod systemd;
 
@@ -36,9 +38,11 @@ enum Action {
     /// For `run`, `kv` and `proxy`, it also gives this host an identity with the right to the
     /// region, and creates a missing region. It does that as the administrator in --context, by
     /// default that of this host's server. Repeat the command to change the options: the service
-    /// restarts only if they differ. --replace and --adopt hold for the first start only.
+    /// restarts only if they differ. --replace, --adopt, --new-medium, --new-site and
+    /// --discard-state hold for one start only. The service also gets the environment variables
+    /// that its command reads, such as OUTLIVE_ZONE.
     Enable {
-        /// The command with its options, as after `outlive`. Give files by their absolute paths
+        /// The command with its options, as after `outlive`
         #[arg(
             required = true,
             trailing_var_arg = true,

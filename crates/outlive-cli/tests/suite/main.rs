@@ -73,6 +73,7 @@ mod released;
 mod restart;
 mod run;
 mod scrub;
+mod service_enable;
 mod service_manager;
 mod several_managers;
 mod slow_saves;

@@ -68,6 +68,7 @@ fn a_program_gets_its_arguments_as_typed_and_a_refusal_is_shown() {
     );
     site.on('b', &enable("--replace"));
     site.await_pair();
+    site.on('b', "systemctl restart outlive-run@echo");
     site.on('b', "! grep -rs -e --replace /etc/outlive /run/outlive | grep .");
     for wrong in [
         "run --name a/b --dir /srv/x -- true",

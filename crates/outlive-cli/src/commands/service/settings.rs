@@ -1,4 +1,4 @@
-//! Turns a command line into the files that the packaged services read.
+//! The paths and the syntax of the files that the packaged services read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,14 +70,14 @@ impl Instance {
         self.settings_file().with_extension("context.json")
     }
 
-    /// Has the options of one start, and is gone after a reboot.
+    /// Has the options of the next start, which moves it away. A reboot removes it too.
     pub(super) fn once_file(&self) -> PathBuf {
         Path::new("/run/outlive/once")
             .join(self.unit())
             .with_extension("env")
     }
 
-    /// The file that keeps a protected unit from starting on a backup host.
+    /// The file with this service's additions to a unit, which may be its own.
     pub(super) fn drop_in(&self, unit: &str) -> PathBuf {
         let unit = unit.trim_end_matches(".service");
         Path::new(UNITS)
@@ -95,7 +95,7 @@ impl Instance {
     /// All files that `enable` may have written.
     pub(super) fn files(&self) -> Vec<PathBuf> {
         let context = Some(self.context_file()).filter(|_| self.kind != Kind::Serve);
-        [self.settings_file()]
+        [self.settings_file(), self.once_file()]
             .into_iter()
             .chain(context)
             .chain(self.drop_ins())
@@ -123,42 +123,8 @@ impl Instance {
     }
 }
 
-/// The words of a valid command line after the command's name.
-pub(super) struct Words {
-    pub(super) options: Vec<String>,
-    /// Those after `--`.
-    pub(super) program: Vec<String>,
-}
-
-impl Words {
-    pub(super) fn of(words: &[String]) -> Self {
-        let mut parts = words.splitn(2, |word| word == "--");
-        let mut next = || parts.next().unwrap_or_default().to_vec();
-        Self {
-            options: next(),
-            program: next(),
-        }
-    }
-
-    /// Removes an option in either spelling, and returns its value.
-    pub(super) fn take(&mut self, option: &str) -> Option<String> {
-        let is_it = |word: &String| word.split('=').next() == Some(option);
-        let at = self.options.iter().position(is_it)?;
-        match self.options.remove(at).split_once('=') {
-            Some((_, value)) => Some(value.to_owned()),
-            None => (at < self.options.len()).then(|| self.options.remove(at)),
-        }
-    }
-
-    /// Removes this word, and returns whether it was there.
-    pub(super) fn take_word(&mut self, word: &str) -> bool {
-        let found = self.options.iter().position(|it| it == word);
-        found.map(|at| self.options.remove(at)).is_some()
-    }
-}
-
 /// The text of an `EnvironmentFile=`.
-pub(super) fn environment(variables: &[(&str, String)]) -> String {
+pub(super) fn environment(variables: &[(String, String)]) -> String {
     let lines = variables.iter().map(|(name, value)| {
         let is_plain = value.chars().all(|letter| is_plain(letter) || letter == ' ') && value.trim() == value;
         match is_plain {
@@ -180,12 +146,30 @@ pub(super) fn joined(words: &[String]) -> String {
     Vec::from_iter(quoted).join(" ")
 }
 
-/// The text of a [drop-in](Instance::drop_in).
-pub(super) fn condition(directory: &str) -> String {
-    format!(
+/// The [drop-in](Instance::drop_in) that keeps a protected unit from starting on a backup host.
+pub(super) fn condition(directory: &str) -> Result<String, Failure> {
+    Ok(format!(
         "{HEADING}[Unit]\n# Only the owner has the mount. Elsewhere a boot or an upgrade skips this unit.\nConditionPathIsMountPoint={}\n",
-        directory.replace('%', "%%")
-    )
+        in_unit_file(directory)?
+    ))
+}
+
+/// The drop-in that gives a service these files under these names.
+pub(super) fn credentials(files: &[(&str, String)]) -> Result<String, Failure> {
+    let mut text = format!("{HEADING}[Service]\n");
+    for (name, path) in files {
+        text += &format!("LoadCredential={name}:{}\n", in_unit_file(path)?);
+    }
+    Ok(text)
+}
+
+fn in_unit_file(path: &str) -> Result<String, Failure> {
+    if path.contains(char::is_control) || path.ends_with([' ', '\\']) {
+        return Err(Failure::usage(format!(
+            "a file of systemd cannot name the path {path:?}: use a plainer one"
+        )));
+    }
+    Ok(path.replace('%', "%%"))
 }
 
 fn is_plain(letter: char) -> bool {
@@ -202,24 +186,6 @@ fn escaped(text: &str, special: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn words(line: &str) -> Vec<String> {
-        line.split(' ').map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn an_option_is_found_in_either_spelling_but_not_among_the_programs() {
-        let mut line = Words::of(&words(
-            "--name=a=b --name-too --dir /d --cache -- x --user u -- y",
-        ));
-        assert_eq!(line.take("--name").as_deref(), Some("a=b"));
-        assert_eq!(line.take("--dir").as_deref(), Some("/d"));
-        assert_eq!(line.take("--user"), None);
-        assert_eq!(
-            (line.options, line.program),
-            (words("--name-too --cache"), words("x --user u -- y"))
-        );
-    }
 
     #[test]
     fn a_name_cannot_lead_to_another_file_or_unit() {
