@@ -13,10 +13,10 @@ unit=$!
 read -r ready < "$work/ready"
 echo "$ready"
 
-"$outlive" region create contested --size 64MiB
+"$outlive" region create contested --slots 2 --size 64MiB
 for round in 1 2 3; do
     # Each round gets the whole journal, because a primary that has filled it ends before its fence.
-    echo state | "$outlive" save contested
+    echo state | "$outlive" save --trust-pipe contested
     yes "round $round" | "$outlive" append --lines --take-over contested > "$work/committed" 2> "$work/told" &
     primary=$!
     # It writes when sets of its own can be read.

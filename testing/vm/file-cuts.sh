@@ -14,7 +14,7 @@ start() {
 
 # begin REGION: makes the first commits.
 begin() {
-    "$outlive" region create "$1" --size 4MiB > /dev/null
+    "$outlive" region create "$1" --slots 2 --size 4MiB > /dev/null
     write_to "$1" --level persistent
     commit 1 20
 }

@@ -33,9 +33,9 @@ locking() {
 
 counts() {
     serve --rdma-memory 64MiB
-    "$outlive" region create small --size 4MiB
-    "$outlive" region create large --size 20MiB --max-snapshot 8MiB
-    echo state | "$outlive" save large --rdma off
+    "$outlive" region create small --slots 2 --size 4MiB
+    "$outlive" region create large --slots 2 --size 20MiB --max-snapshot 8MiB
+    echo state | "$outlive" save --trust-pipe large --rdma off
     pins_nothing
 
     write_to small
@@ -86,7 +86,7 @@ counts() {
 
 same_bytes() {
     serve --rdma-memory 64MiB
-    "$outlive" region create orders --size 8MiB
+    "$outlive" region create orders --slots 2 --size 8MiB
     head -c 1000000 /dev/urandom > "$work/state"
     saves_by_rdma orders "$work/state"
     follow orders
@@ -161,13 +161,13 @@ growth() {
 
 fence() {
     serve --rdma-memory 64MiB
-    "$outlive" region create contested --size 16MiB
+    "$outlive" region create contested --slots 2 --size 16MiB
     follow contested
     await status_has 'contested is pinned'
     stop $backup
     local round
     for round in 1 2 3; do
-        echo state | saves_by_rdma contested
+        echo state | saves_by_rdma --trust-pipe contested
         while echo "round $round"; do sleep 0.001; done | "$outlive" append --lines --receipts contested > "$work/$round" &
         primary=$!
         await has_lines 50 "$work/$round"
@@ -188,7 +188,7 @@ another_unit() {
     launch "$outlive" unit --media "file:$disk/$1,size=96MiB" --admin "127.0.0.1:$1" --data "10.1.1.1:1$1" \
         --rdma-memory 32MiB "${@:2}"
 }
-saves_on_all() { echo state | saves_by_rdma mirrored --copies 3 | grep 'on 3 units'; }
+saves_on_all() { echo state | saves_by_rdma --trust-pipe mirrored --copies 3 | grep 'on 3 units'; }
 
 mirrors() {
     serve --rdma-memory 32MiB
@@ -197,7 +197,7 @@ mirrors() {
         another_unit $port --new-medium
         "$outlive" unit add 127.0.0.1:$port --host host$port
     done
-    "$outlive" region create mirrored --size 4MiB --copies 3
+    "$outlive" region create mirrored --slots 2 --size 4MiB --copies 3
     await saves_on_all
     write_to mirrored
     commit 1 20 | tail -1
@@ -215,8 +215,8 @@ mirrors() {
 limits() {
     fails 1 --rdma-memory "$outlive" serve --media file:$disk/first,size=96MiB --data 10.1.1.1:0 --trust $disk/trust
     serve --rdma-memory 24MiB
-    "$outlive" region create first --size 16MiB
-    "$outlive" region create huge --size 32MiB
+    "$outlive" region create first --slots 2 --size 16MiB
+    "$outlive" region create huge --slots 2 --size 32MiB
     echo state > "$work/state"
     fails 10 "raise the unit's --rdma-memory" "$outlive" save huge "$work/state" --retry-for 1s
     "$outlive" save huge "$work/state" --rdma auto | grep -v RDMA
@@ -239,7 +239,7 @@ limits() {
 
 bad_disk() {
     serve --rdma-memory 64MiB
-    "$outlive" region create orders --size 32MiB --max-snapshot 4MiB
+    "$outlive" region create orders --slots 2 --size 32MiB --max-snapshot 4MiB
     write_to orders
     commit 1 1
     close
@@ -280,8 +280,8 @@ two_adapters() {
     ip address add 10.1.2.1/24 dev rdma1
     rdma link add rxe1 type rxe netdev rdma1
     data=0.0.0.0 serve --rdma-memory 64MiB --advertise-data 10.1.2.1:7781
-    "$outlive" region create orders --size 8MiB
-    echo state | saves_by_rdma orders
+    "$outlive" region create orders --slots 2 --size 8MiB
+    echo state | saves_by_rdma --trust-pipe orders
     (($(pinned_kib) < 2 * 8192))
     end $unit
 
@@ -289,8 +289,8 @@ two_adapters() {
     local address reached=0
     for address in 10.1.1.1 10.1.2.1; do
         media=memory:size=64MiB data=0.0.0.0 under="locking 100000" serve --advertise-data $address:7781
-        "$outlive" region create orders --size 8MiB
-        if echo state | "$outlive" save orders --rdma auto | grep 'by RDMA'; then reached=$((reached + 1)); fi
+        "$outlive" region create orders --slots 2 --size 8MiB
+        if echo state | "$outlive" save --trust-pipe orders --rdma auto | grep 'by RDMA'; then reached=$((reached + 1)); fi
         end $unit
     done
     rdma link delete rxe1

@@ -22,7 +22,7 @@ await() {
     done
 }
 
-"$outlive" region create calm --size 4MiB
+"$outlive" region create calm --slots 2 --size 4MiB
 echo state | "$outlive" save calm | tee "$work/receipt"
 grep -q "flushed by the unit's adapter" "$work/receipt"
 mkfifo "$work/clock"

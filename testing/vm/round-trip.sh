@@ -18,7 +18,7 @@ serve() {
 
 head -c 3000000 /dev/urandom > "$work/state"
 serve
-"$outlive" region create orders --size 16MiB
+"$outlive" region create orders --slots 2 --size 16MiB
 "$outlive" save orders "$work/state"
 seq 1 500 | "$outlive" append --lines orders
 kill -9 $unit

@@ -26,7 +26,7 @@ def sets(host: Host, count: int) -> None:
     with lines.open("w") as file:
         file.writelines(f"{number}\n" for number in range(count))
     host.serve(4 * size)
-    host.run(f"region create r --size {size}")
+    host.run(f"region create r --slots 2 --size {size}")
     host.measure("append r lines --lines")
     host.measure("append r -- echo one more")
     host.measure("load r --updates --lines")
@@ -45,7 +45,7 @@ def state(host: Host, size: int) -> None:
         file.writelines(b"x" * MIB for _ in range(size // MIB))
     region = 2 * size + 4 * MIB
     host.serve(4 * region)
-    host.run(f"region create r --size {region} --max-snapshot {size}")
+    host.run(f"region create r --slots 2 --size {region} --max-snapshot {size}")
     host.measure("save r state")
     host.measure("save r -- cat state")
     host.measure("load r")
@@ -69,7 +69,7 @@ def maintain(host: Host, size: int) -> None:
 def regions(host: Host, count: int) -> None:
     """Work with many small regions."""
     host.serve(64 * MIB + count * (256 << 10))
-    host.measure_many("region create r{} --size 128KiB", count)
+    host.measure_many("region create r{} --slots 2 --size 128KiB", count)
     for command in (
         "region ls",
         "region ls --catalog",

@@ -86,10 +86,10 @@ def commands(host: Host, state: int) -> Figures:
     write("file")
     os.mkfifo(host.folder / "pipe")
     Thread(target=write, args=["pipe"], daemon=True).start()
-    host.run(f"region create r --size {2 * state + 8}MiB --max-snapshot {state}MiB")
+    host.run(f"region create r --slots 2 --size {2 * state + 8}MiB --max-snapshot {state}MiB")
     for command in (
         "save r file",
-        "save r pipe",
+        "save r pipe --trust-pipe",
         "save r -- cat file",
         "load r",
         "load r --into .",

@@ -4,11 +4,13 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::mem::take;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::thread;
 
 use clap::Args;
+use rustix::fs::{FileType, OFlags, fcntl_getfl, fstat, makedev};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -56,6 +58,7 @@ pub(crate) struct Input {
     len: Option<u64>,
     /// Set for a regular file, which can be read again.
     file: Option<File>,
+    is_pipe: bool,
     reader: Reader,
 }
 
@@ -84,6 +87,7 @@ impl Input {
             name: "standard input".into(),
             len: None,
             file: None,
+            is_pipe: is_pipe(&io::stdin()),
             reader: Reader::Plain(Box::new(io::stdin())),
         })
     }
@@ -100,6 +104,7 @@ impl Input {
             name: path.to_owned(),
             len,
             file: len.map(|_| file.try_clone()).transpose()?,
+            is_pipe: is_pipe(&file),
             reader: Reader::Plain(Box::new(file)),
         })
     }
@@ -110,6 +115,7 @@ impl Input {
             name: format!("the output of {}", producer.name()).into(),
             len: None,
             file: None,
+            is_pipe: false,
             reader: Reader::Program(producer),
         })
     }
@@ -117,6 +123,12 @@ impl Input {
     /// The input's name in messages.
     pub(crate) fn name(&self) -> String {
         self.name.display().to_string()
+    }
+
+    /// Whether it is a pipe or a socket, which ends in the same way whether its writer has finished
+    /// or failed.
+    pub(crate) fn is_pipe(&self) -> bool {
+        self.is_pipe
     }
 
     /// Reads everything and checks that a program ends successfully. Fails as soon as there are
@@ -290,12 +302,15 @@ impl Lines {
     }
 }
 
+fn is_pipe(input: &impl AsFd) -> bool {
+    let kind = fstat(input).map(|there| FileType::from_raw_mode(there.st_mode));
+    matches!(kind, Ok(FileType::Fifo | FileType::Socket))
+}
+
 /// Whether this process was started with a closed standard input. Rust's runtime then opens
 /// `/dev/null` for reading and writing in its place, which no deliberate redirection does. An empty
 /// set must not replace a region's content for that reason.
 fn stdin_was_closed() -> bool {
-    use rustix::fs::{FileType, OFlags, fcntl_getfl, fstat, makedev};
-
     const NULL: (u32, u32) = (1, 3);
     let stdin = io::stdin();
     let is_null = fstat(&stdin).is_ok_and(|there| {
@@ -314,6 +329,7 @@ mod tests {
             name: "test".into(),
             len: None,
             file: None,
+            is_pipe: false,
             reader: Reader::Plain(Box::new(text.as_bytes())),
         }
     }

@@ -46,6 +46,7 @@ mod server_failure;
 #[cfg(test)]
 mod service_files;
 mod shared_args;
+mod slots;
 mod spool;
 mod terminal;
 mod usage;

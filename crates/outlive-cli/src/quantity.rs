@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::output::Output;
-
 /// Longest time that an option accepts: a year. Longer times overflow deadlines on some clocks.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -73,39 +71,33 @@ pub(crate) fn parse_validity(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// A bare number is seconds everywhere else, but people mean days here.
+const NEEDS_UNIT: &str = "needs a unit, as in 30d or 12h";
+
 /// The value of `--keep-for`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retention {
     pub(crate) time: Duration,
-    lacks_unit: bool,
 }
 
 impl Retention {
-    /// `36h`, `30d`, `7y`.
+    /// `36h`, `30d`, `7y`, or `0`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let time = parse_any_time(text)?;
         if time > LONGEST_RETENTION {
             return Err("must not be longer than 100 years".to_owned());
         }
-        let lacks_unit = !time.is_zero() && text.trim().parse::<f64>().is_ok();
-        Ok(Self { time, lacks_unit })
+        if !time.is_zero() && text.trim().parse::<f64>().is_ok() {
+            return Err(NEEDS_UNIT.to_owned());
+        }
+        Ok(Self { time })
     }
 
-    /// Refuses a bare number, where taking days for seconds would delete data.
+    /// Refuses a bare `0` too.
     pub(crate) fn parse_with_unit(text: &str) -> Result<Duration, String> {
         match text.trim().parse::<f64>() {
-            Ok(_) => Err("needs a unit, as in 30d or 12h".to_owned()),
+            Ok(_) => Err(NEEDS_UNIT.to_owned()),
             Err(_) => Ok(Self::parse(text)?.time),
-        }
-    }
-
-    /// Warns about a bare number: it is seconds as everywhere, but people mean days here.
-    pub(crate) fn warn_if_bare(self, output: Output) {
-        if self.lacks_unit {
-            let number = self.time.as_secs_f64();
-            output.warn(&format!(
-                "--keep-for {number} means {number} seconds; for days, use `outlive region resize` with --keep-for {number}d"
-            ));
         }
     }
 }
@@ -160,8 +152,10 @@ mod tests {
             [28, 365, 7 * 365, 30].map(Ok)
         );
         assert!(days("101y").is_err() && days("1M").is_err());
-        let lacks_unit = |text| Retention::parse(text).unwrap().lacks_unit;
-        assert_eq!(["30", "30s", "0"].map(lacks_unit), [true, false, false]);
+        assert_eq!(
+            ["30", "30s", "0"].map(|text| days(text).is_ok()),
+            [false, true, true]
+        );
     }
 
     #[test]

@@ -89,7 +89,8 @@ impl Ledger {
         }
         payload += &format!("{number}\n");
         let region = crate::system::LEDGER;
-        let arguments = [verb, region, "-", "--take-over", "--json", "--retry-for", "1s"];
+        let mut arguments = vec![verb, region, "-", "--take-over", "--json", "--retry-for", "1s"];
+        arguments.extend(save.then_some("--trust-pipe"));
         match run(&program(&arguments), payload.as_bytes(), kill_after) {
             Err(error) => self.note(format!("outlive {verb}: {error}")),
             Ok(Ended {

@@ -319,7 +319,9 @@ impl System {
 
     fn create_region(&self, name: &str, size: &str) -> Result<(), ChaosError> {
         let copies = if self.units.len() > 1 { "2" } else { "1" };
-        let create = ["region", "create", name, "--size", size, "--copies", copies];
+        let create = [
+            "region", "create", name, "--size", size, "--slots", "2", "--copies", copies,
+        ];
         let output = self.client_program(&create).command().output()?;
         if output.status.success() {
             return Ok(());

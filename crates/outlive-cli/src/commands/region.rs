@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{count, size, table, time};
 use crate::quantity::{Retention, parse_size, whole_units};
+use crate::slots::Slots;
 use crate::{mirrors, open_args, views};
 
 use super::move_member::Move;
@@ -88,20 +89,19 @@ struct Create {
     /// Bytes of the region, rounded up to 4 KiB
     #[arg(long, value_parser = parse_size)]
     size: u64,
-    /// Snapshots that are kept (2 or more)
-    #[arg(long, visible_alias = "keep", default_value_t = 2, value_parser = clap::value_parser!(u32).range(2..=64))]
-    slots: u32,
-    /// Largest snapshot; default: half of the size, divided among the slots
+    #[command(flatten)]
+    slots: Slots,
+    /// Largest snapshot; default: half of the size, divided by --keep or --slots
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
     /// Spread the kept snapshots over this time, such as 30d, with more recent ones than old ones
     #[arg(long, value_name = "TIME", value_parser = Retention::parse)]
     keep_for: Option<Retention>,
     /// A region without layout: its owner reads and writes at any offset
-    #[arg(long, conflicts_with_all = ["slots", "max_snapshot", "keep_for"])]
+    #[arg(long, conflicts_with_all = ["keep", "slots", "max_snapshot", "keep_for"])]
     raw: bool,
     /// A region for `outlive run`; the directory may take half of it
-    #[arg(long, conflicts_with_all = ["slots", "max_snapshot", "keep_for", "raw"])]
+    #[arg(long, conflicts_with_all = ["keep", "slots", "max_snapshot", "keep_for", "raw"])]
     directory: bool,
     #[command(flatten)]
     copies: Copies,
@@ -182,7 +182,7 @@ struct Rename {
     /// Delete the checkpoint region that has the new name, in the same step
     #[arg(long)]
     replace: bool,
-    /// With --replace: do not ask
+    /// Do not ask before a region is deleted, or a group is parted from its ranks
     #[arg(long)]
     yes: bool,
 }
@@ -209,17 +209,15 @@ impl Region {
 
 impl Create {
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        if let Some(kept) = self.keep_for {
-            kept.warn_if_bare(invocation.output);
-        }
         let spec = if self.raw {
             RegionSpec::raw(self.size)
         } else if self.directory {
             outlive_run::region(self.size)
         } else {
+            let (slots, max_snapshot) = self.slots.of_new_region(self.size);
             RegionSpec::checkpoint(self.size)
-                .slots(self.slots)
-                .max_snapshot(self.max_snapshot.unwrap_or(0))
+                .slots(slots)
+                .max_snapshot(self.max_snapshot.unwrap_or(max_snapshot))
                 .keep_for(self.keep_for.map_or(Duration::ZERO, |kept| kept.time))
         };
         let mut spec = self.copies.of(spec);
@@ -438,7 +436,17 @@ impl Rename {
             }
         };
         // Fails before the question, and before the replaced region is opened.
-        session.describe(&self.name)?;
+        let name = session.describe(&self.name)?.name;
+        if remove::leaves_ranks(&session, &name) {
+            let what = format!(
+                "renaming group {name} without its ranks' regions (which the next job of that name overwrites)"
+            );
+            let way_out = format!(
+                "to keep its step, run `outlive copy {name} {}` instead",
+                self.new_name
+            );
+            confirm::destroying_unless(&what, &way_out, self.yes)?;
+        }
         let region = match replaced {
             None => session.rename(&self.name, &self.new_name)?,
             Some(replaced) => {
@@ -460,14 +468,6 @@ impl Rename {
                     .replace_with(&self.name)?
             }
         };
-        let name = &self.name;
-        if remove::leaves_ranks(&session, name) {
-            invocation.output.warn(&format!(
-                "the ranks of group {name} keep their regions, which the next job of that name overwrites: to keep \
-                 this step, rename the region back and run `outlive copy {name} {}`",
-                self.new_name
-            ));
-        }
         invocation.output.result(&views::region(&region), || {
             format!("region {} is now called {}", self.name, region.name)
         })
@@ -547,7 +547,7 @@ pub(super) fn describe(region: &RegionView, max_snapshot: Option<u64>) -> String
     ];
     if region.kind == outlive::RegionKind::Checkpoint {
         lines.push(format!(
-            "snapshots   {} kept, {} at most each{}",
+            "snapshots   {} slots, {} at most each{}",
             region.slots,
             size(max_snapshot.unwrap_or(region.max_snapshot)),
             max_snapshot.map_or(", unless the region has grown", |_| "")

@@ -5,37 +5,41 @@
 
 use std::cell::Cell;
 
-use clap::Args;
-use outlive::{Declaration, Error, OpenOptions, Primary, RegionView, Reshape, Session};
+use clap::{ArgGroup, Args};
+use outlive::{Content, Declaration, Error, OpenOptions, Primary, RegionView, Reshape, Session};
+use outlive_backup::Fit;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::open_args::{self, Owned};
-use crate::output::size;
+use crate::output::{size, time};
 use crate::quantity::{Retention, parse_size};
-use crate::{contents, progress, views};
+use crate::slots::Slots;
+use crate::{confirm, contents, progress, views};
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true).args(["size", "keep", "slots", "max_snapshot", "keep_for"])))]
 pub(super) struct Resize {
     name: String,
     #[command(flatten)]
     wanted: Wanted,
     #[command(flatten)]
     owned: Owned,
+    /// Do not ask before earlier snapshots of a pair are dropped that do not fit
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = true)]
 struct Wanted {
     /// New size; if it is too small, the error names the least one. More room goes to the journal,
     /// unless you also raise --max-snapshot. Default: as large as needed for the other options
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
-    /// Snapshots that are kept (2 or more)
-    #[arg(long, visible_alias = "keep", value_parser = clap::value_parser!(u32).range(2..=64))]
-    slots: Option<u32>,
+    #[command(flatten)]
+    slots: Slots,
     /// Largest snapshot
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
@@ -47,9 +51,6 @@ struct Wanted {
 
 impl Resize {
     pub(super) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        if let Some(kept) = self.wanted.keep_for {
-            kept.warn_if_bare(invocation.output);
-        }
         let session = invocation.session()?.declaring(Declaration::maintenance());
         let region = self.region(&session)?;
         let smaller = self.wanted.size.filter(|size| *size < region.size);
@@ -73,6 +74,7 @@ impl Resize {
             )));
         }
         if let Some(size) = smaller {
+            self.confirm_shrink(&session, size)?;
             self.shrink(invocation, &session, primary, size)?;
         } else if changes_snapshots {
             self.lay_out_anew(&session, primary)?;
@@ -84,7 +86,7 @@ impl Resize {
         let region = self.region(&session)?;
         invocation.output.result(&views::region(&region), || {
             format!(
-                "region {} now has {}, and keeps {} snapshots of at most {}",
+                "region {} now has {}, and {} slots for snapshots of at most {}",
                 region.name,
                 size(region.size),
                 region.slots,
@@ -118,6 +120,24 @@ impl Resize {
         spinner.finish_and_clear();
         reshaped.map_err(|Advised(failure)| failure)?;
         Ok(primary.close()?)
+    }
+
+    /// Only a pair's earlier snapshots are ever left out, since its state does not depend on them.
+    fn confirm_shrink(&self, session: &Session, size: u64) -> Result<(), Failure> {
+        let (name, mut source) = (&self.name, session.backup(&self.name)?);
+        if source.content()? != Some(Content::Pair) {
+            return Ok(());
+        }
+        let left_out = Fit::of(&mut source, size, &self.wanted.reshape())?.left_out;
+        if left_out.is_empty() {
+            return Ok(());
+        }
+        let times = Vec::from_iter(left_out.iter().map(|it| time(it.unix_ms))).join(" and ");
+        let what = format!("dropping the earlier state of {times} from region {name}");
+        let way_out = format!(
+            "that does not fit, and the pair's present state is complete without it; to keep it, first run `outlive copy {name} {name}-before`"
+        );
+        confirm::destroying_unless(&what, &way_out, self.yes)
     }
 
     fn shrink(
@@ -191,7 +211,7 @@ impl From<Error> for Advised {
 impl Wanted {
     fn reshape(&self) -> Reshape {
         Reshape {
-            slots: self.slots,
+            slots: self.slots.wanted(),
             max_snapshot: self.max_snapshot,
             size: self.size,
             keep_for: self.keep_for.map(|kept| kept.time),
@@ -201,7 +221,7 @@ impl Wanted {
 
     fn changes_snapshots(&self, region: &RegionView) -> bool {
         let changes = |wanted: Option<u64>, now: u64| wanted.is_some_and(|wanted| wanted != now);
-        changes(self.slots.map(u64::from), region.slots.into())
+        changes(self.slots.wanted().map(u64::from), region.slots.into())
             || changes(self.max_snapshot, region.max_snapshot)
     }
 }

@@ -6,7 +6,7 @@ use outlive::{Primary, Receipt, SaveOptions, Session};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::fetch::{self, Stash, Wanted};
-use crate::input::Payload;
+use crate::input::{Input, Payload};
 use crate::invocation::Invocation;
 use crate::mirrors::Demand;
 use crate::open_args::OpenArgs;
@@ -26,7 +26,7 @@ Examples:
 /// Returns when the snapshot is committed; prints its receipt. The words after -- are a program
 /// that prints the snapshot: it is stored only if the program ends with 0. A pipe
 /// (`tar c state | outlive save orders`) does not show whether the program before it finished or
-/// failed, so half a snapshot may replace a whole one.
+/// failed, so it needs --trust-pipe unless the region is empty.
 ///
 /// The input is read to its end before the region is changed. Beyond 32 MiB, a named file is read
 /// twice, and other input waits in a temporary file in TMPDIR, or else in /var/tmp.
@@ -40,6 +40,9 @@ pub(crate) struct Save {
     /// Accept empty input, which is otherwise refused
     #[arg(long)]
     allow_empty: bool,
+    /// Let input from a pipe replace what the region holds, although it may be incomplete
+    #[arg(long, env = "OUTLIVE_TRUST_PIPE", value_parser = clap::builder::FalseyValueParser::new())]
+    trust_pipe: bool,
     /// Save only if the region's newest set has this sequence; with 0, only if the region is empty
     #[arg(long, value_name = "SEQUENCE")]
     if_sequence: Option<u64>,
@@ -54,8 +57,17 @@ impl Save {
         // Checked before the input is read: the user must not send a gigabyte to a region that does
         // not exist or must not be replaced.
         let target = self.opening.connect(invocation, &self.name)?;
-        let (name, bytes) = self.read(target.region.max_snapshot, invocation.output)?;
+        let input = self.payload.open()?;
+        let needs_empty = input.is_pipe() && !self.trust_pipe;
+        let check_pipe = || match needs_empty {
+            true => self.check_empty(&target.session, invocation.output),
+            false => Ok(()),
+        };
+        check_pipe()?;
+        let (name, bytes) = self.read(input, target.region.max_snapshot, invocation.output)?;
         let primary = self.opening.open(&target)?;
+        // Another process may have written while the input was read.
+        check_pipe()?;
         self.check_unchanged(&target.session, invocation.output)?;
         let mut receipts = Receipts::new(&target.session, &self.name);
         let mut receipt = store(&primary, &name, bytes)?;
@@ -66,14 +78,30 @@ impl Save {
         demanded
     }
 
+    fn check_empty(&self, session: &Session, output: Output) -> Result<(), Failure> {
+        if self.newest(session, output)? == 0 {
+            return Ok(());
+        }
+        let message = format!(
+            "a pipe does not show whether its writer has failed halfway, so region {0} keeps what it holds: run `outlive save {0} -- COMMAND`, name a file, or add --trust-pipe",
+            self.name
+        );
+        Err(Failure::new(Exit::NotConfirmed, message))
+    }
+
+    /// The sequence of the region's newest set, or 0 if it is empty.
+    fn newest(&self, session: &Session, output: Output) -> Result<u64, Failure> {
+        let (mut backup, mut nothing) = (fetch::open(session, &self.name)?, Stash::new(output, &|_| false));
+        Ok(fetch::state(&mut backup, Wanted::Current, &mut nothing)?.last_sequence)
+    }
+
     /// Checked after this process became the region's owner. From here on another process must
     /// fence this one to change the region.
     fn check_unchanged(&self, session: &Session, output: Output) -> Result<(), Failure> {
         let Some(expected) = self.if_sequence else {
             return Ok(());
         };
-        let (mut backup, mut nothing) = (fetch::open(session, &self.name)?, Stash::new(output, &|_| false));
-        let newest = fetch::state(&mut backup, Wanted::Current, &mut nothing)?.last_sequence;
+        let newest = self.newest(session, output)?;
         if newest == expected {
             return Ok(());
         }
@@ -89,8 +117,7 @@ impl Save {
     }
 
     /// Returns the input's name and its bytes.
-    fn read(&self, limit_bytes: u64, output: Output) -> Result<(String, Scratch), Failure> {
-        let input = self.payload.open()?;
+    fn read(&self, input: Input, limit_bytes: u64, output: Output) -> Result<(String, Scratch), Failure> {
         let name = input.name();
         let limit = format!("a snapshot of region {} may have", self.name);
         let bytes = input
@@ -122,7 +149,7 @@ fn store(primary: &Primary, input: &str, mut bytes: Scratch) -> Result<Receipt, 
         bar.set_position(offset);
         bytes.read(offset, into).map_err(|error| {
             let message = format!(
-                "cannot read {input} a second time: {error}; region {} keeps its state, but its oldest snapshot may be gone",
+                "cannot read {input} a second time: {error}; region {} keeps its state",
                 primary.name()
             );
             Failure::new(Exit::Failure, message)

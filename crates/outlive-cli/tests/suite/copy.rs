@@ -84,7 +84,7 @@ fn a_copy_has_the_earlier_snapshots_and_their_times() {
     let (here, there) = (World::new(), World::new());
     let _serve = here.serve();
     let _other = there.serve();
-    here.ok(&["region", "create", "orders", "--size", "4MiB", "--keep", "3"]);
+    here.ok(&["region", "create", "orders", "--size", "4MiB", "--slots", "3"]);
     let times: Vec<String> = ["first", "second", "third", "fourth"]
         .into_iter()
         .map(|state| {

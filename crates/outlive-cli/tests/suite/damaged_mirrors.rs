@@ -414,7 +414,7 @@ fn a_takeover_keeps_a_last_set_that_one_mirror_has_lost_entirely() {
 /// A takeover leaves a large snapshot to the new owner, which verifies it while it serves.
 #[test]
 fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
-    let region = Mirrored::of(Site::new(3), &["--size", "8MiB", "--copies", "2"]);
+    let region = Mirrored::of(Site::new(3), &["--size", "8MiB", "--slots", "2", "--copies", "2"]);
     let mut owner = region.open(&OpenOptions::default());
     // A save into an empty slot would not wait for the verdict on the other one.
     owner.save("first").unwrap().wait().unwrap();
@@ -715,7 +715,16 @@ fn a_mirror_that_returns_during_a_save_gets_what_was_written_before() {
 
 #[test]
 fn a_streamed_snapshot_is_whole_although_each_mirror_is_damaged() {
-    let create = ["--size", "20MiB", "--max-snapshot", "9MiB", "--copies", "2"];
+    let create = [
+        "--size",
+        "20MiB",
+        "--slots",
+        "2",
+        "--max-snapshot",
+        "9MiB",
+        "--copies",
+        "2",
+    ];
     let mirrored = Mirrored::of(Site::new(3), &create);
     let marks = ["rots on the first mirror", "rots on the second one"];
     let state = [&" ".repeat(7 << 20), marks[0], &" ".repeat(1 << 20), marks[1]].concat();

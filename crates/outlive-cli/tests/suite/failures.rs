@@ -107,7 +107,7 @@ fn the_size_that_a_refusal_names_works() {
             world.ok_with_input(&["save", &format!("r{needed}")], b"state");
         }
     }
-    for size in ["53248", "64KiB", "69632"] {
+    for size in ["57344", "64KiB", "69632"] {
         let made = create(size);
         assert_eq!(made.code, 0, "{}", made.stderr);
     }

@@ -45,6 +45,7 @@ fn a_group_of_heaps_is_restored_copied_and_deleted_as_one() {
     run(&world, "job", 8..10);
     world.ok(&["copy", "job", "copied", "--replace"]);
 
+    world.fails(&["region", "rename", "job", "kept"], 14, "outlive copy job kept");
     world.create_small("job.7");
     world.ok(&["region", "rm", "job", "--yes"]);
     let deleted = world.json(&["region", "rm", "job", "--group", "--yes"]);

@@ -43,6 +43,8 @@ impl Model {
             REGION,
             "--size",
             SIZE,
+            "--slots",
+            "2",
             "--max-snapshot",
             &max_snapshot,
         ]);

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{Process, World, noise};
+use outlive::{Content, Context, Declaration, OpenOptions, RegionSpec, Session};
 use redis::cmd;
 
 const OWNED: i32 = 7;
@@ -182,4 +183,29 @@ fn a_stopped_pair_shrinks_and_starts_with_its_usual_command() {
         world.ok(&resize(size));
     }
     Process::start(world.member("16MiB")).await_role("holding");
+}
+
+#[test]
+fn a_shrink_asks_before_it_drops_an_earlier_snapshot() {
+    let world = World::new();
+    let _serve = world.serve();
+    let context = Context::load(&world.path("context.json")).unwrap();
+    let session = Session::connect(&context)
+        .unwrap()
+        .declaring(Declaration::of(Content::Pair));
+    session
+        .create("cache", &RegionSpec::checkpoint(16 << 20))
+        .unwrap();
+    let primary = session.primary("cache", &OpenOptions::default()).unwrap();
+    for bytes in [3 << 20, 100] {
+        primary.save(noise(1, bytes)).unwrap().wait().unwrap();
+    }
+    primary.close().unwrap();
+    let snapshots = || session.backup("cache").unwrap().snapshots().unwrap().len();
+
+    let shrink = ["region", "resize", "cache", "--size", "4MiB"];
+    world.fails(&shrink, NOT_CONFIRMED, "outlive copy cache cache-before");
+    assert_eq!(snapshots(), 2);
+    world.ok(&[&shrink[..], &["--yes"]].concat());
+    assert_eq!(snapshots(), 1);
 }

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use crate::support::child_process::{self, await_gone};
-use crate::support::{Serve, World, noise};
+use crate::support::{Serve, World, ends_well, noise};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// The exit code if the program failed.
@@ -70,6 +70,27 @@ fn nothing_is_stored_of_a_program_that_fails() {
         }
     }
     assert_untouched(&world);
+}
+
+#[test]
+fn a_pipe_replaces_nothing_unless_it_is_trusted() {
+    let (world, _serve) = world();
+    let shell = |script, code| {
+        let mut command = world.wrapped("bash", &["-c", script], &[]);
+        ends_well(command.env_remove("OUTLIVE_TRUST_PIPE"), &[code]).stderr
+    };
+    for script in [
+        r#"printf half | "$0" save orders"#,
+        r#""$0" save orders <(printf half)"#,
+    ] {
+        assert!(shell(script, 14).contains("save orders -- COMMAND"));
+    }
+    assert_untouched(&world);
+    shell(r#"printf whole | "$0" save orders --trust-pipe"#, 0);
+    assert_eq!(world.ok(&["load", "orders"]), b"whole");
+    shell(r#""$0" save orders < /proc/version"#, 0);
+    world.create_small("empty");
+    shell(r#"printf first | "$0" save empty"#, 0);
 }
 
 #[test]

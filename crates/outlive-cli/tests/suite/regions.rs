@@ -154,7 +154,7 @@ fn a_region_takes_larger_and_more_snapshots_and_keeps_those_it_has() {
     let resized = &world.json(&laid_out)[0];
     assert_eq!(
         (&resized["slots"], &resized["max_snapshot"]),
-        (&json!(4), &json!(4 << 20))
+        (&json!(5), &json!(4 << 20))
     );
     assert_eq!(world.ok(&["load", "orders", "--all"]), b"second and more");
     let at = format!("@{}", first["unix_ms"].as_f64().unwrap() / 1000.0);
@@ -303,6 +303,8 @@ fn regions_in_several_extents_hold_what_is_put_into_them() {
         "wide",
         "--size",
         "24MiB",
+        "--slots",
+        "2",
         "--max-snapshot",
         "10MiB",
     ])[0];

@@ -1,8 +1,10 @@
-//! A long save shows its progress to a person at a terminal, but not to a program.
+//! A long save shows its progress to a person at a terminal, but not to a program. One that is
+//! killed costs no kept snapshot.
 
 use std::process::Command;
 
-use crate::support::{World, ends_well, noise};
+use crate::support::site::eventually;
+use crate::support::{Process, World, ends_well, noise};
 
 /// At this rate the state below takes at least two seconds.
 const DISK: &str = "rate=2MB/s";
@@ -39,4 +41,23 @@ fn a_person_sees_how_far_a_save_is_and_a_program_does_not() {
         "{shown:?}"
     );
     assert!(shown.contains("is persistent"), "{shown:?}");
+}
+
+#[test]
+fn a_killed_save_leaves_both_kept_snapshots() {
+    let world = World::new();
+    let (disk, state) = (world.path("disk"), world.path("state"));
+    std::fs::write(&disk, "").unwrap();
+    let serve = world.serve_with(&["--rehearse-disk", disk.to_str().unwrap()]);
+    world.ok(&["region", "create", "orders", "--size", "16MiB"]);
+    let [_, monday, tuesday] = ["sunday", "monday", "tuesday"]
+        .map(|day| world.json_with_input(&["save", "orders"], day.as_bytes())[0]["sequence"].to_string());
+
+    std::fs::write(&disk, format!("{DISK} stores-wait")).unwrap();
+    std::fs::write(&state, noise(1, STATE_BYTES)).unwrap();
+    let save = Process::start(world.command(["save", "orders", state.to_str().unwrap()]));
+    eventually(|| serve.bytes_written() > 256 << 10);
+    save.kill();
+    assert_eq!(world.ok(&["load", "orders", "--sequence", &monday]), b"monday");
+    assert_eq!(world.ok(&["load", "orders", "--sequence", &tuesday]), b"tuesday");
 }

@@ -13,12 +13,8 @@ fn a_time_that_may_be_meant_otherwise_is_spelled_out() {
     let world = World::new();
     let _serve = world.serve();
     let create = ["region", "create", "orders", "--size", "4MiB", "--keep", "4"];
-    let created = world.run(&[&create[..], &["--keep-for", "30"]].concat());
-    assert!(
-        created.code == 0 && created.stderr.contains("means 30 seconds"),
-        "{}",
-        created.stderr
-    );
+    world.fails(&[&create[..], &["--keep-for", "30"]].concat(), 2, "needs a unit");
+    world.ok(&create);
     assert_eq!(
         world
             .run(&["region", "resize", "orders", "--keep-for", "7y"])

@@ -141,6 +141,8 @@ impl World {
             .env("OUTLIVE_CONTEXT", self.path("context.json"))
             // Files in the home folder stay in this world, too.
             .env("HOME", self.path("home"))
+            // Tests feed their snapshots through pipes.
+            .env("OUTLIVE_TRUST_PIPE", "1")
             .env_remove("XDG_RUNTIME_DIR")
             .env_remove("STATE_DIRECTORY")
             .env_remove("RUST_LOG")
@@ -232,9 +234,9 @@ impl World {
         self.create_sized(name, "1MiB", "64KiB");
     }
 
-    /// Creates a region of this size, with snapshots of at most that size.
+    /// Creates a region of this size, with two slots for snapshots of at most that size.
     pub(crate) fn create_sized(&self, name: &str, size: &str, max_snapshot: &str) {
-        let sizes = ["--size", size, "--max-snapshot", max_snapshot];
+        let sizes = ["--size", size, "--slots", "2", "--max-snapshot", max_snapshot];
         self.ok(&[&["region", "create", name], &sizes[..]].concat());
     }
 

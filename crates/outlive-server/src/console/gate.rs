@@ -116,7 +116,7 @@ impl Gate {
 
     fn save(&self) {
         let write = || -> io::Result<()> {
-            // The lock is held until the rename, so that an earlier state cannot replace a later one.
+            // Locked until the rename, so that an earlier state cannot replace a later one.
             let logins = lock(&self.logins);
             durable::replace(&self.file, &serde_json::to_vec(&*logins)?, Mode::Exactly(0o600))
         };

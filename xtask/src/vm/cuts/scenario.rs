@@ -70,7 +70,7 @@ pub(super) fn script(steps: &[Step], folder: &Path) -> io::Result<String> {
         }
         let payload = quoted(&payload.to_string_lossy());
         let command = match step {
-            Create(size) => format!("region create orders --size {size}KiB"),
+            Create(size) => format!("region create orders --slots 2 --size {size}KiB"),
             Save(_) => format!("save orders {payload}"),
             Append(..) => format!("append orders --lines {payload}"),
             Clear => "clear orders --yes".to_owned(),

@@ -76,6 +76,7 @@ impl Shell {
             .args(UNSHARE)
             .args(["bash", "-ec", &format!("{ISOLATE}{TRACE}{script}")])
             .env_remove("OUTLIVE_CONTEXT")
+            .env_remove("OUTLIVE_TRUST_PIPE")
             .env("PATH", format!("{}:{path}", self.0.path("bin").display()))
             .env("TMPDIR", self.0.path(""))
             .current_dir(self.0.path(""))
