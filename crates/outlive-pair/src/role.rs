@@ -70,7 +70,7 @@ pub struct Takeover {
     pub unread_bytes: u64,
     /// Torn sets. They were never acknowledged.
     pub torn_sets: u64,
-    /// From the last sign of life to the suspicion.
+    /// From the old primary's last heartbeat until the takeover began.
     pub detect: Duration,
     /// Time to make the new generation durable and to revoke the old primary's access.
     pub fence: Duration,
@@ -78,7 +78,7 @@ pub struct Takeover {
     pub read: Duration,
     /// Time to apply these sets and to begin to serve.
     pub resume: Duration,
-    /// From the last sign of life to the start of service.
+    /// From that heartbeat to the start of service.
     pub total: Duration,
     /// Time of the takeover, in milliseconds since 1970-01-01 UTC.
     pub unix_ms: u64,

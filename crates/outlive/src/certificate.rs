@@ -40,8 +40,13 @@ pub struct Certificate {
     /// region's data and length in bytes. They were damaged, outdated or unreadable, or belong to
     /// an accepted loss.
     pub rewritten: Vec<(u64, u64)>,
-    /// Time from the last sign of life to the suspicion.
+    /// Time from the old primary's last heartbeat until the takeover began. It includes any time in
+    /// which the backup was held up or held back.
     pub detect: Duration,
+    /// For how long this backup had heard nothing of the old primary when it suspected it. Unlike
+    /// `detect`, this is safe for judging a lease.
+    #[doc(hidden)]
+    pub unheard: Duration,
     /// Time to make the new generation durable and stop the old connections, as the manager
     /// measured it. For a takeover directly at the unit: time until the unit gave access.
     pub fence: Duration,
@@ -63,7 +68,7 @@ pub struct Ahead {
 }
 
 impl Certificate {
-    /// Time from the last sign of life until the first commit is possible.
+    /// Time from the last heartbeat until the first commit is possible.
     pub fn total(&self) -> Duration {
         self.detect + self.fence + self.read + self.persist + self.resume
     }

@@ -99,6 +99,9 @@ impl State {
     }
 
     pub(super) fn set(&self, doing: Doing) {
+        if let Doing::Running { generation, .. } = doing {
+            self.membership.has_begun_to_serve(generation);
+        }
         let kind = discriminant(&doing);
         let before = lock(&self.doing).replace(doing);
         if before.as_ref().map(discriminant) != Some(kind) {

@@ -68,8 +68,13 @@ pub(super) struct Liveness {
     blind: Option<Duration>,
     last_look: Option<Instant>,
     last_sign: Instant,
+    /// When the heartbeat was last read. Unlike `last_look`, no outage resets it.
+    last_read: Option<Instant>,
+    /// When the owner sent its last heartbeat, at the latest. `last_sign` is when this backup
+    /// learnt of a sign, which is much later if the backup was held up. No judgement uses this.
+    last_beat: Option<Instant>,
     /// Time from the last sign of life to the suspicion.
-    pub(super) detect: Duration,
+    pub(super) unheard: Duration,
     /// The generation that was suspected.
     pub(super) suspected: Option<u64>,
 }
@@ -96,7 +101,9 @@ impl Liveness {
             blind: None,
             last_look: None,
             last_sign: now,
-            detect: Duration::ZERO,
+            last_read: None,
+            last_beat: None,
+            unheard: Duration::ZERO,
             suspected: None,
         }
     }
@@ -142,13 +149,15 @@ impl Liveness {
             if self.word.is_some() {
                 self.last_sign = now.checked_sub(self.silent).unwrap_or(now);
                 self.has_beaten = true;
+                let sent_by = self.last_read.zip(beaten_for);
+                self.last_beat = Some(sent_by.map_or(now, |(read, time)| at_most(read, time, now)));
             }
             self.pulse = None;
         }
         self.is_beating = beaten_for.is_some() && !self.has_seen(beat);
         (self.word, self.sent) = (Some(beat.word), beat.sent);
         self.blind = None;
-        self.last_look = Some(now);
+        (self.last_look, self.last_read) = (Some(now), Some(now));
     }
 
     /// The other members show heartbeats of these times. One counts if it is later than that of the
@@ -156,7 +165,10 @@ impl Liveness {
     pub(super) fn saw_elsewhere(&mut self, times_ns: Vec<u64>, now: Instant) {
         let here_ns = self.sent.map_or(0, |(_, time_ns)| time_ns);
         let is_new = |time_ns: &u64| *time_ns > here_ns && !self.elsewhere_ns.contains(time_ns);
-        if times_ns.iter().any(is_new) && !is_made("standby-hears-one-mirror") {
+        let newest_ns = times_ns.iter().copied().filter(is_new).max();
+        if let Some(newest_ns) = newest_ns.filter(|_| !is_made("standby-hears-one-mirror")) {
+            let ahead = Duration::from_nanos(newest_ns - here_ns);
+            self.last_beat = self.last_beat.map(|here| at_most(here, ahead, now));
             (self.silent, self.last_sign) = (Duration::ZERO, now);
             (self.pulse, self.has_beaten) = (None, true);
             self.blind = self.blind.map(|_| Duration::ZERO);
@@ -238,7 +250,7 @@ impl Liveness {
                 "the device cannot read the heartbeat: a silent primary is suspected later than otherwise"
             );
         }
-        (self.word, self.sent, self.is_beating) = (None, None, false);
+        (self.word, self.sent, self.last_beat, self.is_beating) = (None, None, None, false);
         self.blind = Some(
             self.blind
                 .map_or(Duration::ZERO, |blind| blind + self.watched(now, now)),
@@ -280,7 +292,7 @@ impl Liveness {
             if self.generation != 0 {
                 self.silent = Duration::ZERO;
             }
-            (self.generation, self.has_beaten) = (region.generation, false);
+            (self.generation, self.has_beaten, self.last_beat) = (region.generation, false, None);
         }
         let Some(suspicion) = self.suspect(known, region.generation > 0, region.owner.is_empty()) else {
             self.suspected = None;
@@ -288,9 +300,16 @@ impl Liveness {
         };
         if self.suspected != Some(region.generation) {
             self.suspected = Some(region.generation);
-            self.detect = self.last_sign.elapsed();
+            self.unheard = self.last_sign.elapsed();
         }
         Some(suspicion)
+    }
+
+    /// For how long the suspected owner has not served. Zero if none is suspected.
+    pub(super) fn outage(&self, now: Instant) -> Duration {
+        let since = self.last_beat.unwrap_or(self.last_sign);
+        self.suspected
+            .map_or(Duration::ZERO, |_| now.saturating_duration_since(since))
     }
 
     /// Forgets the suspicion, because a takeover has succeeded or failed.
@@ -339,6 +358,11 @@ impl Liveness {
         let known_silence = self.word.is_some() || self.blind.is_some();
         (counts && known_silence && silent >= bound).then_some(Suspicion::Silent { since: silent })
     }
+}
+
+/// The moment that is `time` after `start`, or `limit` if that is earlier.
+fn at_most(start: Instant, time: Duration, limit: Instant) -> Instant {
+    start + time.min(limit.saturating_duration_since(start))
 }
 
 #[cfg(test)]
@@ -477,6 +501,21 @@ mod tests {
     fn an_owner_on_a_lossy_network_has_at_least_a_second() {
         let times = [0, 200, 3000].map(|ms| suspects_at_ms(LOSSY_BIT | 7, ms, |_| Vec::new()));
         assert_eq!(times, [None, Some(1000), Some(3000)]);
+    }
+
+    #[test]
+    fn an_outage_begins_with_the_last_heartbeat_however_late_the_backup_reads_that() {
+        let (mut liveness, start) = (Liveness::new(&BackupOptions::default()), Instant::now());
+        for (sent_ms, read_ms) in [(0, 0), (20, 20), (100, 3000)] {
+            let (sent, now) = (Some((1, sent_ms * 1_000_000)), start + read_ms * MS);
+            liveness.saw(Beat { word: sent_ms, sent }, now, now);
+        }
+        liveness.sign_of_life();
+        // An attempt to take over has failed.
+        liveness.forget();
+        assert_eq!(liveness.outage(start + 5000 * MS), Duration::ZERO);
+        liveness.suspected = Some(1);
+        assert_eq!(liveness.outage(start + 5000 * MS), 4900 * MS);
     }
 
     #[test]

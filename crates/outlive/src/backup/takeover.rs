@@ -108,8 +108,8 @@ impl Backup {
         let mut open = options.open.clone();
         open.accept_loss |= options.accept_loss;
         let retry_for = open.retry_for.unwrap_or(self.session.options().retry_for);
-        let detect = options.detect.unwrap_or(self.liveness.detect);
         let began = Instant::now();
+        let detect = options.detect.unwrap_or(self.liveness.outage(began));
         let predecessor = self.watch.predecessor(self.liveness.suspected.is_some());
         self.plan_first_reads();
         let granted = self.obtain_region(expected, &open, retry_for);
@@ -203,6 +203,7 @@ impl Backup {
             &recovered,
             Durations {
                 detect,
+                unheard: self.liveness.unheard,
                 fence,
                 read: access + recovered.read,
                 persist: recovered.persist,
@@ -459,6 +460,7 @@ pub(super) fn successor(open: &OpenOptions) -> Successor {
 
 struct Durations {
     detect: Duration,
+    unheard: Duration,
     fence: Duration,
     read: Duration,
     persist: Duration,
@@ -494,6 +496,7 @@ fn certificate(
         unreadable: unreadable(&recovery.findings),
         rewritten: rewritten(&recovery.repairs),
         detect: durations.detect,
+        unheard: durations.unheard,
         fence: durations.fence,
         read: durations.read,
         persist: durations.persist,

@@ -31,6 +31,8 @@ pub(super) struct State {
     pub(super) is_due: bool,
     /// A takeover that no manager knows of yet.
     pub(super) takeover: Option<TakeoverView>,
+    /// The last takeover and its end, until the process says that it serves.
+    unserved: Option<(TakeoverView, Instant)>,
     pub(super) refusal: Option<String>,
     pub(super) phase: Phase,
 }
@@ -71,7 +73,21 @@ impl Membership {
 
     /// Adds this process's takeover to the next report.
     pub fn has_taken_over(&self, takeover: TakeoverView) {
-        self.lock().takeover = Some(takeover);
+        let mut state = self.lock();
+        state.unserved = Some((takeover.clone(), Instant::now()));
+        state.takeover = Some(takeover);
+    }
+
+    /// For a process that has more to do after a takeover, such as starting a program: says that it
+    /// serves in this generation now. The time since the takeover counts as part of its last step.
+    pub fn has_begun_to_serve(&self, generation: u64) {
+        let mut state = self.lock();
+        if let Some((mut takeover, ended)) = state.unserved.take_if(|(it, _)| it.generation == generation) {
+            let took_us = u64::try_from(ended.elapsed().as_micros()).unwrap_or(u64::MAX);
+            takeover.resume_us = takeover.resume_us.saturating_add(took_us);
+            takeover.total_us = takeover.total_us.saturating_add(took_us);
+            state.takeover = Some(takeover);
+        }
     }
 
     /// Says that the process has become a standby, or has read its region and applied the result.

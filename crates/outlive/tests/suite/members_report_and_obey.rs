@@ -82,6 +82,27 @@ fn conditions_and_the_last_service_reach_the_status() {
 
 #[test]
 #[ignore = "long"]
+fn the_start_of_a_program_counts_in_the_time_of_its_takeover() {
+    let server = Server::in_memory("16MiB");
+    let (session, _primary) = primary_of(&server, "r");
+    let (_, membership, _reporter) = join(&session);
+    let shown = || session.status().unwrap().pairs.pop()?.last_takeover;
+    membership.has_taken_over(outlive::TakeoverView {
+        generation: 2,
+        total_us: 7,
+        ..Default::default()
+    });
+    let began = std::time::Instant::now();
+    assert_eq!(eventually(shown).total_us, 7);
+    let starting = began.elapsed();
+    membership.has_begun_to_serve(2);
+    let served = eventually(|| shown().filter(|it| it.resume_us > 0));
+    assert!(u128::from(served.resume_us) >= starting.as_micros());
+    assert_eq!(served.total_us, 7 + served.resume_us);
+}
+
+#[test]
+#[ignore = "long"]
 fn the_protection_and_the_waits_of_packets_reach_the_status() {
     let server = Server::in_memory("16MiB");
     let (session, _primary) = primary_of(&server, "r");

@@ -41,7 +41,7 @@ pub(in crate::supervisor) fn wait(
     // Nothing shows since when these hosts have been without the unit.
     let whole = |lease| rest(lease, Duration::ZERO);
     let last = suspected.map_or(whole(before.lease()), |(suspicion, found)| {
-        rest_after(suspicion, found.detect, before.lease())
+        rest_after(suspicion, found.unheard, before.lease())
     });
     last.max(whole(before.owed()))
 }
