@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use crate::format::PAGE_BYTES;
 use crate::pagemap::Pagemap;
+use crate::pins::Pins;
 use crate::sys::{Mapping, Tracker, page_faults};
 use crate::{Error, Result, writers};
 
@@ -17,8 +18,8 @@ const SCAN_COST_PAGES: usize = 64;
 const COPY_COST_PAGES: usize = 8;
 /// So many copies are always kept. Comparing them takes about a millisecond.
 const KEPT_COPIES: usize = 2048;
-/// The log suggests a trim once a commit compares so many copies in vain.
-const WARNS_FROM_COPIES: usize = 16 * KEPT_COPIES;
+/// The log says what to do once a commit compares so many pages in vain.
+const WARNS_FROM_PAGES: usize = 16 * KEPT_COPIES;
 /// Adjacent copies are compared and freed in runs of up to this size.
 const FREES_BYTES: usize = 256 << 10;
 
@@ -26,9 +27,10 @@ const FREES_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finder {
-    /// The kernel tracks writes. Needs Linux 6.7, or 6.10 on arm64. Writes by another process and
-    /// to pinned pages (io_uring's registered buffers, RDMA, GPUs) still need a
-    /// [`touch`](crate::Heap::touch).
+    /// The kernel tracks writes. Needs Linux 6.7, or 6.10 on arm64. Writes by another process or a
+    /// GPU still need a [`touch`](crate::Heap::touch). As the default, it also finds those to
+    /// memory that is registered for io_uring or RDMA. A program that names this finder touches
+    /// them itself, and its commits stay fast while it has such memory.
     Userfaultfd,
     /// The program names every change with [`touch`](crate::Heap::touch).
     Touch,
@@ -72,7 +74,8 @@ impl fmt::Display for Finder {
 /// A finder that is ready for use.
 #[derive(Clone)]
 pub(crate) enum Method {
-    Userfaultfd(Arc<Tracker>),
+    /// Without [`Pins`], the program touches what is written to pinned pages.
+    Userfaultfd(Arc<Tracker>, Option<Arc<Pins>>),
     Pagemap(Arc<Pagemap>),
     Touch,
     Compare,
@@ -85,9 +88,8 @@ impl Method {
             Some(Finder::Compare) => Ok(Self::Compare),
             Some(Finder::Userfaultfd) => {
                 let action = "use userfaultfd, which needs Linux 6.7, /proc/self/pagemap, and a seccomp profile that allows it";
-                Ok(Self::Userfaultfd(
-                    Tracker::new().map_err(Error::system(action))?.into(),
-                ))
+                let tracker = Tracker::new().map_err(Error::system(action))?;
+                Ok(Self::Userfaultfd(tracker.into(), None))
             }
             Some(Finder::Pagemap) => {
                 let pagemap = Pagemap::open().map_err(Error::system("use /proc/self/pagemap"))?;
@@ -101,13 +103,16 @@ impl Method {
     }
 
     fn fastest() -> Result<Self> {
-        Self::choose(Some(Finder::Userfaultfd)).or_else(|_| Self::choose(Some(Finder::Pagemap)))
+        match (Tracker::new(), Pins::open()) {
+            (Ok(tracker), Ok(pins)) => Ok(Self::Userfaultfd(tracker.into(), Some(pins.into()))),
+            _ => Self::choose(Some(Finder::Pagemap)),
+        }
     }
 
     pub(crate) fn finder(&self) -> Finder {
         match self {
             Self::Pagemap(_) => Finder::Pagemap,
-            Self::Userfaultfd(_) => Finder::Userfaultfd,
+            Self::Userfaultfd(..) => Finder::Userfaultfd,
             Self::Touch => Finder::Touch,
             Self::Compare => Finder::Compare,
         }
@@ -119,6 +124,9 @@ impl Method {
 /// With userfaultfd a page stays open after a commit, so a page that is written often never faults.
 /// All pages are closed once comparing unchanged ones has cost more than closing does. With the
 /// page map, a page is open for as long as it has a private copy.
+///
+/// A device writes to a pinned page without a fault. But pinning the page counts as a write, and
+/// opens it. So no such write is missed if no page is closed while the process has pinned memory.
 pub(crate) struct OpenPages {
     method: Method,
     pages: PageSet,
@@ -126,6 +134,8 @@ pub(crate) struct OpenPages {
     changed: usize,
     /// Comparisons that found no change, since the pages were last closed.
     wasted: usize,
+    /// What the last question for pinned memory has cost, in comparisons of a page.
+    pins_cost_pages: usize,
     /// The count of page faults, and the top, at the last scan.
     scanned: Option<(i64, usize)>,
     /// If freeing the copies is due: how many of them the last commit has compared in vain.
@@ -141,6 +151,7 @@ impl OpenPages {
             pages: PageSet::default(),
             changed: 0,
             wasted: 0,
+            pins_cost_pages: 0,
             scanned: None,
             idle_copies: None,
             has_warned: false,
@@ -165,7 +176,7 @@ impl OpenPages {
 
     fn protect(&self, view: &Mapping, from: usize) -> Result<()> {
         match &self.method {
-            Method::Userfaultfd(tracker) if from < view.len() => tracker
+            Method::Userfaultfd(tracker, _) if from < view.len() => tracker
                 .protect(view, from)
                 .map_err(Error::system("track writes to the heap")),
             _ => Ok(()),
@@ -200,7 +211,7 @@ impl OpenPages {
                     self.pages.insert(0..top);
                 }
             }
-            Method::Userfaultfd(tracker) => {
+            Method::Userfaultfd(tracker, _) => {
                 // A page opens only by a fault. Pages are protected before they are compared, so
                 // the next commit finds a write in between.
                 let (now, closes) = (page_faults().map(|faults| (faults, top)), self.closes());
@@ -230,12 +241,36 @@ impl OpenPages {
             let is_due = copies > KEPT_COPIES && self.wasted + changed > cost;
             self.idle_copies = is_due.then_some(copies - changed);
             self.pages.clear();
-        } else if self.closes() {
-            self.forget();
-        } else {
+        } else if !self.closes() {
             self.wasted += self.pages.list.len() - changed;
+        } else if self.may_be_pinned() {
+            self.keep_open(self.pages.list.len() - changed);
+        } else {
+            self.forget();
         }
         self.changed = changed;
+    }
+
+    fn may_be_pinned(&mut self) -> bool {
+        let Method::Userfaultfd(_, Some(pins)) = &self.method else {
+            return false;
+        };
+        let report = pins.report();
+        self.pins_cost_pages = report.cost_pages;
+        report.may_be_pinned
+    }
+
+    /// Leaves the pages in the list, `idle` of which the last commit has compared in vain.
+    fn keep_open(&mut self, idle: usize) {
+        self.wasted = 0;
+        if idle >= WARNS_FROM_PAGES && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                "each commit compares {} MiB that were written earlier, because this process has \
+                 pinned memory: choose the finder `userfaultfd` by name if no device writes to the \
+                 heap, or if the program touches what a device writes",
+                (idle * PAGE_BYTES) >> 20
+            );
+        }
     }
 
     /// Whether the last commit has found that [freeing](Self::free_copies) them is worth its cost.
@@ -250,7 +285,7 @@ impl OpenPages {
         };
         match writers::ensure_none().and_then(|()| free_equal_copies(pagemap, view, &image[..top])) {
             Ok(()) => self.wasted = 0,
-            Err(error) if idle >= WARNS_FROM_COPIES && !self.has_warned => {
+            Err(error) if idle >= WARNS_FROM_PAGES && !self.has_warned => {
                 self.has_warned = true;
                 tracing::warn!(
                     "each commit compares {} MiB that were written earlier, and cannot safely free them \
@@ -266,7 +301,7 @@ impl OpenPages {
     /// Whether the next commit closes all pages.
     fn closes(&self) -> bool {
         self.finder() != Finder::Userfaultfd
-            || self.wasted > FAULT_COST_PAGES * self.changed + SCAN_COST_PAGES
+            || self.wasted > FAULT_COST_PAGES * self.changed + SCAN_COST_PAGES + self.pins_cost_pages
     }
 
     fn forget(&mut self) {

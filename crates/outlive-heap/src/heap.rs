@@ -16,14 +16,14 @@ use crate::arena::{Arena, EDITION};
 use crate::growth::{Grower, Shortage};
 use crate::guard::Guard;
 use crate::member::Seat;
-use crate::memory::{self, View};
+use crate::memory::View;
 use crate::owner::Owner;
 use crate::recorder::{Recorder, lock};
 use crate::root_type::{Expected, RootType};
 use crate::roots::ROOT_ALIGNMENT;
 use crate::sys::Reservation;
 use crate::types::Types;
-use crate::{Error, Finder, Findings, Location, Options, Result, check};
+use crate::{Error, Finder, Findings, Location, Options, Result, check, pins};
 
 /// Memory whose commits outlive this process.
 ///
@@ -92,7 +92,7 @@ impl Heap {
         let board = Arc::clone(&seat.board);
         Self::at_home(view, seat, options, |has_new_defaults| {
             let outlasts_outages = has_new_defaults && !has_retry_time;
-            Owner::start(recorder, &board, outlasts_outages, !options.owner.is_empty()).map(Home::Region)
+            Owner::start(recorder, &board, outlasts_outages).map(Home::Region)
         })
     }
 
@@ -269,7 +269,7 @@ impl Heap {
     /// [`outlive::Error::Invalid`] if there are uncommitted changes, or if the process has pinned
     /// memory, as for io_uring or RDMA.
     pub fn trim(&mut self) -> Result<()> {
-        if memory::is_any_pinned() {
+        if pins::are_reported() {
             return Err(Error::invalid(
                 "this process has pinned memory, and a trim could lose later writes to it: unregister \
                  the buffers of io_uring or RDMA first, or do not trim",

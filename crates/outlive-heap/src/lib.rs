@@ -65,6 +65,7 @@ mod memory;
 mod options;
 mod owner;
 mod pagemap;
+mod pins;
 mod recorder;
 mod region;
 mod rescue;

@@ -44,6 +44,8 @@ pub(crate) struct Board {
 
 pub(crate) struct Notes {
     pub(crate) standing: Standing,
+    /// The program has named itself, or the heap has had a standby. Otherwise it is a job.
+    pub(crate) is_service: bool,
     /// If the program closed the heap now, no owner would be missing.
     pub(crate) may_finish: bool,
     /// The heap is below its largest size.
@@ -63,6 +65,7 @@ pub(crate) struct Notes {
 impl Seat {
     /// Begins to report what the `board` says, under the label with which the region is opened.
     pub(crate) fn take(board: Arc<Board>, rescue: &Rescue, is_service: bool) -> Result<Self> {
+        board.notes().is_service |= is_service;
         if rescue
             .session
             .ask_members(&rescue.name, &board.membership.id())?
@@ -77,7 +80,6 @@ impl Seat {
         let profile = Profile::new(&rescue.name, &rescue.open.owner, MemberKind::Heap);
         let reported = Reported {
             board: Arc::clone(&board),
-            is_service,
             generation: 0,
         };
         board.membership.report_now();
@@ -134,6 +136,7 @@ impl Board {
             full_above: usize::MAX.into(),
             notes: Mutex::new(Notes {
                 standing: Standing::new(MemberState::Starting, 0),
+                is_service: false,
                 may_finish: false,
                 may_grow: false,
                 has_room: true,
@@ -155,6 +158,10 @@ impl Board {
         let mut notes = self.notes();
         if (notes.standing.state, notes.standing.generation) != (state, generation) {
             (notes.standing.state, notes.standing.generation) = (state, generation);
+            notes.is_service |= state == MemberState::Backup;
+            if state == MemberState::Primary {
+                self.membership.has_begun_to_serve(generation);
+            }
             self.membership.report_now();
         }
         notes.standing.why.clear();
@@ -213,7 +220,6 @@ impl Board {
 /// The process, as the reporter's thread sees it.
 struct Reported {
     board: Arc<Board>,
-    is_service: bool,
     /// The generation in the last report, which an order to hand over means.
     generation: u64,
 }
@@ -232,13 +238,14 @@ impl Member for Reported {
         }
         standing
             .conditions
-            .extend((!self.is_service).then_some(Condition::Job));
+            .extend((!notes.is_service).then_some(Condition::Job));
         Some(standing)
     }
 
     fn obey(&mut self, orders: &MemberOrders) {
         let mut notes = self.board.notes();
         notes.standbys = orders.backups.map(|count| (count, Instant::now()));
+        notes.is_service |= orders.backups.is_some_and(|count| count > 0);
         if orders.stop {
             notes.order = Some(Order::Stop);
         } else if orders.switchover && notes.order != Some(Order::Stop) {

@@ -195,26 +195,6 @@ fn places(zones: Zones, name: &str) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Whether Linux reports pinned pages of this process. Its count may lack root's buffers of
-/// io_uring, which show only at their ring's descriptor.
-pub(crate) fn is_any_pinned() -> bool {
-    let descriptors = std::fs::read_dir("/proc/self/fdinfo")
-        .into_iter()
-        .flatten()
-        .flatten();
-    let mut reports = descriptors
-        .map(|it| it.path())
-        .chain(["/proc/self/status".into()]);
-    reports.any(|path| std::fs::read_to_string(path).is_ok_and(|report| names_pins(&report)))
-}
-
-fn names_pins(report: &str) -> bool {
-    report.lines().any(|line| {
-        let mut words = line.split_whitespace();
-        matches!(words.next(), Some("VmPin:" | "UserBufs:")) && words.next() != Some("0")
-    })
-}
-
 fn start_keeper_for(size: usize, options: &Options) {
     static STARTED: Once = Once::new();
     if !options.starts_keeper || size < KEEPER_FROM_BYTES {
@@ -237,13 +217,6 @@ fn numbered_heaps_get_addresses_of_their_own() {
             .len(),
         200
     );
-}
-
-#[test]
-fn pins_are_read_from_the_status_of_the_process() {
-    assert!(names_pins("VmLck:\t 0 kB\nVmPin:\t      64 kB\n"));
-    assert!(names_pins("UserFiles:\t0\nUserBufs:\t1\n") && !names_pins("UserBufs:\t0\n"));
-    assert!(!is_any_pinned());
 }
 
 #[test]

@@ -36,8 +36,8 @@ pub struct Options {
     /// Runs [`Heap::check`](crate::Heap::check) at each commit, which is slow. A missed change is
     /// an error, and a pointer that leads outside is logged. `OUTLIVE_HEAP_CHECK=1` sets this.
     pub checks: bool,
-    /// Names a service. `outlive status` reports a problem if a named owner dies without a
-    /// successor, has lost its standby, or is full.
+    /// Names a service. `outlive status` reports a problem if a service dies without a successor,
+    /// has lost its standby, or is full. A heap that has had a standby is a service without a name.
     pub owner: String,
     /// Level of the commits. `None`: the strongest that the unit's medium offers.
     pub level: Option<Level>,

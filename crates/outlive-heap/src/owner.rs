@@ -32,7 +32,6 @@ impl Owner {
         recorder: Recorder,
         board: &Arc<Board>,
         outlasts_outages: bool,
-        is_service: bool,
     ) -> Result<Arc<Mutex<Self>>> {
         recorder.primary.outlast_outages(outlasts_outages);
         let owner = Arc::new(Mutex::new(Self {
@@ -53,6 +52,7 @@ impl Owner {
             }
             let size = posted.next_size();
             let is_resting = asked.is_some_and(|(at, then)| then == size && at.elapsed() < LOOKS_AHEAD_EVERY);
+            let is_service = posted.notes().is_service;
             if is_service && !is_resting && look_ahead(&weak).is_some() {
                 asked = Some((Instant::now(), size));
             }

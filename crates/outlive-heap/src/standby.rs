@@ -118,7 +118,8 @@ impl Standby {
         };
         standby.post();
         let board = Arc::clone(&standby.board);
-        standby.seat = Some(Seat::take(board, &standby.follower.rescue, !options.owner.is_empty())?.into());
+        let is_service = !options.owner.is_empty() || region.purpose.members > 1;
+        standby.seat = Some(Seat::take(board, &standby.follower.rescue, is_service)?.into());
         Ok(standby)
     }
 

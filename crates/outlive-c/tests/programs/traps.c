@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -89,6 +90,32 @@ static void a_trim_is_refused_while_pages_are_pinned(void) {
     assert(outlive_heap_trim(heap) == OUTLIVE_USAGE && strstr(outlive_error(), "pinned"));
 }
 
+/* Commits without changes would let the registered page count as one that nothing writes to. */
+static void a_read_into_a_registered_buffer_is_found(const char *name) {
+    struct io_uring_params parameters = {0};
+    begin(name, 0);
+    struct iovec buffer = {pages + PAGE, PAGE};
+    int ring = syscall(SYS_io_uring_setup, 1, &parameters), ends[2];
+    if (ring < 0 || syscall(SYS_io_uring_register, ring, IORING_REGISTER_BUFFERS, &buffer, 1)) {
+        perror("SKIPPED in part: io_uring");
+        assert(!outlive_heap_close(heap));
+        return;
+    }
+    for (int commit = 0; commit < 1000; commit++) assert(!outlive_heap_commit(heap, NULL));
+    char *queue = mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED, ring, IORING_OFF_SQ_RING);
+    struct io_uring_sqe *entry = mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED, ring, IORING_OFF_SQES);
+    assert(queue != MAP_FAILED && entry != MAP_FAILED && !pipe(ends) && write(ends[1], "ring", 4) == 4);
+    *entry = (struct io_uring_sqe){.opcode = IORING_OP_READ_FIXED, .fd = ends[0], .len = 4};
+    entry->addr = (uintptr_t)buffer.iov_base;
+    *(unsigned *)(queue + parameters.sq_off.tail) = 1;
+    assert(syscall(SYS_io_uring_enter, ring, 1, 1, IORING_ENTER_GETEVENTS, NULL, 0) == 1);
+    assert(!memcmp(buffer.iov_base, "ring", 4));
+    /* The last write is found also if its pin has ended before the commit. */
+    assert(!syscall(SYS_io_uring_register, ring, IORING_UNREGISTER_BUFFERS, NULL, 0));
+    commit_all();
+    assert(!outlive_heap_close(heap));
+}
+
 static void a_checked_commit_warns_of_a_pointer(void) {
     void *root;
     own("checked", 0, OUTLIVE_HEAP_CHECKS);
@@ -144,6 +171,7 @@ int main(void) {
     uint32_t best = has_userfaultfd() ? OUTLIVE_BY_USERFAULTFD : OUTLIVE_BY_COMPARING;
     assert(!outlive_connect(NULL, &session));
     the_page_map_loses_no_write_during_commits();
+    a_read_into_a_registered_buffer_is_found("registered");
     begin("h", best);
     writes_during_commits_are_in_the_next_one();
     a_direct_read_is_found();
@@ -155,6 +183,8 @@ int main(void) {
         assert(!setuid(NOBODY));
         one_write("after-setuid", 0);
         assert(!prctl(PR_SET_DUMPABLE, 1));
+        /* Linux reports the buffers of an ordinary user in another way than root's. */
+        a_read_into_a_registered_buffer_is_found("registered-after-setuid");
     }
     one_write("ordinary", best);
     return outlive_session_close(session);

@@ -8,7 +8,7 @@ use outlive_server::health::Kind;
 
 use crate::health::{await_ok, await_problem, kinds};
 use crate::support::World;
-use crate::support::site::Site;
+use crate::support::site::{Site, eventually};
 
 /// A change of all of it is too large for an update.
 const DATA: usize = 3 << 20;
@@ -129,6 +129,25 @@ fn a_service_is_not_ok_once_it_has_lost_its_standby_or_is_full() {
 
     world.ok(&["stop", "h"]);
     assert_eq!(standby.join().unwrap(), 19);
+    await_ok(&world);
+}
+
+#[test]
+fn a_heap_without_a_name_misses_its_standby_also_after_a_restart_of_all() {
+    let world = World::with_media("32MiB");
+    let server = world.serve();
+    let heap = open(&world, "h", "").own().unwrap();
+    await_ok(&world);
+    let standby = open(&world, "h", "");
+    eventually(|| world.json(&["region", "show", "h"])[0]["purpose"]["members"] == 2);
+    drop(standby);
+    await_problem(&world, Kind::NoBackup);
+    let server = server.kill();
+    drop(heap);
+    let _server = world.serve_again(&server);
+    let _heap = open(&world, "h", "").own().unwrap();
+    await_problem(&world, Kind::NoBackup);
+    world.ok(&["stop", "h", "--missing"]);
     await_ok(&world);
 }
 

@@ -9,7 +9,7 @@ pub(crate) fn is_heap(pair: &PairView) -> bool {
     members(pair).any(|member| member.kind == Some(MemberKind::Heap))
 }
 
-/// Whether none of its processes is named as a service.
+/// Whether none of its processes is named as a service, or knows of a backup process.
 pub(super) fn is_job(pair: &PairView) -> bool {
     members(pair).next().is_some() && members(pair).all(|member| member.has(Condition::Job))
 }
