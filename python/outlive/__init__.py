@@ -12,6 +12,7 @@ state = outlive.connect().load("table")  # in any process, after any crash
 `Pair` keeps a service's state in two processes, one of which takes over when the other fails.
 """
 
+from outlive import _exit  # noqa: F401 - It waits for commits when the program ends.
 from outlive._embedded import embedded
 from outlive._outlive import (
     Call,

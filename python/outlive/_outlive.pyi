@@ -41,6 +41,7 @@ __all__ = [
     "TakenOver",
     "Updates",
     "_confined",
+    "_finish_commits",
     "changes",
     "connect",
 ]
@@ -57,6 +58,7 @@ def connect(
     shared_memory: bool = True,
 ) -> Session: ...
 def _confined(work: Callable[[], bytes], seconds: int) -> bytes | None: ...
+def _finish_commits() -> None: ...
 def changes(old: Buffer, new: Buffer, width: int) -> tuple[bytearray, bytearray]: ...
 
 @final

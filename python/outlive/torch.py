@@ -20,9 +20,9 @@ import weakref
 from typing import TYPE_CHECKING, Any, Protocol
 
 import outlive
-from outlive import _contents, _published, _room, _steps
+from outlive import _contents, _exit, _published, _room, _steps
 from outlive._closing import Closing
-from outlive._run import _exit, _loaders, _parts, _ranks, _sharing, _signals
+from outlive._run import _loaders, _parts, _ranks, _sharing, _signals
 from outlive._run._attendance import Attendance
 from outlive._run._attendance import join as _join
 from outlive._run._history import History

@@ -53,9 +53,14 @@ impl Callbacks {
 
     /// Raises inside one of them, for a call that would wait for it.
     pub(crate) fn refuse_inside(self) -> PyResult<()> {
-        match AWAITED_BY.with_borrow(|ids| ids.contains(&self.id)) {
+        match self.is_inside() {
             true => Err(raise("Invalid", self.refusal, |_| Ok(()))),
             false => Ok(()),
         }
+    }
+
+    /// Whether this thread runs one of them.
+    pub(crate) fn is_inside(self) -> bool {
+        AWAITED_BY.with_borrow(|ids| ids.contains(&self.id))
     }
 }

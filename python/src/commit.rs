@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use pyo3::prelude::*;
@@ -14,33 +14,44 @@ use crate::errors::to_py;
 use crate::lending::Loan;
 use crate::local::Local;
 use crate::lock;
+use crate::unawaited::{Kind, Unawaited};
 use crate::waiting::wait;
 
 type Outcome = Result<outlive::Receipt, outlive::Error>;
 
-/// A set on its way. Wait for it, or await it. The set is committed without that, too, unless the
-/// program ends before it has closed the region.
+/// A set on its way. Wait for it, or await it. The set is committed without that, too: the end of
+/// the program waits for it, and the exit code is 1 if it fails.
 #[pyclass(frozen, module = "outlive")]
 pub(crate) struct Commit {
     /// Its place in the region's order.
     #[pyo3(get)]
     sequence: u64,
-    state: Local<Mutex<State>>,
+    state: Local<Arc<Mutex<State>>>,
+    loan: Local<Mutex<Option<Loan>>>,
     /// Those of its region, if it is a save from memory that can change.
     lent: Option<Callbacks>,
+    /// The commits of its handle.
+    unawaited: Option<Arc<Unawaited>>,
 }
 
-enum State {
-    Begun(outlive::Commit, Option<Loan>),
+/// A commit has `Ended` once the program has seen its outcome.
+pub(crate) enum State {
+    Begun {
+        commit: outlive::Commit,
+        is_cancelled: bool,
+    },
     Ended(Outcome),
 }
 
 impl Commit {
     pub(crate) fn new(commit: outlive::Commit, loan: Option<Loan>) -> Self {
+        let is_cancelled = false;
         Self {
             sequence: commit.sequence(),
-            state: Local::new(Mutex::new(State::Begun(commit, loan))),
+            state: Local::new(Arc::new(Mutex::new(State::Begun { commit, is_cancelled }))),
+            loan: Local::new(Mutex::new(loan)),
             lent: None,
+            unawaited: None,
         }
     }
 
@@ -52,28 +63,43 @@ impl Commit {
         }
     }
 
+    /// Lets the end of the handle or of the program wait for this commit, unless a caller has.
+    pub(crate) fn among(mut self, unawaited: &Arc<Unawaited>, kind: Kind) -> Self {
+        unawaited.set(kind, self.state.here().cloned());
+        self.unawaited = Some(Arc::clone(unawaited));
+        self
+    }
+
     fn withdraw(&self, py: Python<'_>, reason: &str) -> PyResult<bool> {
         let state = self.state.get()?;
-        Ok(py.detach(|| matches!(&*lock(state), State::Begun(commit, _) if commit.withdraw(reason))))
+        Ok(py.detach(|| match &mut *lock(state) {
+            State::Begun { commit, is_cancelled } => {
+                let is_withdrawn = commit.withdraw(reason);
+                *is_cancelled |= is_withdrawn;
+                is_withdrawn
+            }
+            State::Ended(_) => false,
+        }))
     }
-}
 
-impl State {
     /// The outcome, if `look` finds one. Ends the loan, so that the caller may change the memory.
     fn look(
-        state: &Mutex<Self>,
+        &self,
+        state: &Mutex<State>,
         look: impl FnOnce(&mut outlive::Commit) -> Option<Outcome>,
     ) -> Option<Outcome> {
         let mut state = lock(state);
-        let (outcome, loan) = match &mut *state {
+        let outcome = match &mut *state {
             State::Ended(outcome) => return Some(outcome.clone()),
-            State::Begun(commit, loan) => (look(commit)?, loan.take()),
+            State::Begun { commit, .. } => look(commit)?,
         };
         *state = State::Ended(outcome.clone());
         drop(state);
-        // A region that has failed may keep the memory until it is closed.
-        if let Some(loan) = loan.filter(|_| outcome.is_ok()) {
-            loan.end();
+        let loan = self.loan.here().and_then(|loan| lock(loan).take());
+        match &outcome {
+            Ok(_) => loan.into_iter().for_each(Loan::end),
+            // A region that has failed may keep the memory until it is closed.
+            Err(error) => self.unawaited.iter().for_each(|it| it.note_raised(error)),
         }
         Some(outcome)
     }
@@ -90,7 +116,7 @@ impl Commit {
         let receipt = wait(py, timeout, |time| {
             // Each time, since a signal handler may have forked.
             let state = self.state.get()?;
-            let outcome = py.detach(|| State::look(state, |commit| commit.wait_for(time).transpose()));
+            let outcome = py.detach(|| self.look(state, |commit| commit.wait_for(time).transpose()));
             outcome.transpose().map_err(to_py)
         });
         if receipt.is_err() && self.lent.is_some() {
@@ -111,7 +137,7 @@ impl Commit {
     fn progress(&self, py: Python<'_>) -> PyResult<(u64, u64)> {
         let state = self.state.get()?;
         Ok(py.detach(|| match &*lock(state) {
-            State::Begun(commit, _) => {
+            State::Begun { commit, .. } => {
                 let progress = commit.progress();
                 (progress.written, progress.total)
             }
@@ -123,7 +149,7 @@ impl Commit {
     async fn _finished(&self) -> PyResult<Receipt> {
         let state = self.state.get()?;
         let outcome = poll_fn(|context| {
-            let decided = State::look(state, |commit| match Pin::new(commit).poll(context) {
+            let decided = self.look(state, |commit| match Pin::new(commit).poll(context) {
                 Poll::Ready(outcome) => Some(outcome),
                 Poll::Pending => None,
             });

@@ -13,7 +13,11 @@ use crate::commit::{Commit, Receipt};
 use crate::errors::{after_block, of_heap, of_heap_with, warn};
 use crate::local::Local;
 use crate::lock;
+use crate::unawaited::{Guard, Kind};
 use crate::waiting::{SIGNALS_EVERY, wait};
+
+/// A heap's commits outlast any outage, and the end of the program must not. `close` waits as long.
+const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Each call watches the owner from the beginning.
 const SHORT_TIMEOUT: &str = "with this timeout a frozen owner is never replaced, however often the call is repeated: \
@@ -28,7 +32,11 @@ const OWNED_HERE: &str = "this process owns that heap already, so this call wait
 /// No thread may write to them during a commit, rollback or trim. A forked child lacks their
 /// memory, and crashes if it uses one: give it a copy.
 #[pyclass(frozen, module = "outlive")]
-pub(crate) struct Heap(Local<Mutex<Option<outlive_heap::Heap>>>);
+pub(crate) struct Heap {
+    unawaited: Guard,
+    /// `None` once it is closed.
+    heap: Local<Mutex<Option<outlive_heap::Heap>>>,
+}
 
 impl Heap {
     pub(crate) fn own(
@@ -62,7 +70,10 @@ impl Heap {
         if let Some(doubt) = heap.doubt() {
             warn(py, doubt)?;
         }
-        Ok(Self(Local::new(Mutex::new(Some(heap)))))
+        Ok(Self {
+            unawaited: Guard::new(py, name, ENDS_WITHIN, None)?,
+            heap: Local::new(Mutex::new(Some(heap))),
+        })
     }
 
     /// Uses the heap, detached from the interpreter.
@@ -71,14 +82,23 @@ impl Heap {
         py: Python<'_>,
         act: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T> + Send,
     ) -> PyResult<T> {
-        let heap = self.0.get()?;
+        let heap = self.heap.get()?;
         let mut message = String::new();
         let done = py.detach(|| {
             let mut heap = lock(heap);
             let heap = heap.as_mut().ok_or(outlive::Error::Closed)?;
-            act(heap).inspect_err(|error| message = heap.explain(error))
+            act(heap).inspect_err(|error| {
+                message = heap.explain(error);
+                if heap.status().is_err() {
+                    self.unawaited.commits.forget();
+                }
+            })
         });
         done.map_err(|error| of_heap_with(error, &message))
+    }
+
+    fn begun(&self, commit: outlive::Commit) -> Commit {
+        Commit::new(commit, None).among(&self.unawaited.commits, Kind::Update)
     }
 
     /// An array that shares the bytes of the root which `find` returns.
@@ -102,11 +122,12 @@ impl Heap {
     /// Closes the heap, and returns whether that has discarded changes.
     fn end(&self, py: Python<'_>, has_failed: bool) -> PyResult<bool> {
         let close = |mut heap: outlive_heap::Heap| {
+            self.unawaited.commits.forget();
             let had_changes = heap.has_changes()?;
             let closed = if has_failed { heap.abandon() } else { heap.close() };
             closed.map(|()| had_changes)
         };
-        let heap = self.0.here();
+        let heap = self.heap.here();
         py.detach(|| heap.and_then(|heap| lock(heap).take()).map_or(Ok(false), close))
             .map_err(of_heap)
     }
@@ -163,7 +184,7 @@ impl Heap {
         // A large commit would wait for the end of an outage where Ctrl-C cannot interrupt it.
         loop {
             if let Some(commit) = self.with(py, outlive_heap::Heap::try_commit)? {
-                return Commit::new(commit, None).wait(py, None);
+                return self.begun(commit).wait(py, None);
             }
             py.detach(|| std::thread::sleep(SIGNALS_EVERY));
             py.check_signals()?;
@@ -172,7 +193,7 @@ impl Heap {
 
     /// As `commit`, but returns a `Commit` as soon as the arrays may change again.
     fn begin_commit(&self, py: Python<'_>) -> PyResult<Commit> {
-        Ok(Commit::new(self.with(py, outlive_heap::Heap::commit)?, None))
+        Ok(self.begun(self.with(py, outlive_heap::Heap::commit)?))
     }
 
     /// Undoes all changes since the last commit. Raises `Invalid` if an array was made since.
@@ -181,7 +202,8 @@ impl Heap {
     }
 
     /// Tells the next commit that this array or slice may have changed. The finder "touch" needs
-    /// that for every write, and "userfaultfd" for those of a GPU, RDMA or another process.
+    /// that for every write, and "userfaultfd" for those of a GPU or another process. If that finder
+    /// was chosen by name, it also needs it for writes by RDMA or to io_uring's registered buffers.
     fn touch(&self, py: Python<'_>, array: &Bound<'_, PyAny>) -> PyResult<()> {
         let (address, bytes) = py
             .import("outlive._arrays")?

@@ -24,6 +24,7 @@ mod region;
 mod service;
 mod session;
 mod set;
+mod unawaited;
 mod waiting;
 mod waking;
 
@@ -43,6 +44,7 @@ fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(session::connect, module)?)?;
     module.add_function(wrap_pyfunction!(changes::changes, module)?)?;
     module.add_function(wrap_pyfunction!(confined::confined, module)?)?;
+    module.add_function(wrap_pyfunction!(unawaited::finish_commits, module)?)?;
     module.add_class::<session::Session>()?;
     module.add_class::<session::RegionInfo>()?;
     module.add_class::<region::Region>()?;

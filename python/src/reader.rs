@@ -159,7 +159,7 @@ impl Reader {
         let sets = taken.unread.into_iter().map(|set| Py::new(py, Set::from(set)));
         let missing = |overrun: Option<Overrun>| overrun.map(|overrun| (overrun.from, overrun.to));
         Ok(TakenOver {
-            region: Py::new(py, Region::new(self.session.get()?, taken.primary))?,
+            region: Py::new(py, Region::new(py, self.session.get()?, taken.primary)?)?,
             unread: sets.collect::<PyResult<_>>()?,
             overrun: missing(taken.overrun),
             diverged: missing(taken.diverged),
@@ -282,7 +282,7 @@ impl Certificate {
         self.0.torn_sets
     }
 
-    /// Seconds from the former owner's last sign of life until the first commit was possible.
+    /// Seconds from the former owner's last heartbeat until the first commit was possible.
     #[getter]
     fn seconds(&self) -> f64 {
         self.0.total().as_secs_f64()

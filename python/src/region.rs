@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+use std::time::Duration;
 
 use outlive::layers::threads;
 use outlive::{Approval, LoadOptions, Primary, Reshape, SaveOptions};
@@ -17,6 +18,7 @@ use crate::local::Local;
 use crate::parts::{Parts, Samples, Spare, copy_if_mutable};
 use crate::reader::Reader;
 use crate::set::{SetInfo, SnapshotInfo, State};
+use crate::unawaited::{Guard, Kind};
 use crate::waiting::beside_signals;
 
 /// A region that this process owns until it is closed. In a `with` statement, that is at its end.
@@ -29,6 +31,7 @@ pub(crate) struct Region {
     /// The level of its commits: "placed" or "persistent".
     #[pyo3(get)]
     level: String,
+    unawaited: Guard,
     session: Local<outlive::Session>,
     /// `None` once it is closed.
     primary: Local<RwLock<Option<Primary>>>,
@@ -37,16 +40,19 @@ pub(crate) struct Region {
 }
 
 impl Region {
-    pub(crate) fn new(session: &outlive::Session, primary: Primary) -> Self {
-        Self {
+    pub(crate) fn new(py: Python<'_>, session: &outlive::Session, primary: Primary) -> PyResult<Self> {
+        let callbacks = Callbacks::of_saves();
+        Ok(Self {
+            // The primary ends its commits itself when an outage has lasted too long.
+            unawaited: Guard::new(py, primary.name(), Duration::MAX, Some(callbacks))?,
             name: primary.name().to_owned(),
             generation: primary.generation().into(),
             level: primary.level().to_string(),
             session: Local::new(session.clone()),
             primary: Local::new(RwLock::new(Some(primary))),
             spare: Spare::default(),
-            callbacks: Callbacks::of_saves(),
-        }
+            callbacks,
+        })
     }
 
     /// Uses the region, detached from the interpreter.
@@ -58,7 +64,12 @@ impl Region {
         let primary = self.primary.get()?;
         let done = py.detach(|| {
             let primary = primary.read().unwrap_or_else(PoisonError::into_inner);
-            primary.as_ref().map_or(Err(outlive::Error::Closed), act)
+            let primary = primary.as_ref().ok_or(outlive::Error::Closed)?;
+            act(primary).inspect_err(|_| {
+                if primary.ended().is_some() {
+                    self.unawaited.commits.forget();
+                }
+            })
         });
         done.map_err(to_py)
     }
@@ -115,7 +126,8 @@ impl Region {
         let parts = Parts::of(&buffers, copy, &self.spare)?;
         self.with(py, Primary::await_min_copies)?;
         let options = SaveOptions::default().label(label).pinned(pin);
-        wait(py, &begin(py, self, parts, &options, unchanged)?)
+        let commit = begin(py, self, parts, &options, unchanged)?;
+        wait(py, &commit.among(&self.unawaited.commits, Kind::Save))
     }
 
     /// As `save`, but returns a `Commit` as soon as the save before it has ended. Buffers that were
@@ -132,7 +144,7 @@ impl Region {
     ) -> PyResult<Commit> {
         let parts = Parts::of(&buffers, copy, &self.spare)?;
         let options = SaveOptions::default().label(label).pinned(pin);
-        begin(py, self, parts, &options, unchanged)
+        Ok(begin(py, self, parts, &options, unchanged)?.among(&self.unawaited.commits, Kind::Save))
     }
 
     /// As `save`, for a state of `length` bytes that is not in memory. `source(offset, size)`
@@ -146,7 +158,9 @@ impl Region {
         };
         self.with(py, Primary::await_min_copies)?;
         let saved = self.after_save(py, |primary| Ok(primary.save_from(length, &options, source)))?;
-        saved.map(Receipt).map_err(|Raised(error)| error)
+        let receipt = saved.map_err(|Raised(error)| error)?;
+        self.unawaited.commits.forget();
+        Ok(Receipt(receipt))
     }
 
     /// Adds an update to the state, and waits until it is committed. Returns a receipt.
@@ -163,13 +177,16 @@ impl Region {
         let commit = self.with(py, |primary| {
             primary.append(copy.as_deref().unwrap_or(span.as_slice()))
         })?;
-        Ok(Commit::new(commit, None))
+        Ok(Commit::new(commit, None).among(&self.unawaited.commits, Kind::Update))
     }
 
     /// Empties the region: what was saved and appended before does not count any more.
     fn clear(&self, py: Python<'_>) -> PyResult<Receipt> {
         let commit = self.with(py, Primary::clear)?;
-        wait(py, &Commit::new(commit, None))
+        wait(
+            py,
+            &Commit::new(commit, None).among(&self.unawaited.commits, Kind::Save),
+        )
     }
 
     /// The state as the unit has it: what is committed, and perhaps more. With `sequence`, an
@@ -289,6 +306,7 @@ impl Region {
         let exclusive = self.exclusive()?;
         let replaced = py.detach(|| {
             let primary = exclusive().take();
+            self.unawaited.commits.forget();
             primary.ok_or(outlive::Error::Closed)?.replace_with(other)
         });
         replaced.map(drop).map_err(to_py)
@@ -342,6 +360,7 @@ impl Region {
         self.spare.free();
         let closed = py.detach(|| {
             let primary = exclusive().take();
+            self.unawaited.commits.forget();
             primary.map_or(Ok(()), Primary::close)
         });
         closed.map_err(to_py)

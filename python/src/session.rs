@@ -181,7 +181,7 @@ impl Session {
                 (opened, _) => opened,
             }
         })?;
-        Ok(Region::new(&self.connected(py)?, primary))
+        Region::new(py, &self.connected(py)?, primary)
     }
 
     /// Makes a region of `size` bytes. It keeps `slots` snapshots (at least 2), each of at most

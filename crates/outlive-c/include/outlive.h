@@ -9,6 +9,8 @@
  * - `sequence`, `receipt` and `is_new` may be NULL. Texts are UTF-8.
  * - Calls start threads. To use sigwait or signalfd, block the signals before the first call.
  * - Calls need 128 KiB of stack. Do not pthread_cancel a thread in a call: that aborts the process.
+ * - exit() waits for the commits that the program has not waited for. If one fails, or makes no
+ *   progress for 10 s, the exit code is 1. _exit() and a fatal signal skip this wait.
  * - Warnings go to standard error. OUTLIVE_LOG=off, info or debug changes that.
  */
 #ifndef OUTLIVE_H
@@ -139,8 +141,9 @@ int outlive_backup_close(outlive_backup *backup);
  * - It must hold no lock, no descriptor, and no pointer to other memory: malloc's, the stack,
  *   literals, functions or vtables. OUTLIVE_HEAP_CHECKS looks for such pointers.
  * - No thread may write to it during commit, rollback, trim, check or close.
- * - Writes by another process, or to pinned pages (io_uring's registered buffers, RDMA, GPUs), need
- *   a touch. A trim loses those of GPUs. A read() needs none. Do not madvise, mprotect or remap it.
+ * - Writes by another process or a GPU need a touch, and a trim loses those of GPUs. A read() needs
+ *   none. Nor do io_uring's registered buffers and RDMA, unless you name OUTLIVE_BY_USERFAULTFD.
+ * - Do not madvise, mprotect or remap it.
  * - A forked child lacks it, and crashes if it uses a pointer.
  * - `outlive switchover` and `outlive stop` complete the commits that have begun, and give up the
  *   heap. Then commit, confirm and status return OUTLIVE_FENCED or OUTLIVE_STOPPED.

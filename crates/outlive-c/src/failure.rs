@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub(crate) const FAILURE: c_int = 1;
 pub(crate) const USAGE: c_int = 2;
 pub(crate) const FULL: c_int = 5;
+const NO_SPACE: c_int = 6;
 pub(crate) const FOUND: c_int = 13;
 pub(crate) const TIMED_OUT: c_int = 124;
 
@@ -31,6 +32,11 @@ impl Failure {
 
     pub(crate) fn exit_code(&self) -> u8 {
         u8::try_from(self.code).unwrap_or(1)
+    }
+
+    /// Whether an owner that gets this failure can commit no more.
+    pub(crate) fn ends_owner(&self) -> bool {
+        !matches!(self.code, USAGE | FULL | NO_SPACE | FOUND | TIMED_OUT)
     }
 
     pub(crate) fn null(argument: &str) -> Self {

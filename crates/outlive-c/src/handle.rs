@@ -17,6 +17,11 @@ pub(crate) fn count_fork() {
     FORKS.fetch_add(1, Relaxed);
 }
 
+/// Differs between a process and its forked children.
+pub(crate) fn forks() -> u32 {
+    FORKS.load(Relaxed)
+}
+
 pub(crate) struct Handle<T: Send + Sync> {
     forks: u32,
     value: T,

@@ -6,7 +6,7 @@
 
 use std::ffi::{c_int, c_void};
 use std::ptr::NonNull;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use outlive::Session;
 use outlive_heap::{Address, Finder, RootType, Standby};
@@ -78,7 +78,7 @@ type Pointer = Option<NonNull<u8>>;
 pub(crate) struct Heap {
     role: Mutex<Role>,
     /// Apart from the role, so that one thread can commit while others wait.
-    commits: Commits,
+    commits: Arc<Commits>,
 }
 
 enum Role {
@@ -99,7 +99,7 @@ extern "C" fn outlive_heap_open(
         let standby = outlive_heap::Heap::open(handle::value(session)?, name.name()?, &options)?;
         *heap = handle::new(Heap {
             role: Mutex::new(Role::Standby(standby.into())),
-            commits: Commits::default(),
+            commits: Commits::new(),
         });
         Ok(())
     })
@@ -237,7 +237,10 @@ extern "C" fn outlive_heap_wait(
 
 #[unsafe(no_mangle)]
 extern "C" fn outlive_heap_confirm(heap: Borrowed<'_, Heap>) -> c_int {
-    code_of(|| Ok(as_owner(heap, |heap| heap.confirm())?.wait()?))
+    code_of(|| {
+        let confirm = as_owner(heap, |heap| heap.confirm())?;
+        handle::value(heap)?.commits.noting(confirm.wait())
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -305,7 +308,7 @@ impl From<outlive_heap::Heap> for Heap {
     fn from(heap: outlive_heap::Heap) -> Self {
         Self {
             role: Mutex::new(Role::Owner(heap.into())),
-            commits: Commits::default(),
+            commits: Commits::new(),
         }
     }
 }
@@ -375,14 +378,14 @@ pub(crate) fn as_owner<T>(
     heap: Borrowed<'_, Heap>,
     body: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T>,
 ) -> Result<T> {
-    match &mut *lock(&handle::value(heap)?.role)? {
+    let Heap { role, commits } = handle::value(heap)?;
+    match &mut *lock(role)? {
         Role::Standby(_) => Err(Failure::new(
             USAGE,
             "this process does not own the heap yet: call outlive_heap_own",
         )),
-        Role::Owner(heap) => {
-            body(heap).map_err(|error| Failure::new(error.exit_code().into(), heap.explain(&error)))
-        }
+        Role::Owner(heap) => commits
+            .noting(body(heap).map_err(|error| Failure::new(error.exit_code().into(), heap.explain(&error)))),
     }
 }
 

@@ -6,8 +6,8 @@
 
 use std::ffi::{c_int, c_void};
 use std::io::Write;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use outlive::{BackupOptions, Error, OpenOptions, RegionSpec, Session, SetKind, TakeoverOptions};
@@ -47,7 +47,7 @@ type OnSet = Option<extern "C" fn(*mut c_void, &Set) -> c_int>;
 
 struct Primary {
     inner: outlive::Primary,
-    commits: Commits,
+    commits: Arc<Commits>,
     /// Updates would be lost with the damaged sets before them, until a snapshot replaces those.
     is_damaged: AtomicBool,
 }
@@ -91,14 +91,15 @@ unsafe extern "C" fn outlive_save(
         // SAFETY: `outlive.h` asks for so many parts.
         let parts = unsafe { array(parts, count) }?;
         let primary = handle::value(primary)?;
-        let mut saving = primary.inner.begin_save()?;
+        let mut saving = primary.commits.noting(primary.inner.begin_save())?;
         for part in parts {
             // SAFETY: an `iovec` describes its bytes.
             let bytes = unsafe { array(part.iov_base.cast(), part.iov_len) }?;
             // The commit returns the error.
             let _ = saving.write_all(bytes);
         }
-        receipt.offer(saving.commit()?.wait()?.into());
+        let saved = saving.commit().and_then(outlive::Commit::wait);
+        receipt.offer(primary.commits.noting(saved)?.into());
         primary.is_damaged.store(false, Ordering::Relaxed);
         Ok(())
     })
@@ -118,7 +119,8 @@ unsafe extern "C" fn outlive_append(
         if primary.is_damaged.fetch_or(is_found, Ordering::Relaxed) || is_found {
             return Err(Failure::new(FULL, "the region is damaged: save the whole state"));
         }
-        primary.commits.add(primary.inner.append(bytes)?, sequence)
+        let commit = primary.commits.noting(primary.inner.append(bytes))?;
+        primary.commits.add(commit, sequence)
     })
 }
 
@@ -138,7 +140,10 @@ extern "C" fn outlive_wait(
 
 #[unsafe(no_mangle)]
 extern "C" fn outlive_confirm(primary: Borrowed<'_, Primary>) -> c_int {
-    code_of(|| Ok(handle::value(primary)?.inner.confirm()?.wait()?))
+    code_of(|| {
+        let Primary { inner, commits, .. } = handle::value(primary)?;
+        commits.noting(inner.confirm().and_then(outlive::Confirm::wait))
+    })
 }
 
 #[unsafe(no_mangle)]
@@ -308,7 +313,7 @@ impl From<outlive::Primary> for Primary {
     fn from(inner: outlive::Primary) -> Self {
         Self {
             inner,
-            commits: Commits::default(),
+            commits: Commits::new(),
             is_damaged: AtomicBool::new(false),
         }
     }

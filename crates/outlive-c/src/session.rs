@@ -5,6 +5,7 @@
 #![allow(unsafe_code)]
 
 use std::ffi::{c_char, c_int};
+use std::io::Write;
 use std::mem::MaybeUninit;
 use std::path::Path;
 use std::sync::Once;
@@ -14,6 +15,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::arguments::{Out, Text};
+use crate::commits;
 use crate::failure::{code_of, last_message};
 use crate::handle::{self, Owned};
 
@@ -49,6 +51,8 @@ pub(crate) fn connect(context: Option<&str>) -> outlive::Result<Session> {
 fn prepare() {
     // SAFETY: the handler takes no lock, and allocates nothing.
     unsafe { libc::pthread_atfork(None, None, Some(after_fork)) };
+    // SAFETY: the handler does not unwind, and is unregistered if the library is unloaded.
+    unsafe { libc::atexit(before_exit) };
     let wanted = std::env::var("OUTLIVE_LOG")
         .ok()
         .and_then(|text| text.parse::<Targets>().ok());
@@ -67,6 +71,23 @@ extern "C" fn after_fork() {
         // SAFETY: it belongs to a handle of the parent, which is neither used nor dropped here.
         unsafe { libc::close(descriptor) };
     });
+}
+
+/// A program that has lost a commit without knowing it must not end as if all were well.
+extern "C" fn before_exit() {
+    if let Err(failure) = commits::await_all() {
+        let why = failure.message;
+        let _ = writeln!(
+            std::io::stderr(),
+            "outlive: a commit that the program has not waited for may be lost ({why}), so the exit \
+             code is 1: wait for it, or close its handle, to handle the error"
+        );
+        // SAFETY: a handler of `exit` may call both. Only `_exit` can still change the code.
+        unsafe {
+            libc::fflush(std::ptr::null_mut());
+            libc::_exit(1);
+        }
+    }
 }
 
 /// The session's thread inherits the mask. Its write to a manager that has died would otherwise end

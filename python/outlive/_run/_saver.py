@@ -10,8 +10,7 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _steps
-from outlive._run import _exit
+from outlive import _exit, _steps
 from outlive._state import _numbers
 from outlive._state._staging import Staging
 
@@ -182,7 +181,9 @@ class Saver:
         try:
             self.history.settle()
         except Exception:
-            _exit.fail(self.history.name)
+            name = self.history.name
+            why = f"the last save of {name} has failed, so the exit code is 1"
+            _exit.fail(name, f"{why}: call the run's `close()` to handle the error")
             raise
         finally:
             self.release()

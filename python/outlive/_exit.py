@@ -1,4 +1,4 @@
-"""Calls a function when this process ends normally, and lets a lost save fail the process."""
+"""Calls a function when this process ends normally, and lets a lost commit fail the process."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ import threading
 import traceback
 from typing import TYPE_CHECKING
 
+from outlive._outlive import _finish_commits
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 # By process, since a forked child inherits the parent's.
 _due: dict[int, list[Callable[[], object]]] = {}
-_failed: dict[int, set[str]] = {}
+_failed: dict[int, dict[str, str]] = {}
 # Below the priorities of multiprocessing's own finalizers, which flush its queues.
 _LAST = -1000
 
@@ -42,30 +44,34 @@ def unregister(call: Callable[[], object]) -> None:
         due.remove(call)
 
 
-def fail(name: str) -> None:
-    """Let this process end with the code 1, since the last save in this region has failed."""
-    _failed.setdefault(os.getpid(), set()).add(name)
+def expect_commits() -> None:
+    """Let a child of `multiprocessing` wait for its commits too. Each new owner calls this."""
+    is_child = multiprocessing.parent_process() is not None
+    if is_child and _finish_commits not in _due.get(os.getpid(), []):
+        register(_finish_commits)
+
+
+def fail(name: str, why: str) -> None:
+    """Let this process end with the code 1, since a commit to this region has failed."""
+    _failed.setdefault(os.getpid(), {})[name] = why
 
 
 def forgive(name: str) -> None:
     """Undo `fail`: a new run goes on from what was saved."""
-    _failed.get(os.getpid(), set()).discard(name)
+    _failed.get(os.getpid(), {}).pop(name, None)
 
 
 def _report_failures() -> bool:
-    names = sorted(_failed.pop(os.getpid(), ()))
-    if names:
-        with contextlib.suppress(Exception):
-            sys.stderr.write(
-                f"outlive: the last save of {', '.join(names)} has failed, so the exit code is 1: "
-                "call the run's `close()` to handle the error\n"
-            )
-    return bool(names)
+    failures = _failed.pop(os.getpid(), {})
+    with contextlib.suppress(Exception):
+        sys.stderr.writelines(f"outlive: {why}\n" for why in failures.values())
+    return bool(failures)
 
 
-# Registered before any run, so it is called after all of them.
+# Registered with the package's import, so it is called after the handlers that use the package.
 @atexit.register
 def _fail_process() -> None:
+    _finish_commits()
     if _report_failures():
         # Python's handlers cannot change the code, and `os._exit` would lose what open files have
         # buffered. Those of C are called when Python has ended, the last one first.
