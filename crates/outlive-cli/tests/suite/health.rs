@@ -179,21 +179,28 @@ fn a_pair_that_never_comes_back_after_a_power_cut_is_missed() {
     eventually(|| {
         let kinds = kinds(&world);
         assert!(!kinds.is_empty());
-        kinds == [Kind::NoOwner.name()]
+        kinds == [Kind::NoPrimary.name()]
     });
-    paste_remedy(&world, Kind::NoOwner);
+    let remedy = await_problem(&world, Kind::NoPrimary)["remedies"][0].clone();
+    assert_eq!(remedy["command"], "outlive status cache");
+    world.ok(&["stop", "cache"]);
     await_ok(&world);
 }
 
 #[test]
-fn an_administrator_who_is_no_owner_can_retire_a_dead_pair() {
+fn an_administrator_who_is_no_owner_can_retire_a_dead_service() {
     let (world, operator) = (World::new(), World::new());
     let serve = world.serve();
     let token = world
         .run(&["access", "invite", "alice", "--administrator"])
         .text();
     operator.ok(&["login", token.trim()]);
-    member(&world, "primary").0.kill();
+    world.create_small("bills");
+    let mut service = world.command(["append", "bills", "--lines", "--owner", "billing"]);
+    service.stdin(std::process::Stdio::piped());
+    let service = Process::start(service);
+    eventually(|| world.json(&["region", "show", "bills"])[0]["generation"] == 1);
+    service.kill();
     let _serve = world.serve_again(&serve.kill());
     paste_remedy(&operator, Kind::NoOwner);
     await_ok(&operator);
@@ -214,7 +221,7 @@ fn a_resync_by_the_manager_does_not_hide_that_a_pair_is_gone() {
     let manager = site.manager();
     assert_eq!(manager.json_line()["event"], "ready");
     let is_resynced = || site.world.json(&["region", "show", "cache"])[0]["generation"] != 1;
-    eventually(|| is_resynced() && kinds(&site.world) == [Kind::NoOwner.name()]);
+    eventually(|| is_resynced() && kinds(&site.world) == [Kind::NoPrimary.name()]);
     let (_again, mut client) = member(&site.world, "primary");
     assert_eq!(client.incr("count", 1), Ok(2));
 }
@@ -238,10 +245,10 @@ fn the_next_manager_misses_a_pair_that_ended_in_good_order_unless_it_was_stopped
         assert_eq!(manager.json_line()["event"], "ready");
         match is_stopped {
             true => await_ok(&site.world),
-            false => eventually(|| kinds(&site.world) == [Kind::NoOwner.name()]),
+            false => eventually(|| kinds(&site.world) == [Kind::NoPrimary.name()]),
         }
     }
-    paste_remedy(&site.world, Kind::NoOwner);
+    paste_remedy(&site.world, Kind::NoPrimary);
     await_ok(&site.world);
 }
 

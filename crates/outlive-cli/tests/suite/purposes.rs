@@ -86,7 +86,7 @@ fn the_expected_members_follow_a_deploy_and_end_with_a_stop() {
     end(second);
     end(first);
     let serve = world.serve_again(&serve.kill());
-    await_problem(&world, Kind::NoOwner);
+    await_problem(&world, Kind::NoPrimary);
     world.ok(&["stop", "cache"]);
     let _serve = world.serve_again(&serve.kill());
     await_ok(&world);

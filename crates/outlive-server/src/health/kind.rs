@@ -93,7 +93,7 @@ pub enum Kind {
     Paused,
     /// A member reports something that needs a person.
     MemberWarning,
-    /// A service ended without closing its region, and no member of a pair reports.
+    /// A service that is no pair has ended without closing its region.
     NoOwner,
     /// The process that kept an asynchronous copy is gone.
     CopyStopped,
@@ -200,6 +200,11 @@ impl Kind {
         self.row().command
     }
 
+    /// Whether its command ends the problem by giving the subject up, and repairs nothing.
+    pub fn command_retires(self) -> bool {
+        matches!(self, Self::NoOwner | Self::CopyStopped | Self::BackupOld)
+    }
+
     #[rustfmt::skip]
     fn row(self) -> Row {
         use Severity::{Critical, Notice, Unknown, Warning};
@@ -252,8 +257,7 @@ impl Kind {
             Self::NoSpareVote => row("no_spare_vote", "NO SPARE", Warning, "OutliveRegionNoSpare",
                 "Start the unit, or replace it"),
             Self::NoBackup => row("no_backup", "NO BACKUP", Warning, "OutlivePairWithoutBackup",
-                "Start another member like those listed by")
-                .run("outlive status NAME"),
+                "Start another member, with the primary's command but an address of its own"),
             Self::OneHost => row("one_host", "ONE HOST", Warning, "OutliveProblem",
                 "Start a member elsewhere"),
             Self::OneZone => row("one_zone", "ONE ZONE", Warning, "OutliveProblem",

@@ -20,6 +20,7 @@ pub mod mirrors;
 mod owners;
 pub mod pairs;
 mod problem;
+mod second_member;
 pub mod transports;
 mod trust;
 pub mod units;

@@ -4,11 +4,11 @@
 
 use std::collections::HashSet;
 
-use outlive::{Duty, RegionKind, RegionView, StatusView};
+use outlive::{Content, Duty, RegionKind, RegionView, StatusView};
 
 use super::kind::MEMBERS_FIND_MANAGER;
 use super::views::named;
-use super::{Kind, Problem, heaps};
+use super::{Kind, Problem, heaps, pairs};
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let reported: HashSet<_> = status
@@ -95,16 +95,18 @@ pub(super) fn missing_members(status: &StatusView) -> impl Iterator<Item = Strin
 
 fn abandoned(region: &RegionView) -> Option<Problem> {
     let (name, owner) = (&region.name, region.lost_owner().unwrap_or_default());
-    let (kind, text) = match region.purpose.duty_of(owner) {
-        Duty::Job if region.purpose.members == 0 => return None,
-        Duty::Job => (
-            Kind::NoOwner,
-            format!("region {name}: its members have ended, so nobody serves its clients"),
-        ),
+    let (purpose, duty) = (&region.purpose, region.purpose.duty_of(owner));
+    let is_of_pair = matches!(
+        purpose.content,
+        Some(Content::Pair | Content::Directory | Content::Heap)
+    );
+    let (kind, text) = match duty {
+        Duty::Job if purpose.members == 0 => return None,
         Duty::Copy => (
             Kind::CopyStopped,
             format!("nothing copies into region {name} any more"),
         ),
+        _ if purpose.members > 0 || is_of_pair => return Some(unserved(name, owner)),
         _ => (
             Kind::NoOwner,
             format!(
@@ -118,4 +120,17 @@ fn abandoned(region: &RegionView) -> Option<Problem> {
         RegionKind::Raw => problem.with_remedy("Start it again, or delete the region", None),
         _ => problem,
     })
+}
+
+/// The problem that an earlier manager had, which knew the members. `owner` is the last primary, or
+/// empty if it has closed the region.
+fn unserved(name: &str, owner: &str) -> Problem {
+    let text = format!("nobody serves the clients of pair {name}");
+    let problem = |why: &str| Problem::new(Kind::NoPrimary, &[name], format!("{text}: {why}"));
+    match owner {
+        "" => pairs::has_ended_in_order(problem("its members have ended")),
+        owner => problem(&format!(
+            "{owner} is gone, and no member has reported to this manager"
+        )),
+    }
 }

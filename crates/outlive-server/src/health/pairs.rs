@@ -10,7 +10,7 @@ use outlive::{
 };
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
-use super::{Kind, Problem, clients, expiry, heaps, managers, mirrors, views};
+use super::{Kind, Problem, clients, expiry, heaps, managers, mirrors, second_member, views};
 use crate::text::{age_text, size};
 
 /// A member's clock may differ from the manager's by less than this.
@@ -64,7 +64,7 @@ fn cut_off<'a>(pair: &'a PairView, region: &RegionView) -> Option<&'a str> {
     (!is_in_sight || is_followed).then_some(&silent.address)
 }
 
-pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
+pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
     let regions: HashMap<_, _> = status.regions.iter().map(|it| (&it.name, it)).collect();
     let (ports, mut standbys) = (open_ports(status), managers::fit_standbys(status));
     // No member's clock is to blame for a certificate that has ended by the manager's, too.
@@ -198,11 +198,17 @@ fn without_backup(pair: &PairView) -> Problem {
         .iter()
         .filter(|member| has_failed(member) || !member.state.lives());
     match candidates.min_by_key(|member| member.silent).filter(has_failed) {
-        None => Problem::new(Kind::NoBackup, &[name], text),
+        None => {
+            let problem = Problem::new(Kind::NoBackup, &[name], text);
+            match second_member::remedy(pair) {
+                Some((advice, command)) => problem.with_remedy(advice, Some(&command)),
+                None => problem,
+            }
+        }
         Some(member) => {
             let problem = Problem::new(Kind::NoBackup, &[name], format!("{text}; {}", why_idle(member)));
-            let advice = "If that stays, correct it there, or start another member like those listed by";
-            problem.with_remedy(advice, Kind::NoBackup.command())
+            let advice = "If that stays, correct it there, or start a member elsewhere";
+            problem.with_remedy(advice, None)
         }
     }
 }
@@ -269,10 +275,15 @@ fn unserved(pair: &PairView) -> Problem {
     );
     let problem = Problem::new(Kind::NoPrimary, &[name], text);
     if !pair.others.is_empty() && views::members(pair).all(has_left) {
-        let advice = "Start its members, or confirm that it is to stay down";
-        return problem.with_remedy(advice, Some("outlive stop NAME"));
+        return has_ended_in_order(problem);
     }
     problem
+}
+
+/// Gives the remedy for a pair whose members have all left on request, as in a reboot.
+pub(super) fn has_ended_in_order(problem: Problem) -> Problem {
+    let advice = "Start its members, or confirm that it is to stay down";
+    problem.with_remedy(advice, Some("outlive stop NAME"))
 }
 
 /// Why a pair with a primary and a backup may still not survive the loss of a host.

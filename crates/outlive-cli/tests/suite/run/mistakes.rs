@@ -164,7 +164,7 @@ fn a_program_that_failed_everywhere_is_missed_by_the_next_manager() {
     }
     hosts.serve.process.kill();
     hosts.serve = hosts.world.serve();
-    hosts.await_warning("NO OWNER");
+    hosts.await_warning("NO PRIMARY");
     hosts.host("a", IDLES).await_event("running", 1);
 }
 
@@ -177,7 +177,7 @@ fn a_start_that_ends_with_an_error_is_missed_by_the_next_manager() {
         assert_eq!(hosts.host("a", script).process.wait(), 1);
         hosts.serve.process.kill();
         hosts.serve = hosts.world.serve();
-        hosts.await_warning("NO OWNER");
+        hosts.await_warning("NO PRIMARY");
     }
 }
 
