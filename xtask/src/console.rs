@@ -67,7 +67,7 @@ fn test(browser: &Path, renews_picture: bool) -> Result<Verdict, Failure> {
                 "--test-timeout=900000",
                 "--test-reporter=spec",
             ])
-            .args(["tests/page.test.js", "tests/access.test.js"])
+            .args(["access", "knowledge", "page"].map(|name| format!("tests/{name}.test.js")))
             .env("OUTLIVE_COMMAND", server)
             .env("OUTLIVE_BROWSER", browser)
             .env("OUTLIVE_PICTURES", &pictures),

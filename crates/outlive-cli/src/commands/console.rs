@@ -11,8 +11,8 @@ use crate::views::age_text;
 
 /// Print a link that opens the live page as you
 ///
-/// The server must run with --console. If its page needs a login, the link logs one browser in with
-/// the identity of the context file, and the page shows what that identity may see.
+/// The server must run with --console. The link logs one browser in with the identity of the
+/// context file, and the page shows what that identity may see.
 #[derive(Debug, Args)]
 pub(crate) struct ConsoleCommand {
     /// Also start a browser with the link ($BROWSER, or the desktop's)

@@ -11,15 +11,15 @@ use crate::listening::listening_address;
 /// Where the console is served, and to whom.
 #[derive(Debug, Args)]
 pub(super) struct ConsoleArguments {
-    /// Serve a live page for browsers at ADDR (default: 127.0.0.1:7783). On a loopback address
-    /// every user of this machine sees it; elsewhere it needs TLS and a login (`outlive console`)
+    /// Serve a live page for browsers at ADDR (default: 127.0.0.1:7783). Browsers log in with a
+    /// link from `outlive console`, and use TLS unless the address is a loopback one
     #[arg(long, value_name = "ADDR", value_parser = listening_address, num_args = 0..=1, default_missing_value = "127.0.0.1:7783")]
     console: Option<SocketAddr>,
     /// Address at which browsers reach --console, if they cannot use that one; implies
     /// --console-login
     #[arg(long, value_name = "HOST:PORT", requires = "console", value_parser = contact)]
     advertise_console: Option<String>,
-    /// Require TLS and a login for --console on a loopback address, too
+    /// Protect the login and the page with TLS on a loopback address, too
     #[arg(long, requires = "console")]
     console_login: bool,
 }
@@ -28,7 +28,7 @@ impl ConsoleArguments {
     pub(super) fn options(&self) -> Option<ConsoleOptions> {
         let mut options = ConsoleOptions::new(self.console?);
         options.advertise.clone_from(&self.advertise_console);
-        options.always_login = self.console_login;
+        options.always_tls = self.console_login;
         Some(options)
     }
 }
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_is_served_without_tls_and_login() {
+    fn only_loopback_is_served_without_tls() {
         for (line, url) in [
             ("serve --console", "http://127.0.0.1:7783/"),
             ("serve --console [::1]:1", "http://[::1]:1/"),
@@ -68,7 +68,7 @@ mod tests {
             let Line { console } = Line::parse_from(line.split(' '));
             let console = console.options().unwrap();
             assert_eq!(console.url(console.address), url);
-            assert_eq!(console.needs_login(), url.starts_with("https"));
+            assert_eq!(console.needs_tls(), url.starts_with("https"));
         }
     }
 }

@@ -39,6 +39,9 @@ pub struct TakeoverRecord {
     pub fenced_owner: String,
     /// Why the previous owner was replaced.
     pub cause: TakeoverCause,
+    /// The previous owner has opened the region again, and had not been connected since the manager
+    /// or the units came back. Its connection may have ended with them, so `cause` is unknown.
+    pub ends_outage: bool,
     /// What the new owner measured, if it has reported.
     pub steps: Option<Takeover>,
 }
@@ -73,8 +76,11 @@ impl TakeoverLog {
         self.change(before.id, generation, |record| {
             let mut units = before.units.iter();
             let is_connected = units.any(|unit| unit.live.presence(before.id, before.generation).connected);
+            record.ends_outage = fenced.label == owner && !is_connected && !has_seen_owner(before);
             record.cause = if is_connected {
                 TakeoverCause::Asked
+            } else if record.ends_outage {
+                TakeoverCause::Unspecified
             } else {
                 TakeoverCause::Lost
             };
@@ -96,7 +102,7 @@ impl TakeoverLog {
         let cause = report.cause();
         let Some(steps) = report.takeover else { return };
         self.change(region, steps.generation, |record| {
-            record.cause = cause;
+            (record.cause, record.ends_outage) = (cause, false);
             record.fenced_owner = report.fenced_owner;
             record.owner.clone_from(&steps.member);
             record.steps.get_or_insert(steps);
@@ -127,11 +133,20 @@ impl TakeoverLog {
             owner: String::new(),
             fenced_owner: String::new(),
             cause: TakeoverCause::Unspecified,
+            ends_outage: false,
             steps: None,
         };
         change(&mut record);
         records.push_back(Arc::new(record));
     }
+}
+
+/// Whether an owner has been connected to one of the region's units since this manager attached it.
+fn has_seen_owner(region: &KnownRegion) -> bool {
+    region.units.iter().any(|unit| {
+        unit.attached()
+            .is_some_and(|it| unit.live.owner_was_seen(region.id, it.manager_generation()))
+    })
 }
 
 #[cfg(test)]

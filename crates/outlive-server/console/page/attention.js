@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { capital, clock, count } from "./format.js";
-import { command, health, more } from "./parts.js";
+import { code, command, health, more } from "./parts.js";
 
 /**
  * @param {Board} board
@@ -12,9 +12,20 @@ export function attention(board, choices) {
   const { problems, summary } = board;
   const worst = problems.rows[0];
   const tone = worst?.urgent ? "bad" : "warn";
+  const attributes = { id: "attention", "data-key": "attention", "aria-label": "Attention" };
+  if (board.phase !== "live") {
+    // A remedy may no longer fit, so none is offered.
+    return h(
+      "section.banner",
+      attributes,
+      h("h2", {}, `Old: this was the state at ${clock(board.now_ms)}`),
+      h("p", {}, `The verdict then was “${verdict(board)}”.`),
+      problems.rows.map((it) => h("p", {}, `${capital(it.text)}.`)),
+    );
+  }
   return h(
     `section.banner.${summary.ok ? "good" : tone}`,
-    { id: "attention", "data-key": "attention", "aria-label": "Attention" },
+    attributes,
     h("h2", {}, verdict(board)),
     worst &&
       h(
@@ -45,7 +56,8 @@ function problem(it, choices) {
       "p.remedy",
       {},
       `${remedy.advice}${remedy.command ? ": " : "."}`,
-      remedy.command && command(remedy.command, choices),
+      // A command that gives the subject up must not look like the repair.
+      remedy.command && (it.retires ? code(remedy.command) : command(remedy.command, choices)),
     ),
   );
   const key = `${it.label} ${it.remedies[0]?.command}`;
@@ -63,8 +75,6 @@ function problem(it, choices) {
  * @param {Choices} choices
  */
 export function notice(state, choices) {
-  /** @type {(tone: string, title: string, ...text: Child[]) => Element} */
-  const banner = (tone, title, ...text) => h(`div.banner.${tone}`, {}, h("h2", {}, title), h("p", {}, text));
   switch (state.phase) {
     case "lost":
       return banner(
@@ -92,4 +102,21 @@ export function notice(state, choices) {
     default:
       return null;
   }
+}
+
+export function logoutFailure() {
+  return banner(
+    "bad",
+    "You are still logged in",
+    "The server did not confirm the logout, so the login may stay valid. Log out again when it answers.",
+  );
+}
+
+/**
+ * @param {string} tone
+ * @param {string} title
+ * @param {Child[]} text
+ */
+function banner(tone, title, ...text) {
+  return h(`div.banner.${tone}`, { "data-key": title }, h("h2", {}, title), h("p", {}, text));
 }

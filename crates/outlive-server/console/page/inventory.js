@@ -15,6 +15,8 @@ const ROLE_TONES = {
   fenced: "bad",
   stopped: "muted",
 };
+/** A pair that serves nobody is not healthy, even if that is no problem. */
+const IDLE = { served: "", stopped: "Stopped", unserved: "Not served" };
 const COLUMNS = ["Region", "Owner", "Generation", "Copies", "Size", "Commits/s", "Last commit"];
 
 /**
@@ -23,16 +25,22 @@ const COLUMNS = ["Region", "Owner", "Generation", "Copies", "Size", "Commits/s",
  */
 export function pairs({ pairs }, choices) {
   const none = pairs.count === 0 && empty(choices, "None yet. Start one with outlive kv or outlive run.");
-  return section("pairs", "Pairs and programs", number(pairs.count), none, pairs.rows.map(pair), more(pairs));
+  const cards = pairs.rows.map((it) => pair(it, choices));
+  return section("pairs", "Pairs and programs", number(pairs.count), none, cards, more(pairs));
 }
 
-/** @param {Pair} it */
-function pair(it) {
+/**
+ * @param {Pair} it
+ * @param {Choices} choices
+ */
+function pair(it, choices) {
+  const idle = !it.problem && IDLE[it.service];
+  const badge = idle ? h("span.badge.muted", {}, idle) : health(it.problem);
   const limit = it.state && `No size yet; up to ${size(it.state.max_bytes)}`;
   return h(
     "article.card",
     { "data-key": it.name, "aria-label": it.name },
-    h("div.title", {}, h("h3", {}, nameLink(it.name)), health(it.problem)),
+    h("div.title", {}, h("h3", {}, nameLink(it.name, choices)), badge),
     h("ul", {}, it.members.map(member)),
     h(
       "dl.facts",
@@ -83,7 +91,7 @@ export function regions({ regions, now_ms }, choices) {
     {},
     COLUMNS.map((name) => h("th", { scope: "col" }, name)),
   );
-  const rows = regions.rows.map((it) => region(it, now_ms));
+  const rows = regions.rows.map((it) => region(it, now_ms, choices));
   const table = h(
     "table",
     { "aria-labelledby": "regions-title" },
@@ -100,8 +108,9 @@ export function regions({ regions, now_ms }, choices) {
 /**
  * @param {Region} it
  * @param {number} nowMs
+ * @param {Choices} choices
  */
-function region(it, nowMs) {
+function region(it, nowMs, choices) {
   const rate = it.commits_per_s === null ? "–" : number(it.commits_per_s);
   const owner = it.owner === "-" ? "–" : it.owner;
   const cells = [
@@ -115,7 +124,7 @@ function region(it, nowMs) {
   return h(
     "tr",
     { "data-key": it.name },
-    h("th", { scope: "row" }, nameLink(it.name)),
+    h("th", { scope: "row" }, nameLink(it.name, choices)),
     cells.map((text, at) => h("td", { "data-label": COLUMNS[at + 1] ?? "" }, text)),
   );
 }

@@ -1,16 +1,17 @@
 // Holds the state and the viewer's choices. Events change them, and `render` shows them.
 
-import { attention, notice, verdict } from "./attention.js";
+import { attention, logoutFailure, notice, verdict } from "./attention.js";
 import { follow, logIn, logOut } from "./connection.js";
 import { h, update } from "./dom.js";
 import { managers, pairs, regions, units } from "./inventory.js";
-import { MAX_ROWS } from "./parts.js";
+import { fragment, MAX_ROWS } from "./parts.js";
 import { activity, selectedTime } from "./plots.js";
 import { takeovers } from "./takeovers.js";
 
 const PHASES = {
   connecting: ["Connecting", "muted"],
   live: ["Live", "good"],
+  paused: ["Paused", "warn"],
   lost: ["Not connected", "bad"],
   standby: ["Standby", "warn"],
   login: ["Not logged in", "muted"],
@@ -33,14 +34,21 @@ let state = { phase: "connecting" };
 const choices = { find: "", span: "minutes", rows: 20, cursor_ms: null, copied: "" };
 let isPaused = false;
 let loginFailure = "";
+let hasLogoutFailed = false;
 let edition = "";
 let typing = 0;
-let stop = () => {};
+/** @type {Following | null} */
+let following = null;
 
 /** @type {Record<string, (button: HTMLButtonElement) => unknown>} */
 const ACTIONS = {
   copy,
-  logout: () => logOut().then(() => choose({})),
+  logout: async () => {
+    hasLogoutFailed = !(await logOut());
+    if (hasLogoutFailed) return render();
+    state = { phase: "connecting" };
+    choose({});
+  },
   more: () => choose({ rows: Math.min(5 * choices.rows, MAX_ROWS) }),
   span: (button) => choose({ span: button.value }),
   pause: () => {
@@ -59,26 +67,18 @@ function hasBoard(state) {
 
 function render() {
   const board = hasBoard(state) && state;
-  const [phase = "", tone] = isPaused || document.hidden ? ["Paused", "warn"] : PHASES[state.phase];
-  const headline = board && phase === "Live" ? verdict(board) : phase;
+  const [phase = "", tone] = PHASES[state.phase];
+  const headline = board && state.phase === "live" ? verdict(board) : phase;
   document.title = `${headline} · Outlive`;
   update(byId("phase"), [new Text(phase)]);
   byId("phase").className = `badge ${tone}`;
   byId("pause").ariaPressed = String(isPaused);
   byId("logout").hidden = !state.identity;
   update(byId("logout"), [new Text(`Log out ${state.identity ?? ""}`)]);
-  update(byId("notice"), [notice({ ...state, why: loginFailure || state.why }, choices)]);
-  byId("board").classList.toggle("stale", state.phase === "lost");
-  // Without the server, nothing is known about what needs attention now.
-  const sections = [
-    ...(state.phase === "lost" ? [] : [attention]),
-    activity,
-    pairs,
-    takeovers,
-    regions,
-    units,
-    managers,
-  ];
+  const why = loginFailure || state.why;
+  update(byId("notice"), [hasLogoutFailed && logoutFailure(), notice({ ...state, why }, choices)]);
+  byId("board").classList.toggle("stale", state.phase !== "live");
+  const sections = [attention, activity, pairs, takeovers, regions, units, managers];
   update(byId("board"), board ? sections.map((section) => section(board, choices)) : []);
 }
 
@@ -87,7 +87,9 @@ function receive(changed) {
   edition ||= changed.edition ?? "";
   if (changed.edition && changed.edition !== edition) return location.reload();
   const before = state;
-  state = ["login", "busy", "standby"].includes(changed.phase) ? changed : { ...state, ...changed };
+  // The last state stays for as long as the viewer may see it.
+  state = changed.phase === "login" ? changed : { ...state, ...changed };
+  if (state.phase === "login") hasLogoutFailed = false;
   if (state.phase === "live") loginFailure = "";
   if (hasBoard(before) && hasBoard(state)) announceChanges(before, state);
   render();
@@ -100,8 +102,9 @@ function receive(changed) {
 function announceChanges(before, now) {
   const [newest, known] = [now, before].map((board) => board.takeovers.rows[0]);
   const isRecent = newest && now.now_ms - newest.unix_ms < RECENT_MS;
-  if (isRecent && newest.unix_ms > (known?.unix_ms ?? 0))
-    announce(`${newest.owner} took over ${newest.region}.`);
+  if (isRecent && newest.unix_ms > (known?.unix_ms ?? 0)) {
+    announce(`${newest.owner} ${newest.cause === "outage" ? "is back in" : "took over"} ${newest.region}.`);
+  }
   const [worst, worstBefore] = [now, before].map((board) => board.problems.rows[0]);
   if (now.problems.count !== before.problems.count || worst?.label !== worstBefore?.label) {
     announce(`${verdict(now)}. ${worst?.text ?? ""}`);
@@ -117,8 +120,16 @@ function announce(text) {
 
 /** A hidden tab gives its stream up, because a browser has only six connections to one server. */
 function connect() {
-  stop();
-  if (!isPaused && !document.hidden) stop = follow(choices, receive);
+  if (isPaused || document.hidden) {
+    following?.stop();
+    following = null;
+    state = { ...state, phase: "paused" };
+  } else if (following) {
+    following.renew();
+  } else {
+    state = { ...state, phase: "connecting" };
+    following = follow(choices, receive);
+  }
   render();
 }
 
@@ -127,9 +138,7 @@ function connect() {
  * @param {Partial<Choices>} changed
  */
 function choose(changed) {
-  const { find, span } = Object.assign(choices, changed);
-  const kept = String(new URLSearchParams({ ...(find && { find }), ...(span === "hour" && { span }) }));
-  history.replaceState(null, "", kept ? `#${kept}` : location.pathname);
+  history.replaceState(null, "", fragment(Object.assign(choices, changed)) || location.pathname);
   isPaused = false;
   connect();
 }
@@ -137,9 +146,13 @@ function choose(changed) {
 async function readAddress() {
   const given = new URLSearchParams(location.hash.slice(1));
   const code = given.get("code");
-  if (code) loginFailure = await logIn(code);
+  if (code) {
+    loginFailure = await logIn(code);
+    // A link to log in keeps the view that was open.
+    if (given.size === 1) return choose({});
+  }
   search.value = (given.get("find") ?? "").slice(0, search.maxLength);
-  choose({ find: search.value, span: given.get("span") === "hour" ? "hour" : choices.span });
+  choose({ find: search.value, span: given.get("span") === "hour" ? "hour" : "minutes" });
 }
 
 /** @param {HTMLButtonElement} button */

@@ -41,9 +41,21 @@ export function health(problem) {
   return h(`span.badge.${problem.urgent ? "bad" : "warn"}`, {}, capital(problem.label.toLowerCase()));
 }
 
-/** @param {string} name */
-export function nameLink(name) {
-  return h("a", { href: `#${new URLSearchParams({ find: `=${name}` })}`, title: `Show only ${name}` }, name);
+/**
+ * The end of the address of a view; empty for the first view.
+ * @param {Pick<Choices, "find" | "span">} choices
+ */
+export function fragment({ find, span }) {
+  const kept = String(new URLSearchParams({ ...(find && { find }), ...(span === "hour" && { span }) }));
+  return kept && `#${kept}`;
+}
+
+/**
+ * @param {string} name
+ * @param {Choices} choices
+ */
+export function nameLink(name, { span }) {
+  return h("a", { href: fragment({ find: `=${name}`, span }), title: `Show only ${name}` }, name);
 }
 
 /**
@@ -53,9 +65,14 @@ export function nameLink(name) {
 export function command(text, { copied }) {
   const verb = copied === text ? "Copied" : "Copy";
   const copy = h("button", { "data-action": "copy", value: text, "aria-label": `${verb}: ${text}` }, verb);
+  return h("span.command", {}, code(text), copy);
+}
+
+/** @param {string} text */
+export function code(text) {
   // A line breaks between words, and not after the hyphens of an option.
   const words = text.split(/( )/).map((word) => (word === " " ? word : h("span", {}, word)));
-  return h("span.command", {}, h("code", {}, words), copy);
+  return h("code", {}, words);
 }
 
 /**

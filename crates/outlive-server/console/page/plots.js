@@ -110,7 +110,8 @@ function plot({ title, tone, values, peaks, text, none }, { plots, takeovers }, 
   const highest = Math.max(...values.map((it) => it ?? 0));
   const top = roundedUp(highest);
   const lines = stretches(values, top);
-  const marks = takeovers.rows.map((it) => x(it.unix_ms)).filter((at) => at >= -steps);
+  const changes = takeovers.rows.filter((it) => it.cause !== "outage");
+  const marks = changes.map((it) => x(it.unix_ms)).filter((at) => at >= -steps);
   const drawing = h(
     "svg",
     { viewBox: `${-steps} -100 ${steps} 100`, preserveAspectRatio: "none", "aria-hidden": true },

@@ -2,10 +2,10 @@
 
 /** The sections of all events so far. Only `phase` is there before the first live event. */
 interface State {
-  phase: "connecting" | "live" | "lost" | "standby" | "login" | "busy";
+  phase: "connecting" | "live" | "paused" | "lost" | "standby" | "login" | "busy";
   why?: string;
   edition?: string;
-  identity?: string | null;
+  identity?: string;
   now_ms?: number;
 }
 
@@ -31,6 +31,12 @@ interface Choices {
   copied: string;
 }
 
+interface Following {
+  /** Asks for a new stream, because the choices or the login have changed. */
+  renew(): void;
+  stop(): void;
+}
+
 interface List<T> {
   count: number;
   rows: T[];
@@ -41,6 +47,8 @@ interface Problem {
   urgent: boolean;
   text: string;
   remedies: { advice: string; command: string | null }[];
+  /** Its command gives the subject up. */
+  retires: boolean;
 }
 
 interface Build {
@@ -97,6 +105,7 @@ interface Pair {
   protections: string[];
   state: Fill | null;
   journal: Fill | null;
+  service: "served" | "stopped" | "unserved";
   problem: Problem | null;
 }
 
@@ -130,7 +139,7 @@ interface Takeover {
   unix_ms: number;
   owner: string;
   fenced_owner: string;
-  cause: "unknown" | "lost" | "silent" | "closed" | "asked";
+  cause: "unknown" | "outage" | "lost" | "silent" | "closed" | "asked";
   steps: Steps | null;
 }
 

@@ -1,4 +1,4 @@
-// The time line of takeovers.
+// The time line of takeovers, and of owners that came back after an outage of the server.
 
 import { h } from "./dom.js";
 import { ago, clock, count, duration, number, size } from "./format.js";
@@ -8,7 +8,7 @@ const CAUSES = {
   lost: {
     tone: "bad",
     brief: "primary lost",
-    why: "Its connection to the unit broke: its process or its network failed.",
+    why: "Its connection to the unit broke: its process, its network or the unit failed.",
   },
   silent: {
     tone: "bad",
@@ -21,14 +21,19 @@ const CAUSES = {
     brief: "on request",
     why: "It was still connected, and the new owner asked for the region.",
   },
+  outage: {
+    tone: "warn",
+    brief: "server outage",
+    why: "The server was away. The same owner has opened the region again, and no other took over.",
+  },
   unknown: { tone: "muted", brief: "taken over", why: "The new owner has not reported the cause." },
 };
 
 const STEPS = /** @type {const} */ ([
-  ["Detect", "detect_us", "From the last sign of life to the suspicion"],
+  ["Detect", "detect_us", "From the old primary's last heartbeat until the takeover began"],
   ["Fence", "fence_us", "Stopping the old primary's connections at the unit"],
   ["Read", "read_us", "Reading the unread sets, and making them persistent"],
-  ["Resume", "resume_us", "Until the new primary can commit"],
+  ["Resume", "resume_us", "Until the new primary serves"],
 ]);
 
 /**
@@ -42,7 +47,7 @@ export function takeovers({ takeovers, now_ms }, choices) {
     takeovers.rows.map((it) => takeover(it, now_ms)),
   );
   const content = takeovers.count > 0 ? list : empty(choices, "None since this manager began its work.");
-  return section("takeovers", "Takeovers", number(takeovers.count), content, more(takeovers));
+  return section("takeovers", "Takeovers and outages", number(takeovers.count), content, more(takeovers));
 }
 
 /**
@@ -60,6 +65,14 @@ function takeover(it, nowMs) {
     h("span.muted.ago", {}, ago(nowMs - it.unix_ms)),
     h("strong.total", {}, steps ? duration(steps.total_us) : "–"),
   );
+  const entry = (/** @type {Child[]} */ ...opened) =>
+    h(
+      "li",
+      { "data-key": `${it.region} ${it.generation}` },
+      h("details", {}, summary, h("div.opened", {}, opened)),
+    );
+  const owner = [h("bdi", {}, it.owner), `, generation ${it.generation}`];
+  if (it.cause === "outage") return entry(h("dl.rows", {}, fact("Why", why), fact("Owner", ...owner)));
   const facts = h(
     "dl.rows",
     {},
@@ -69,15 +82,11 @@ function takeover(it, nowMs) {
       steps && `, generation ${steps.fenced_generation}`,
     ),
     fact("Why", why),
-    fact("New owner", h("bdi", {}, it.owner), `, generation ${it.generation}`),
+    fact("New owner", ...owner),
     steps && fact("Unread", unread(steps)),
   );
   const times = steps ? waterfall(steps) : h("p.muted", {}, "The new owner has not reported its steps.");
-  return h(
-    "li",
-    { "data-key": `${it.region} ${it.generation}` },
-    h("details", {}, summary, h("div.opened", {}, times, facts)),
-  );
+  return entry(times, facts);
 }
 
 /** @param {Steps} steps */

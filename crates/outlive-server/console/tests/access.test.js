@@ -36,6 +36,16 @@ async function firstEvent(url, options = {}) {
   }
 }
 
+/**
+ * Logs in without a browser. Returns the options of a request with that login.
+ * @param {Rig} rig
+ */
+async function logIn(rig, options = "") {
+  const [url, code] = (await rig.run(`console ${options}`)).url.split("#code=");
+  const answer = await request(`${url}login`, { method: "POST", headers: { "outlive-code": code } });
+  return { headers: { "outlive-token": (await answer.toArray()).join("") } };
+}
+
 test("a login shows only what its identity may see and ends with its rights", async (t) => {
   const rig = new Rig(t);
   const server = await rig.serve("--console-login");
@@ -57,12 +67,12 @@ test("a login shows only what its identity may see and ends with its rights", as
 
   // Unlike the browser here, these requests verify the server's certificate.
   const ca = readFileSync(join(rig.folder, "unit.media.trust/authority.pem"));
-  const asBrowser = async () => {
-    const [cookie] = await page.context().cookies();
-    assert.ok(cookie?.httpOnly && cookie.secure && cookie.sameSite === "Strict");
-    return { ca, headers: { cookie: `${cookie.name}=${cookie.value}` } };
-  };
+  const asBrowser = async () => ({
+    ca,
+    headers: { "outlive-token": String(await page.evaluate("localStorage.token")) },
+  });
   const administrator = await asBrowser();
+  assert.equal((await firstEvent(server.url, administrator)).phase, "live");
   // This stream stays open, so that there are frames which the tenant must not share.
   const other = await rig.open((await rig.run("console")).url);
   await sees(part(other, "Takeovers"), "hidden");
@@ -93,6 +103,20 @@ test("a login shows only what its identity may see and ends with its rights", as
   assert.equal(await part(page, "Regions").count(), 0);
 });
 
+test("a logout that the server has not confirmed is an error and can be repeated", async (t) => {
+  const rig = new Rig(t);
+  const server = await rig.serve("--console-login");
+  const page = await rig.view();
+  await kill(server.child);
+  await page.getByRole("button", { name: "Log out" }).click();
+  await sees(page.getByRole("alert"), "You are still logged in");
+  await server.again();
+  await sees(page.getByRole("status"), "Live");
+  await sees(page.getByRole("alert"), "You are still logged in");
+  await page.getByRole("button", { name: "Log out" }).click();
+  await sees(page.getByRole("alert"), /^Log inThis browser is not logged in/);
+});
+
 test("a login needs TLS and a certificate that is still trusted", async (t) => {
   const [rig, other] = [new Rig(t), new Rig(t)];
   const [{ url }] = await Promise.all([rig.serve("--console-login"), other.serve()]);
@@ -107,12 +131,18 @@ test("a login needs TLS and a certificate that is still trusted", async (t) => {
   await sees(page.getByRole("alert"), "not trusted any more");
 });
 
-test("loopback answers only to its own names and changes nothing", async (t) => {
+test("loopback shows nothing without a login and changes nothing", async (t) => {
   const rig = new Rig(t);
   const { url } = await rig.serve();
-  assert.equal((await rig.run("console")).url, url);
+  await rig.run("region create secret --size 1MiB");
+  const stranger = await rig.open(url);
+  await sees(stranger.getByRole("status"), /Live|Not logged in/);
+  assert.doesNotMatch(await stranger.innerText("body"), /secret/);
+  const page = await rig.view();
+  await sees(page.getByRole("row"), "secret");
+  // Another account's server on any port of this host would get a cookie.
+  assert.deepEqual(await page.context().cookies(), []);
   for (const path of [url, `${url}events`]) {
-    assert.equal((await request(path, { headers: { host: "other.example" } })).statusCode, 421);
     assert.equal((await request(path, { method: "POST" })).statusCode, 405);
   }
   assert.equal(
@@ -128,14 +158,19 @@ test("streams are bounded and idle connections displace none", async (t) => {
   const rig = new Rig(t);
   const { url } = await rig.serve();
   const open = [];
-  while (open.length < 64) open.push(await firstEvent(url));
+  for (const name of ["a", "b", "c", "d"]) {
+    await rig.run(`access issue ${name}`);
+    const login = await logIn(rig, `--context ${name}.context.json`);
+    for (let own = 0; own < 16; own++) open.push(await firstEvent(url, login));
+    assert.equal((await firstEvent(url, login)).phase, "busy");
+  }
   const { hostname, port } = new URL(url);
   for (let idle = 0; idle < 300; idle++)
     await once(
       connect(Number(port), hostname).on("error", () => {}),
       "connect",
     );
-  const page = await rig.open(url);
+  const page = await rig.open((await rig.run("console")).url);
   await sees(page.getByRole("alert"), "Too many pages are open");
   open[0].stream.destroy();
   await sees(page.getByRole("status"), "Live");

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import axe from "axe-core";
-import { kill, part, picture, Rig, sees } from "./rig.js";
+import { kill, part, picture, plotted, Rig, sees } from "./rig.js";
 
 /** @import { Page } from "playwright-core" */
 
@@ -27,29 +27,16 @@ async function assertAccessible(page) {
   assert.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "it is too wide");
 }
 
-/**
- * Waits until the plots have so many more seconds.
- * @param {Page} page
- * @param {number} seconds
- */
-async function plotted(page, seconds) {
-  const first = Number(await page.getByRole("slider").first().getAttribute("aria-valuemin"));
-  await page.waitForFunction(
-    (it) => Number(document.querySelector("[role=slider]")?.ariaValueMin) <= it,
-    first - seconds,
-  );
-}
-
 test("a kill shows with its steps and with what to do", async (t) => {
   const rig = new Rig(t);
-  const { url } = await rig.serve();
+  await rig.serve();
   await rig.run("region create training --size 48MiB");
   await rig.run("save training -- echo weights");
   await rig.member("sessions", "primary");
   await rig.member("sessions", "backup");
   const [primary, backup] = [await rig.member("orders", "primary"), await rig.member("orders", "backup")];
   rig.load(primary.address);
-  const page = await rig.open(url, { permissions: ["clipboard-read", "clipboard-write"] });
+  const page = await rig.view({ permissions: ["clipboard-read", "clipboard-write"] });
   await sees(page.getByRole("article", { name: "orders" }), /Healthy.*Primary.*Backup.*Lag\d.*Journal[1-9]/);
   await sees(page.getByRole("figure"), /Commits a second[1-9]/);
   await sees(page.getByRole("figure"), /Flush latency[1-9]/);
@@ -71,8 +58,9 @@ test("a kill shows with its steps and with what to do", async (t) => {
   t.diagnostic(`the kill showed after ${Math.round(performance.now() - killed)} ms`);
   await sees(page.getByRole("log"), `${backup.address} took over orders`);
   await sees(part(page, "Attention"), "Pair orders stops when its only member does");
-  await page.getByRole("button", { name: "Copy: outlive status" }).click();
-  assert.equal(await page.evaluate("navigator.clipboard.readText()"), "outlive status orders");
+  await page.getByRole("button", { name: "Copy: outlive kv" }).click();
+  const copied = await page.evaluate("navigator.clipboard.readText()");
+  assert.equal(copied, `outlive kv --pair orders --listen ${primary.address} --detach`);
   await page.getByText("primary lost").click();
   await sees(page.getByRole("list", { name: "Steps" }), /Detect\d.*Fence[1-9].*Read[1-9].*Resume[1-9]/);
   for (const text of [`${primary.address}, generation 1`, "connection to the unit broke", "up to sequence"]) {
@@ -95,7 +83,8 @@ test("a kill shows with its steps and with what to do", async (t) => {
 
 test("a silent primary is named as the cause and the keyboard reaches everything", async (t) => {
   const rig = new Rig(t);
-  const page = await rig.open((await rig.serve()).url);
+  await rig.serve();
+  const page = await rig.view();
   const primary = await rig.member("cache", "primary");
   await rig.member("cache", "backup", "5s");
   primary.child.kill("SIGSTOP");
@@ -127,7 +116,8 @@ test("a silent primary is named as the cause and the keyboard reaches everything
 
 test("hostile names stay text", async (t) => {
   const rig = new Rig(t);
-  const page = await rig.open((await rig.serve()).url, { viewport: { width: 320, height: 640 } });
+  await rig.serve();
+  const page = await rig.view({ viewport: { width: 320, height: 640 } });
   const markup = `"><img src=x onerror=alert(1)><script>alert(1)</script>`;
   // The name of a region cannot hold markup. That of its owner can.
   await assert.rejects(rig.run("region create --size 1MiB", markup));
@@ -152,7 +142,7 @@ test("a lost server is said and comes back by itself", async (t) => {
   const server = await rig.serve();
   await rig.run("region create kept --size 1MiB");
   await rig.run("append kept -- echo line");
-  const page = await rig.open(server.url);
+  const page = await rig.view();
   await sees(page.getByRole("row"), "kept");
   server.child.kill("SIGSTOP");
   await sees(page.getByRole("alert"), "The server does not answer");
@@ -169,7 +159,8 @@ test("a lost server is said and comes back by itself", async (t) => {
 
 test("a failed medium is not taken for a unit to restart", async (t) => {
   const rig = new Rig(t);
-  const page = await rig.open((await rig.serve()).url);
+  await rig.serve();
+  const page = await rig.view();
   rmSync(join(rig.folder, "unit.media"));
   await sees(part(page, "Attention"), "no working unit");
   await assert.rejects(rig.run("region create late --size 1MiB"));
@@ -191,13 +182,13 @@ test("a manager shows copies and a lost unit once it is active", async (t) => {
   const control = `${rig.host}:${Object(free.address()).port}`;
   await once(free.close(), "close");
   a.child.kill("SIGSTOP");
-  const manager = rig.start(
-    `manager --unit ${a.admin} --trust trust --control ${control} --manager ${control} --console 127.0.0.1:0`,
-  );
+  const line = `manager --unit ${a.admin} --trust trust --control ${control} --manager ${control}`;
+  const manager = rig.start(`${line} --console ${rig.host}:0`);
   const page = await rig.open((await manager.event("event", "standing_by")).console);
-  await sees(page.getByRole("alert"), "This manager is not active");
+  await sees(page.getByRole("alert"), "This browser is not logged in");
   a.child.kill("SIGCONT");
   await manager.event("event", "ready");
+  await page.goto((await rig.run("console")).url);
   await rig.run(`unit add ${b.admin} --host b`);
   await rig.run(`unit add ${c.admin} --host c --witness`);
   await rig.run("region create orders --size 8MiB --copies 2");
@@ -209,6 +200,10 @@ test("a manager shows copies and a lost unit once it is active", async (t) => {
   await picture(page, "unit-away");
   await Promise.all([kill(a.child), kill(c.child)]);
   await sees(part(page, "Attention"), "No majority");
+  await kill(manager.child);
+  rig.start(`${line} --console ${new URL(page.url()).host}`);
+  await sees(page.getByRole("alert"), "This manager is not active");
+  await sees(part(page, "Attention"), /^Old/);
 });
 
 test("the demo opens the page while it kills primaries", async (t) => {

@@ -33,6 +33,8 @@ export class Rig {
   };
   /** Clients' own ports are on 127.0.0.1, so none takes a port here while its server restarts. */
   host = `127.1.${(process.pid >> 8) & 255}.${process.pid & 255}`;
+  /** Of the commands that start from now on. */
+  retryFor = "60s";
   /** @type {(() => unknown)[]} */
   #endings = [() => rmSync(this.folder, { recursive: true, maxRetries: 5 })];
   /** @type {string[]} */
@@ -87,15 +89,17 @@ export class Rig {
    * @param {string[]} more
    */
   #words(line, more) {
-    return [...`--json --retry-for 60s --die-with-parent ${process.pid} ${line}`.trim().split(" "), ...more];
+    const global = `--json --retry-for ${this.retryFor} --die-with-parent ${process.pid}`;
+    return [...`${global} ${line}`.trim().split(" "), ...more];
   }
 
   /** @param {string} options */
-  async serve(options = "", address = `${this.host}:0`) {
-    const listeners = `--control 127.0.0.1:0 --data 127.0.0.1:0 --console ${address}`;
+  async serve(options = "", [control, data, page] = Array(3).fill(`${this.host}:0`)) {
+    const listeners = `--control ${control} --data ${data} --console ${page}`;
     const { child, event } = this.start(`serve --media file:unit.media,size=128MiB ${listeners} ${options}`);
-    const url = String((await event("event", "ready")).console);
-    return { child, url, again: () => this.serve(options, new URL(url).host) };
+    const ready = await event("event", "ready");
+    const url = String(ready.console);
+    return { child, url, again: () => this.serve(options, [ready.control, ready.data, new URL(url).host]) };
   }
 
   /**
@@ -129,6 +133,16 @@ export class Rig {
   }
 
   /**
+   * Opens the active manager's page as the administrator.
+   * @param {BrowserContextOptions} options
+   */
+  async view(options = {}) {
+    const page = await this.open((await this.run("console")).url, options);
+    await sees(page.getByRole("status"), "Live");
+    return page;
+  }
+
+  /**
    * Opens a page. An exception in it, a breach of its policy, or a request to another server fails
    * the test.
    * @param {string} url
@@ -152,9 +166,25 @@ export class Rig {
   }
 }
 
-/** @param {ChildProcess} child */
-export async function kill(child) {
-  if (child.kill("SIGKILL")) await once(child, "exit");
+/**
+ * @param {ChildProcess} child
+ * @param {NodeJS.Signals} signal
+ */
+export async function kill(child, signal = "SIGKILL") {
+  if (child.kill(signal)) await once(child, "exit");
+}
+
+/**
+ * Waits until the plots have so many more seconds.
+ * @param {Page} page
+ * @param {number} seconds
+ */
+export async function plotted(page, seconds) {
+  const first = Number(await page.getByRole("slider").first().getAttribute("aria-valuemin"));
+  await page.waitForFunction(
+    (it) => Number(document.querySelector("[role=slider]")?.ariaValueMin) <= it,
+    first - seconds,
+  );
 }
 
 /**

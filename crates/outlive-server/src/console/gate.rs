@@ -1,7 +1,10 @@
-//! TLS and logins of a console that other machines reach.
+//! The console's logins and TLS.
 //!
 //! An identity proves itself on the control connection, and gets a code. A browser exchanges the
-//! code, once, for a cookie. So no private key has to be put into a browser.
+//! code, once, for a token. So no private key has to be put into a browser.
+//!
+//! The token is no cookie, because a browser sends its cookies to every port of a host, and any
+//! account can listen on one.
 
 use std::io;
 use std::path::PathBuf;
@@ -33,12 +36,10 @@ pub(super) struct Gate {
     logins: Mutex<Logins>,
     /// Keeps the logins, so that open pages come back after a restart of the server.
     file: PathBuf,
-    /// Has the port in it, because all ports of a host share their cookies.
-    cookie_name: String,
 }
 
 impl Gate {
-    pub(super) fn open(trust: &Folder, port: u16) -> Result<Self, ServerError> {
+    pub(super) fn open(trust: &Folder) -> Result<Self, ServerError> {
         let file = trust.path().join("console-logins.json");
         // Without a usable file, viewers log in again.
         let logins = std::fs::read(&file)
@@ -49,7 +50,6 @@ impl Gate {
             codes: Mutex::default(),
             logins: Mutex::new(logins.unwrap_or_default()),
             file,
-            cookie_name: format!("__Host-outlive-{port}"),
         })
     }
 
@@ -71,32 +71,20 @@ impl Gate {
         Ok(code)
     }
 
-    /// Uses a code up. Returns the cookie to set.
+    /// Uses a code up. Returns the login's token.
     pub(super) fn log_in(&self, code: &str) -> Result<String, &'static str> {
         let proof = lock(&self.codes).take(code, now_ms());
         let proof = proof.ok_or("this link was used already, or has expired")?;
         let token = secret()?;
         lock(&self.logins).add(&token, proof, now_ms(), LOGIN_VALID_MS);
         self.save();
-        Ok(self.cookie(&token, LOGIN_VALID_MS))
+        Ok(token)
     }
 
-    /// Returns the cookie to set.
-    pub(super) fn log_out(&self, token: &str) -> String {
+    pub(super) fn log_out(&self, token: &str) {
         if lock(&self.logins).take(token, now_ms()).is_some() {
             self.save();
         }
-        self.cookie("", 0)
-    }
-
-    /// The token in a `Cookie` header; empty if there is none.
-    pub(super) fn token<'a>(&self, cookies: &'a str) -> &'a str {
-        let mut cookies = cookies
-            .split(';')
-            .filter_map(|cookie| cookie.trim().split_once('='));
-        cookies
-            .find(|(name, _)| *name == self.cookie_name)
-            .map_or("", |(_, token)| token)
     }
 
     /// The identity behind a token. The manager decides what it may see.
@@ -107,11 +95,6 @@ impl Gate {
             .ok_or("this browser is not logged in")?;
         let caller = proof.caller().filter(|_| self.tls.still_trusts(&proof.chain));
         caller.ok_or("the certificate of this login has expired, or is not trusted any more")
-    }
-
-    fn cookie(&self, token: &str, valid_ms: u64) -> String {
-        let (name, valid_s) = (&self.cookie_name, valid_ms / 1000);
-        format!("{name}={token}; Max-Age={valid_s}; Path=/; Secure; HttpOnly; SameSite=Strict")
     }
 
     fn save(&self) {

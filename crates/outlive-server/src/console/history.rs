@@ -160,6 +160,10 @@ impl History {
 
     /// A region without a reading is idle, or its unit has not answered.
     fn pass_over(&mut self, region: &RegionView) {
+        if region.kind == RegionKind::Checkpoint && region.generation == 0 {
+            // It has had no owner, so all commits that a later reading finds are new.
+            self.progress.entry(region.id).or_default();
+        }
         let is_idle = !self.wants(region);
         if let Some(progress) = self.progress.get_mut(&region.id) {
             progress.commits_per_s = 0.0;

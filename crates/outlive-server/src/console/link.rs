@@ -44,7 +44,7 @@ impl Links {
     /// Remembers a connection's certificate until the returned value is dropped. A login keeps it,
     /// to end when the certificate expires or a list revokes it.
     pub(crate) fn connected(&self, connection: &Connection) -> Option<impl Send + Unpin + use<>> {
-        let source = self.console.gate.as_ref().and(connection.caller().source)?;
+        let source = connection.caller().source?;
         let proof = Arc::new(Proof::new(connection.caller(), connection.chain()));
         let mut proofs = lock(&self.proofs);
         proofs.retain(|_, proof| proof.strong_count() > 0);
@@ -70,19 +70,14 @@ impl console_server::Console for Links {
         let unknown = || Status::unauthenticated("the caller is not authenticated");
         let caller = request.extensions().get::<Caller>().ok_or_else(unknown)?;
         self.observer.admit(caller)?;
-        let mut link = ConsoleLinkResponse {
-            url: self.console.url.clone(),
-            valid_ms: None,
-        };
-        if let Some(gate) = &self.console.gate {
-            let (source, proof) = self.proof_of(caller).ok_or_else(unknown)?;
-            let code = gate.issue_code(proof).map_err(Status::internal)?;
+        let (source, proof) = self.proof_of(caller).ok_or_else(unknown)?;
+        let code = self.console.gate.issue_code(proof).map_err(Status::internal)?;
+        let entry = Entry::done(Act::Inspect).by(caller.name.as_str()).from(source);
+        self.audit.record(&entry.about("console login"));
+        Ok(Response::new(ConsoleLinkResponse {
             // A browser does not send the fragment, so a preview of the link does not use it up.
-            link.url.push_str(&format!("#code={code}"));
-            link.valid_ms = Some(CODE_VALID_MS);
-            let entry = Entry::done(Act::Inspect).by(caller.name.as_str()).from(source);
-            self.audit.record(&entry.about("console login"));
-        }
-        Ok(Response::new(link))
+            url: format!("{}#code={code}", self.console.url),
+            valid_ms: Some(CODE_VALID_MS),
+        }))
     }
 }

@@ -27,8 +27,8 @@ const STALLED_MS: u32 = 30_000;
 /// Bounds the head of a request, and the events that wait for the socket.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Serves until the process ends; over TLS if there is a gate.
-pub(super) async fn serve(mut listener: TcpListener, gate: Option<Arc<Gate>>, routes: Router) {
+/// Serves until the process ends; with the certificate of `tls`, if there is one.
+pub(super) async fn serve(mut listener: TcpListener, tls: Option<Arc<Gate>>, routes: Router) {
     let mut open: Vec<(Keep, JoinHandle<()>)> = Vec::new();
     loop {
         // Retries by itself after an error.
@@ -39,18 +39,18 @@ pub(super) async fn serve(mut listener: TcpListener, gate: Option<Arc<Gate>>, ro
             open.remove(oldest.unwrap_or(0)).1.abort();
         }
         let keep = Keep::default();
-        let connection = connect(stream, gate.clone(), routes.clone(), keep.clone());
+        let connection = connect(stream, tls.clone(), routes.clone(), keep.clone());
         open.push((keep, tokio::spawn(connection)));
     }
 }
 
-async fn connect(stream: TcpStream, gate: Option<Arc<Gate>>, routes: Router, keep: Keep) {
+async fn connect(stream: TcpStream, tls: Option<Arc<Gate>>, routes: Router, keep: Keep) {
     // Both fail only for a connection that has ended already.
     let _ = (
         stream.set_nodelay(true),
         set_tcp_user_timeout(&stream, STALLED_MS),
     );
-    let Some(gate) = gate else {
+    let Some(gate) = tls else {
         return answer(stream, routes, keep).await;
     };
     let mut first = [0];

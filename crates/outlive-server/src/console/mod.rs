@@ -45,8 +45,8 @@ pub struct ConsoleOptions {
     pub address: SocketAddr,
     /// `host:port` for browsers, if they cannot use `address`.
     pub advertise: Option<String>,
-    /// Whether TLS and a login are required on a loopback address, too.
-    pub always_login: bool,
+    /// Whether TLS is required on a loopback address, too.
+    pub always_tls: bool,
 }
 
 impl ConsoleOptions {
@@ -56,20 +56,20 @@ impl ConsoleOptions {
         Self {
             address,
             advertise: None,
-            always_login: false,
+            always_tls: false,
         }
     }
 
-    /// Whether browsers need TLS and a login: always, if other machines may reach the console.
+    /// Whether browsers need TLS: always, if other machines may reach the console.
     #[must_use]
-    pub fn needs_login(&self) -> bool {
-        self.always_login || self.advertise.is_some() || !self.address.ip().is_loopback()
+    pub fn needs_tls(&self) -> bool {
+        self.always_tls || self.advertise.is_some() || !self.address.ip().is_loopback()
     }
 
     /// The link to a console that listens at `bound`.
     #[must_use]
     pub fn url(&self, bound: SocketAddr) -> String {
-        let scheme = if self.needs_login() { "https" } else { "http" };
+        let scheme = if self.needs_tls() { "https" } else { "http" };
         let contact = self.advertise.clone().unwrap_or_else(|| bound.to_string());
         format!("{scheme}://{contact}/")
     }
@@ -79,8 +79,7 @@ impl ConsoleOptions {
 #[derive(Clone)]
 pub struct Console {
     url: String,
-    /// `None` if the console needs no login.
-    gate: Option<Arc<Gate>>,
+    gate: Arc<Gate>,
     manager: watch::Sender<Option<Observer>>,
 }
 
@@ -93,18 +92,19 @@ impl Console {
         let cannot_listen = ServerError::listen(Listener::Console, options.address);
         let listener = TcpListener::bind(options.address).map_err(cannot_listen)?;
         let bound = listener.local_addr().map_err(cannot_listen)?;
-        let gate = options.needs_login().then(|| Gate::open(trust, bound.port()));
         let console = Self {
             url: options.url(bound),
-            gate: gate.transpose()?.map(Arc::new),
+            gate: Arc::new(Gate::open(trust)?),
             manager: watch::Sender::new(None),
         };
         let cannot_start = ServerError::system("start the console");
-        console.spawn(listener).map_err(cannot_start)?;
+        console
+            .spawn(listener, options.needs_tls())
+            .map_err(cannot_start)?;
         Ok(console)
     }
 
-    /// The link for browsers.
+    /// The page's address, which logs no browser in.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
@@ -122,21 +122,20 @@ impl Console {
         self.manager.send_replace(None);
     }
 
-    fn spawn(&self, listener: TcpListener) -> io::Result<()> {
+    fn spawn(&self, listener: TcpListener, needs_tls: bool) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         listener.set_nonblocking(true)?;
         let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
         let scenes = watch::Sender::new(Scene::Inactive);
-        let gate = self.gate.clone();
-        let routes = routes::all(Streams::new(scenes.clone(), gate.clone()), gate.clone());
+        let gate = || Arc::clone(&self.gate);
+        let routes = routes::all(Streams::new(scenes.clone(), gate()), gate());
         runtime.spawn(sampler::run(self.manager.subscribe(), scenes));
-        if let Some(gate) = gate.clone() {
-            runtime.spawn(gate.follow_certificates());
-        }
+        runtime.spawn(gate().follow_certificates());
+        let tls = needs_tls.then(gate);
         let thread = std::thread::Builder::new().name("console".to_owned());
-        thread.spawn(move || runtime.block_on(listener::serve(listener, gate, routes)))?;
+        thread.spawn(move || runtime.block_on(listener::serve(listener, tls, routes)))?;
         Ok(())
     }
 }

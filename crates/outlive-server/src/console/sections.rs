@@ -14,6 +14,7 @@ use super::history::History;
 use super::sampler::Sample;
 use super::selection::Selection;
 use super::unix_ms;
+use crate::health::pairs::Service;
 use crate::health::{Health, Kind, Problem, Severity, managers, mirrors, pairs, transports, units, views};
 use crate::locks::lock;
 use crate::text::hex;
@@ -40,6 +41,7 @@ pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> V
         "unplotted": unplotted.count(),
     });
 
+    let of_pairs = pairs::problems(&status);
     status.regions.retain(|region| selection.includes(&region.name));
     status.pairs.retain(|pair| selection.includes(&pair.name));
     let names: HashMap<_, _> = status
@@ -57,7 +59,10 @@ pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> V
         ("problems", list(&health.problems, rows, problem)),
         ("units", status.units.iter().map(unit).collect()),
         ("managers", json!(managers::list(&status))),
-        ("pairs", list(&status.pairs, rows, |it| pair(it, &status))),
+        (
+            "pairs",
+            list(&status.pairs, rows, |it| pair(it, &status, &of_pairs)),
+        ),
         ("regions", list(&status.regions, rows, |it| region(it, &history))),
         (
             "takeovers",
@@ -97,11 +102,12 @@ fn problem(problem: &Problem) -> Value {
         "urgent": problem.severity() == Severity::Critical,
         "text": problem.text,
         "remedies": problem.remedies,
+        "retires": problem.kind.command_retires(),
     })
 }
 
-fn worst(problems: &[Problem]) -> Option<Value> {
-    problems.iter().min_by_key(|it| it.severity()).map(problem)
+fn worst<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Option<Value> {
+    problems.into_iter().min_by_key(|it| it.severity()).map(problem)
 }
 
 fn unit(unit: &UnitView) -> Value {
@@ -123,7 +129,8 @@ fn unit(unit: &UnitView) -> Value {
     })
 }
 
-fn pair(pair: &PairView, status: &StatusView) -> Value {
+/// `problems` are those of all pairs.
+fn pair(pair: &PairView, status: &StatusView, problems: &[Problem]) -> Value {
     let member = |member: &MemberView| {
         json!({
             "id": hex(&member.id),
@@ -149,7 +156,12 @@ fn pair(pair: &PairView, status: &StatusView) -> Value {
         "protections": views::protections(pair),
         "state": first.and_then(|it| fill(it.state_bytes, it.max_state_bytes)),
         "journal": first.and_then(|it| fill(it.journal_used_bytes, it.journal_capacity_bytes)),
-        "problem": worst(&pairs::of_pair(pair, region)),
+        "service": match Service::of(pair, region) {
+            Service::Served => "served",
+            _ if pair.is_stopped => "stopped",
+            _ => "unserved",
+        },
+        "problem": worst(problems.iter().filter(|it| it.subjects.contains(&pair.name))),
     })
 }
 
@@ -175,6 +187,7 @@ fn takeover(record: &TakeoverRecord, region: &str) -> Value {
         "owner": record.owner,
         "fenced_owner": record.fenced_owner,
         "cause": match record.cause {
+            _ if record.ends_outage => "outage",
             TakeoverCause::Unspecified => "unknown",
             TakeoverCause::Lost => "lost",
             TakeoverCause::Silent => "silent",

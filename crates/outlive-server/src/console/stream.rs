@@ -11,7 +11,6 @@ use std::time::{Duration, SystemTime};
 use axum::response::sse::Event;
 use futures_util::Stream;
 use outlive_identity::{Caller, Name};
-use outlive_manager::Visible;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -33,14 +32,14 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 /// What all streams share.
 pub(super) struct Streams {
     scenes: watch::Sender<Scene>,
-    gate: Option<Arc<Gate>>,
+    gate: Arc<Gate>,
     places: Mutex<Vec<Weak<Place>>>,
     /// Streams take this lock in turn.
     frames: tokio::sync::Mutex<Frames>,
 }
 
-/// Counts a stream, with its viewer if there is a login.
-struct Place(Option<Name>);
+/// Counts a stream, with its viewer.
+struct Place(Name);
 
 /// One browser.
 struct Watcher {
@@ -59,7 +58,7 @@ enum Refusal {
 }
 
 impl Streams {
-    pub(super) fn new(scenes: watch::Sender<Scene>, gate: Option<Arc<Gate>>) -> Arc<Self> {
+    pub(super) fn new(scenes: watch::Sender<Scene>, gate: Arc<Gate>) -> Arc<Self> {
         Arc::new(Self {
             scenes,
             gate,
@@ -68,7 +67,7 @@ impl Streams {
         })
     }
 
-    /// A refusal is an event too, because a page cannot read the status of an `EventSource`.
+    /// A refusal is an event too, because it can also end a stream that has begun.
     pub(super) fn open(
         self: Arc<Self>,
         token: String,
@@ -103,20 +102,19 @@ impl Streams {
         })
     }
 
-    /// `None` if the console needs no login.
-    fn viewer(&self, token: &str) -> Result<Option<Caller>, Refusal> {
-        let viewer = self.gate.as_ref().map(|gate| gate.viewer(token)).transpose();
+    fn viewer(&self, token: &str) -> Result<Caller, Refusal> {
+        let viewer = self.gate.viewer(token);
         viewer.map_err(|why| Refusal::Login(why.to_owned()))
     }
 
-    fn place(&self, viewer: Option<Caller>) -> Result<Arc<Place>, Refusal> {
-        let place = Arc::new(Place(viewer.map(|viewer| viewer.name)));
+    fn place(&self, viewer: Caller) -> Result<Arc<Place>, Refusal> {
+        let place = Arc::new(Place(viewer.name));
         let mut places = lock(&self.places);
         places.retain(|place| place.strong_count() > 0);
         let own = places
             .iter()
             .filter_map(Weak::upgrade)
-            .filter(|other| place.0.is_some() && other.0 == place.0);
+            .filter(|other| other.0 == place.0);
         if places.len() >= MAX_STREAMS || own.count() >= MAX_STREAMS_PER_IDENTITY {
             return Err(Refusal::Busy);
         }
@@ -133,14 +131,12 @@ impl Watcher {
         let sample = self.scenes.borrow_and_update().sample();
         let mut frames = self.streams.frames.lock().await;
         let viewer = self.streams.viewer(&self.token)?;
-        let identity = json!(viewer.as_ref().map(|viewer| viewer.name.as_str()));
+        let identity = json!(viewer.name.as_str());
         let sent = self.sent.take();
         let Some(sample) = sample else {
             return Ok(json!({"phase": "standby", "identity": identity}).to_string());
         };
-        let visible = viewer.map_or(Ok(Visible::Everything), |viewer| {
-            sample.observer.visible_to(&viewer)
-        });
+        let visible = sample.observer.visible_to(&viewer);
         let visible = visible.map_err(|error| Refusal::Login(error.message))?;
         let newest = || self.scenes.borrow().sample();
         let frame = frames.of(&sample, visible, &self.selection, newest).await;
@@ -162,7 +158,8 @@ impl Watcher {
 impl Refusal {
     fn data(self) -> String {
         match self {
-            Self::Login(why) => json!({"phase": "login", "why": why}).to_string(),
+            // A page of another release may log in differently, so it must load itself again.
+            Self::Login(why) => json!({"phase": "login", "why": why, "edition": page::edition()}).to_string(),
             Self::Busy => json!({"phase": "busy"}).to_string(),
         }
     }
