@@ -38,7 +38,9 @@ def start(host: Host, megabytes: int) -> Path:
     with data.open("wb") as file:
         file.writelines(os.urandom(MEGABYTE) for _ in range(megabytes))
     host.serve((max(megabytes * 21 // 10, 600) + 100) << 20)
-    program = host.spawn("run --name shop --dir shop -- sleep infinity", subprocess.DEVNULL)
+    program = host.spawn(
+        "run --name shop --dir shop --workdir shop -- sleep infinity", subprocess.DEVNULL
+    )
     host.cleanup.callback(program.wait)
     host.cleanup.callback(program.terminate)
     while not data.parent.is_mount():

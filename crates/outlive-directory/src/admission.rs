@@ -21,6 +21,9 @@ use crate::tree::Tree;
 /// After a crash the marker on the disk may be older than other files, but not by this much.
 const MARKER_LAGS: Duration = Duration::from_secs(60);
 
+/// Why all files are set aside under `replace`.
+const REPLACED: &str = "since --replace lets the region count";
+
 /// The note of an owner that has found the region without changes that it had committed.
 pub const LOST: &[u8] = b"\"lost\"";
 
@@ -38,7 +41,7 @@ pub(super) fn ends_with_loss(sets: &[Set]) -> bool {
 pub(crate) struct Admission {
     found: Found,
     is_empty: bool,
-    /// Whatever it holds may go.
+    /// What would be refused is set aside instead.
     replace: bool,
     /// Why it may be the only copy of something, so that all its files are set aside.
     doubt: Option<&'static str>,
@@ -73,7 +76,7 @@ impl Admission {
             }
         }
         let own = match &found {
-            Found::Stated(state) if state.was_owner && !replace => state.reached.map(|point| point.owner),
+            Found::Stated(state) if state.was_owner => state.reached.map(|point| point.owner),
             _ => None,
         };
         if is_empty {
@@ -84,9 +87,7 @@ impl Admission {
             let dir = replica.dir().to_owned();
             return Err(RunError::NotEmpty { dir, region });
         }
-        // The region may have been created again from a host that lagged.
-        let was_owner = found == Found::Foreign && marker::was_owner(replica.dir());
-        let doubt = was_owner.then_some("since this host ran the program of another region last");
+        let doubt = (replace && !is_empty && !matches!(found, Found::Stated(_))).then_some(REPLACED);
         Ok(Self {
             found,
             is_empty,
@@ -99,8 +100,8 @@ impl Admission {
 
     fn state(&self) -> Option<&State> {
         match &self.found {
-            Found::Stated(state) if !self.replace => Some(state),
-            _ => None,
+            Found::Stated(state) => Some(state),
+            Found::Foreign | Found::Plain => None,
         }
     }
 
@@ -150,10 +151,12 @@ impl Admission {
         let is_lost =
             |point: Option<Point>| point.is_some_and(|point| is_beyond(point) || !history.has(point, end));
         if is_lost(state.reached) && !(is_placed && state.has_lost_power()) {
-            let dir = replica.dir().to_owned();
-            return Err(RunError::Newer { dir });
-        }
-        if is_lost(state.applied) {
+            if !self.replace {
+                let dir = replica.dir().to_owned();
+                return Err(RunError::Newer { dir });
+            }
+            (self.found, self.own, self.doubt) = (Found::Plain, None, Some(REPLACED));
+        } else if is_lost(state.applied) {
             self.doubt = Some("since the region lacks the last changes that this host had followed");
         } else if state
             .reached
@@ -192,7 +195,9 @@ impl Admission {
     /// Refuses a directory that somebody has certainly changed since it was kept. A host that is
     /// about to serve must not choose between the two.
     pub(crate) fn refuse_changed(&self, replica: &Replica) -> Result<(), RunError> {
-        let Some(state) = self.state() else { return Ok(()) };
+        let Some(state) = self.state().filter(|_| !self.replace) else {
+            return Ok(());
+        };
         match changed_file(replica, state)? {
             Some(example) => Err(RunError::Changed {
                 dir: replica.dir().to_owned(),

@@ -22,10 +22,18 @@ pub enum RunError {
         region: RegionId,
     },
     /// The program may look for the directory's files from either of two folders.
-    #[error("it is unclear where the program is to start, and in the wrong folder it would miss its data: add `--workdir .` if it opens {0}/FILE, or `--workdir {0}` if it opens FILE. The region remembers the choice", dir.display())]
+    #[error("it is unclear where the program is to start, and in the wrong folder it would miss its data: add `--workdir {}` if it looks for its files in the folder where it starts or has their whole paths, or `--workdir .` if it expects to start in {}. The region remembers the choice", dir.display(), caller.display())]
     UnclearWorkdir {
-        /// The directory, as seen from the present folder.
+        /// The directory.
         dir: PathBuf,
+        /// The present folder.
+        caller: PathBuf,
+    },
+    /// A symbolic link leads to something outside that the program may write.
+    #[error("{what}")]
+    Outward {
+        /// The link, its target and the remedy.
+        what: String,
     },
     /// The directory was changed while nothing kept it.
     #[error("{} was changed while the program was stopped ({}, for one), and nothing was touched now: say whether the directory counts, or the region", dir.display(), example.display())]
@@ -62,14 +70,17 @@ pub enum RunError {
         /// This host's directory.
         dir: PathBuf,
     },
-    /// The directory is to fill an empty region, but a site with another authority has kept it.
+    /// The directory is to fill an empty region, but another region has kept it.
     #[error(
-        "{} was kept by another site, which may still serve newer files, and nothing was touched: join that site again, and give `run` a context file of it. If that site is gone, start once with --adopt",
-        dir.display()
+        "the region is missing or empty, and another host may have newer files than {}, which this host {}; nothing was touched. If the earlier region is lost, start the host that ran the program last, once with --adopt. If it is on another site, join that site again, and give `run` a context file of it",
+        dir.display(),
+        if *was_owner { "ran the program on" } else { "only kept as a backup host" }
     )]
-    OtherSite {
+    Kept {
         /// This host's directory.
         dir: PathBuf,
+        /// Whether this host was the owner when it last had a part in the program.
+        was_owner: bool,
     },
     /// The region has lost committed changes, which the host has that owned it then.
     #[error(
@@ -121,7 +132,7 @@ pub enum RunError {
         dir: PathBuf,
     },
     /// Both the directory and its [local copy](crate::local_copy) have files.
-    #[error("both {} and {} have files, and nothing was touched: `run` keeps its files in the second, so move those of the first away (after `chattr -i` on it, if need be)", dir.display(), copy.display())]
+    #[error("both {} and {} have files, and nothing was touched: `run` keeps its files in the second, so move those of the first away (after `chattr -i` on it, if need be). If the first has the right ones, move the second away instead", dir.display(), copy.display())]
     TwoCopies {
         /// The directory.
         dir: PathBuf,
@@ -135,12 +146,6 @@ pub enum RunError {
         dir: PathBuf,
         /// Its local copy.
         copy: PathBuf,
-    },
-    /// The directory is sealed, but the program is not one of another manager.
-    #[error("the files of {0} are in {0}.outlive, where --unit, --container and --compose keep them: give one of these options, or run `outlive run --name NAME --dir {0} --put-back` first", dir.display())]
-    Sealed {
-        /// The directory.
-        dir: PathBuf,
     },
     /// The directory lies inside one that another process keeps or follows.
     #[error("{} is another program's directory: choose one outside of it", outer.display())]

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 
-use rustix::fs::{Dir, Mode, Stat, fchmod, fstat};
+use rustix::fs::{Dir, Mode, Stat, Timestamps, fchmod, fstat, futimens};
 use rustix::io::Errno;
 
 use crate::change::Time;
@@ -31,6 +31,21 @@ pub(crate) fn reaching<T>(file: &File, step: impl Fn() -> io::Result<T>) -> io::
         Err(error) if error.raw_os_error() == Some(Errno::ACCESS.raw_os_error()) => with_access(file, step),
         done => done,
     }
+}
+
+/// Runs `step`, which changes only reserved names in the directory itself, and sets its times back.
+/// The next start would take new ones for somebody's change, also after a failure.
+pub(crate) fn keeping_times<T>(root: &File, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    with_access(root, || {
+        let before = fstat(root)?;
+        let done = step();
+        let times = Timestamps {
+            last_access: accessed(&before).into(),
+            last_modification: modified(&before).into(),
+        };
+        let restored = futimens(root, &times);
+        done.and_then(|done| Ok(restored.map(|()| done)?))
+    })
 }
 
 /// All names in a folder, read before anything changes there.

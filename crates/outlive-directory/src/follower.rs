@@ -8,15 +8,16 @@ use outlive::{Backup, Error, Place, RawRegion, RegionId, Relation, Set, SetKind}
 
 use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of, history_with};
 use crate::change::{Change, FileId, changes, note_in};
-use crate::choice::Choice;
 use crate::chunks::{Places, Table};
 use crate::error::{RunError, broken, naming};
 use crate::history::{History, Point};
 use crate::instructions::Instructions;
+use crate::options::Keeping;
 use crate::outcome::Outcome;
 use crate::patrol::{Finding, Patrol};
 use crate::replica::{Expendable, Replica, Surveyed};
 use crate::snapshot::Snapshot;
+use crate::surroundings::Surroundings;
 use crate::tree::Tree;
 
 /// A set that was read this long before a later read is taken to be committed. If the region loses
@@ -67,15 +68,15 @@ pub(crate) struct Base {
     pub(crate) restored_from: u64,
     /// Sequence of the last set that the directory has.
     pub(crate) sequence: u64,
-    /// Where the program has started so far.
-    pub(crate) workdir: Choice,
+    /// What the program finds around it on this host.
+    pub(crate) surroundings: Surroundings,
     /// The history up to there.
     pub(crate) before: History,
 }
 
 impl Follower {
     /// Opens the directory `dir` to follow the region of `backup`. It must be empty, or have
-    /// followed this region before; with `replace`, the first snapshot deletes whatever is in it.
+    /// followed this region before; with `replace`, the first snapshot sets aside whatever is in it.
     ///
     /// # Errors
     /// [`RunError::NotEmpty`], [`RunError::InUse`], [`RunError::Unsuitable`],
@@ -137,6 +138,7 @@ impl Follower {
         self.has_no_mounts = true;
         if admission.has_position() {
             admission.refuse_newer(&self.replica, &history_with(sets)?, end_of(sets), is_placed)?;
+            (self.reached.0, self.own) = (admission.reached(), admission.own());
         }
         if serves {
             admission.refuse_behind(sets)?;
@@ -160,6 +162,11 @@ impl Follower {
             admission.refuse_changed(&self.replica)?;
         }
         self.replica.refuse_writers()
+    }
+
+    /// See [`Replica::refuse_links`].
+    pub(crate) fn refuse_links(&self) -> Result<(), RunError> {
+        self.replica.refuse_links(false).inspect_err(|_| self.leave())
     }
 
     /// Refuses to go back to a history that lacks committed changes which the directory has. `sets`
@@ -482,7 +489,7 @@ impl Follower {
     }
 
     /// The directory, if it holds a state of the region.
-    pub(crate) fn into_base(self) -> Result<Base, RunError> {
+    pub(crate) fn into_base(self, keeping: &Keeping) -> Result<Base, RunError> {
         if self.is_whole {
             // What this does not reach is checked when it is first used.
             self.replica.close_files();
@@ -497,7 +504,7 @@ impl Follower {
                 replica: self.replica,
                 restored_from: self.restored_from,
                 sequence: self.sequence,
-                workdir: before.workdir(),
+                surroundings: keeping.choose(Some(before.surroundings()))?,
                 before,
             })
         } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use outlive::{Epoch, Level, Lineage, Relation};
 use serde::{Deserialize, Serialize};
 
-use crate::choice::Choice;
+use crate::surroundings::{Surroundings, Workdir};
 
 /// Owners that are remembered. A host that is further behind sets its files aside.
 pub(super) const OWNERS: usize = 32;
@@ -36,8 +36,9 @@ pub struct History {
     /// The TCP ports at which the program was seen to listen.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
-    /// Where its program started. Read it with [`workdir`](Self::workdir()).
-    pub(super) workdir: Choice,
+    /// Read it with [`surroundings`](Self::surroundings()).
+    #[serde(flatten)]
+    pub(super) surroundings: Surroundings,
     /// For how long its program went on without word from the unit.
     pub(crate) lease_ms: u64,
     /// Its generation. Earlier releases have none, and no lease.
@@ -76,12 +77,13 @@ impl History {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Where the last owner's program started. Releases without a history used the caller's folder.
-    pub fn workdir(&self) -> Choice {
-        match self.owners.is_empty() {
-            true => Choice::Caller,
-            false => self.workdir.clone(),
+    /// Those of the last owner's program. Releases without a history used the caller's folder.
+    pub fn surroundings(&self) -> Surroundings {
+        let mut surroundings = self.surroundings.clone();
+        if self.owners.is_empty() {
+            surroundings.workdir = Workdir::Caller;
         }
+        surroundings
     }
 
     /// For how long the last owner's program went on without word from the unit.

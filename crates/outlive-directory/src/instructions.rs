@@ -1,19 +1,18 @@
 //! What a supervisor's other threads tell the directory, whichever replica has it open.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::error::RunError;
 use crate::locks::lock;
-use crate::marker::{Marker, site_of};
+use crate::marker::Marker;
 
-/// A supervisor's site, its order to stop, and its pause count.
+/// A supervisor's paths, its order to stop, and its pause count.
 #[derive(Default)]
 pub struct Instructions {
-    /// The marks of the authorities that this host trusts. Empty if they are not known.
-    site: Vec<String>,
+    directory: Option<PathBuf>,
+    not_kept: Vec<PathBuf>,
     is_stopping: AtomicBool,
     has_interrupted: AtomicBool,
     /// The [pause count](outlive::MemberOrders::pause_count), and the marker that stores it.
@@ -21,23 +20,23 @@ pub struct Instructions {
 }
 
 impl Instructions {
-    /// For a host that trusts the authorities with these marks. Its markers name the first.
-    pub fn of_site(site: Vec<String>) -> Self {
+    /// For a program that sees its directory at this path, and need not keep what is at the others.
+    pub fn new(directory: PathBuf, not_kept: Vec<PathBuf>) -> Self {
         Self {
-            site,
+            directory: Some(directory),
+            not_kept,
             ..Self::default()
         }
     }
 
-    /// Refuses to make a directory the source of a region if another site has kept it. That site
-    /// may still serve a newer state of it.
-    pub(crate) fn refuse_other_site(&self, dir: &Path) -> Result<(), RunError> {
-        match site_of(dir) {
-            Some(site) if !self.site.is_empty() && !self.site.contains(&site) => {
-                Err(RunError::OtherSite { dir: dir.to_owned() })
-            }
-            _ => Ok(()),
-        }
+    /// `None` without a supervisor.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        self.directory.as_deref()
+    }
+
+    /// Whether an option accepts the loss of what is at this path.
+    pub(crate) fn need_not_keep(&self, path: &Path) -> bool {
+        self.not_kept.iter().any(|accepted| path.starts_with(accepted))
     }
 
     /// Interrupts a join or an import. Changes and later snapshots go on.
@@ -86,7 +85,6 @@ impl Instructions {
     ) -> io::Result<Arc<Marker>> {
         let mut pause = lock(&self.pause);
         let marker = Arc::new(write(pause.0)?);
-        marker.change(|state| state.site = self.site.first().cloned())?;
         pause.1 = Arc::downgrade(&marker);
         Ok(marker)
     }

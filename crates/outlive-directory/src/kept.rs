@@ -1,6 +1,7 @@
 //! Recognises the directories of `outlive run` among a host's folders.
 
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::{fs, io};
 
@@ -8,8 +9,9 @@ use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 
 use crate::chunks::LEAST_CHUNK_BYTES;
 use crate::error::RunError;
+use crate::local_copy::files_of;
 use crate::replica::Replica;
-use crate::reserved::{self, MARKER};
+use crate::reserved::{self, MARKER, is_reserved_name};
 
 /// The type of the file system that serves a directory.
 pub const MOUNT_TYPE: &str = "fuse.outlive";
@@ -24,7 +26,13 @@ pub fn is_kept(folder: &Path) -> bool {
     };
     folder
         .ancestors()
-        .any(|path| path.join(MARKER).exists() || is_mounted(path))
+        .any(|path| files_of(path).join(MARKER).exists() || is_mounted(path))
+}
+
+/// Whether a program would see any file in this folder.
+pub fn has_program_files(dir: &Path) -> bool {
+    let mut entries = dir.read_dir().into_iter().flatten().flatten();
+    entries.any(|entry| !is_reserved_name(entry.file_name().as_bytes()))
 }
 
 /// Whether a file is in a mount of [`MOUNT_TYPE`]. Asks the kernel only: the server may not answer.
@@ -50,8 +58,9 @@ pub fn refuse_nested(dir: &Path) -> Result<(), RunError> {
         .flat_map(Path::ancestors);
     let above = above.find_map(|it| it.canonicalize().ok());
     let is_kept = |outer: &&Path| {
+        let outer = &files_of(outer);
         let is_marked = outer.join(MARKER).exists()
-            || rustix::fs::getxattr(*outer, reserved::HISTORY, &mut [0u8; 0]).is_ok();
+            || rustix::fs::getxattr(outer, reserved::HISTORY, &mut [0u8; 0]).is_ok();
         is_marked
             && matches!(
                 Replica::open(outer, LEAST_CHUNK_BYTES),

@@ -9,7 +9,6 @@
 mod admission;
 mod backlog;
 mod change;
-mod choice;
 mod chunks;
 pub mod clock;
 mod contents;
@@ -22,6 +21,7 @@ mod history;
 mod instructions;
 mod journal;
 mod kept;
+mod label;
 mod lease;
 pub mod local_copy;
 mod locks;
@@ -38,6 +38,7 @@ mod replica;
 mod reserved;
 mod snapshot;
 mod stall;
+mod surroundings;
 #[cfg(test)]
 mod testing;
 mod tree;
@@ -65,17 +66,17 @@ pub use unpacker::Unpacker;
 
 // For a supervisor.
 pub use admission::{LOST, note_loss};
-pub use choice::{Choice, Chooser};
 pub use growth::lacks_mirror;
 pub use history::{History, note_level};
 pub use instructions::Instructions;
-pub use kept::{MOUNT_TYPE, is_our_mount, refuse_nested};
+pub use kept::{MOUNT_TYPE, has_program_files, is_our_mount, refuse_nested};
+pub use label::last_surroundings;
 pub use locks::lock;
-pub use marker::{died_as_owner, pause_count, refuse_partial, was_owner};
+pub use marker::{died_as_owner, pause_count, was_owner};
 pub use options::Keeping;
 pub use patrol::Finding;
 pub use replica::{NOT_KEPT, is_expendable};
-pub use reserved::is_reserved_name;
+pub use surroundings::{Chooser, Surroundings, Workdir};
 
 // For a file system.
 pub use change::{NAME_BYTES, WRITE_BYTES, is_followed_attribute};
@@ -96,7 +97,7 @@ pub fn region_for(dir: &Path) -> Result<RegionSpec, RunError> {
 /// The usual new region for this directory, and one for a unit that lacks that room. Neither has
 /// more than `most` bytes.
 pub fn regions_for(dir: &Path, most: u64) -> Result<[RegionSpec; 2], RunError> {
-    let replica = Replica::open(dir, LEAST_CHUNK_BYTES)?;
+    let replica = Replica::open(&local_copy::files_of(dir), LEAST_CHUNK_BYTES)?;
     replica.scan()?;
     let directory = replica.tree().footprint();
     Ok(new_region::sizes_for(directory).map(|size| new_region::region_with(size.min(most), directory)))

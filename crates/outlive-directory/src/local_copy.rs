@@ -1,14 +1,15 @@
-//! Keeps a directory's files away from its path, for a service that others can start, too.
+//! Keeps a directory's files away from its path.
 //!
-//! The files are in `DIR.outlive`, and `DIR` is *sealed*: it is empty and immutable. It can still
-//! be mounted over. So on a host that is not the owner, nothing can serve stale files from the path
-//! or write there, also after a reboot.
+//! The files are in the private folder `DIR.outlive`, and `DIR` is empty and read-only. It can
+//! still be mounted over. So no process finds stale files at the path, or writes past the mount.
+//! For a service that others can start as root, `DIR` is also *sealed*, which makes it immutable.
 //!
-//! The files move with one `rename`, and each step can be repeated after a crash.
+//! The files move with one `rename`, and each step can be repeated after a crash. A command's
+//! directory that cannot be renamed, such as a mount point, is private in its own place.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use outlive::Backup;
@@ -17,24 +18,93 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 
 use crate::backlog::has_changes;
+use crate::change::{FileId, Permissions};
 use crate::chunks::LEAST_CHUNK_BYTES;
 use crate::error::RunError;
 use crate::files::names_in;
 use crate::marker::{reached_in, refuse_partial};
 use crate::replica::Replica;
-use crate::reserved::LOST_AND_FOUND;
+use crate::reserved::{LABEL, LOST_AND_FOUND};
 
 /// What the local copy's name adds to that of the directory.
-pub(crate) const EXTENSION: &str = "outlive";
+const EXTENSION: &str = "outlive";
+/// The mode bits that allow writing.
+const WRITE: u32 = 0o222;
 
-/// Where the files of `dir` are while it is sealed.
-pub fn path_of(dir: &Path) -> PathBuf {
+pub(crate) fn path_of(dir: &Path) -> PathBuf {
     dir.with_added_extension(EXTENSION)
 }
 
+/// Where this host has the files of `dir` now. It does not ask a mount at `dir`.
+pub fn files_of(dir: &Path) -> PathBuf {
+    Some(path_of(dir))
+        .filter(|copy| copy.is_dir())
+        .unwrap_or_else(|| dir.to_owned())
+}
+
+/// The path at which the program sees this one. The two differ within a local copy, where a shell
+/// is whose present folder has moved with the files.
+pub fn as_seen(path: &Path) -> PathBuf {
+    let is_copy = |it: &&Path| it.extension() == Some(EXTENSION.as_ref()) && it.join(LABEL).exists();
+    let within = |copy: &Path| Some(copy.with_extension("").join(path.strip_prefix(copy).ok()?));
+    let seen = path.ancestors().find(is_copy).and_then(within);
+    seen.map_or_else(|| path.to_owned(), |seen| seen.components().collect())
+}
+
 /// Whether `dir` is sealed, and its files are in the local copy.
-pub fn is_sealed(dir: &Path) -> bool {
+pub(crate) fn is_sealed(dir: &Path) -> bool {
     path_of(dir).is_dir() && File::open(dir).is_ok_and(|folder| is_immutable(&folder))
+}
+
+/// Fails if a process has put files at the path, beside those of the local copy.
+pub fn refuse_strays(dir: &Path) -> Result<(), RunError> {
+    let copy = files_of(dir);
+    if copy == dir || !has_files(dir).map_err(|error| RunError::at(dir, error))? {
+        return Ok(());
+    }
+    // They may be those of another `run`, which has mounted over the path.
+    Replica::open(dir, LEAST_CHUNK_BYTES)?;
+    let dir = dir.to_owned();
+    Err(RunError::TwoCopies { dir, copy })
+}
+
+/// Checks a command's directory at the start, and opens a path whose local copy was removed.
+pub fn prepare(dir: &Path) -> Result<(), RunError> {
+    refuse_strays(dir)?;
+    let reopen = || {
+        let mode = dir.metadata()?.mode();
+        match mode & WRITE == 0 && files_of(dir) == dir && !has_files(dir)? {
+            true => fs::set_permissions(dir, fs::Permissions::from_mode(mode | 0o200)),
+            false => Ok(()),
+        }
+    };
+    reopen().map_err(|error| RunError::at(dir, error))
+}
+
+/// Renames `dir` to the local copy. Returns false if its place does not allow that.
+pub(crate) fn move_away(dir: &Path) -> io::Result<bool> {
+    match rustix::fs::rename(dir, path_of(dir)) {
+        Err(Errno::BUSY | Errno::XDEV | Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::NOTDIR) => {
+            Ok(false)
+        }
+        moved => Ok(moved.map(|()| true)?),
+    }
+}
+
+/// Leaves an empty, read-only folder at the path of files that have moved away.
+pub(crate) fn close_path(dir: &Path, own: Permissions) -> io::Result<()> {
+    make_like(dir, own)?;
+    let folder = File::open(dir)?;
+    let mode = folder.metadata()?.mode();
+    if mode & WRITE != 0 && !is_immutable(&folder) {
+        folder.set_permissions(fs::Permissions::from_mode(mode & !WRITE))?;
+    }
+    sync_parent(dir)
+}
+
+/// Renames the local copy to `dir`, which must be empty.
+pub(crate) fn move_back(dir: &Path) -> io::Result<()> {
+    fs::rename(path_of(dir), dir).and_then(|()| sync_parent(dir))
 }
 
 /// Moves the files of `dir` to the local copy, and seals `dir`, unless that is done already. If
@@ -44,8 +114,10 @@ pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>)
     // Another `run` may have the directory, or may have mounted over it.
     let replica = Replica::open(dir, LEAST_CHUNK_BYTES)?;
     let root = replica.root();
+    let own = replica.tree().node(FileId::ROOT).map(|node| node.permissions);
+    let own = own.map_err(|refusal| failed(refusal.into()))?;
     if is_immutable(root) && !has_files(dir).map_err(failed)? {
-        return Ok(make_like(&copy, root).map_err(|error| RunError::at(&copy, error))?);
+        return Ok(make_like(&copy, own).map_err(|error| RunError::at(&copy, error))?);
     }
     // What would fail later is found before the service is stopped.
     set_immutable(root, true)
@@ -72,7 +144,7 @@ pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>)
     }
     if moves || !copy.exists() {
         fs::rename(dir, &copy).map_err(failed)?;
-        make_like(dir, root).map_err(failed)?;
+        make_like(dir, own).map_err(failed)?;
     }
     let sealed = File::open(dir).and_then(|folder| {
         set_immutable(&folder, true)?;
@@ -101,7 +173,7 @@ pub fn unseal(dir: &Path) -> Result<bool, RunError> {
         if was_sealed {
             set_immutable(mount_point.root(), false).map_err(failed)?;
         }
-        return Ok(was_sealed);
+        return Ok(mount_point.end_privacy().map_err(failed)? || was_sealed);
     }
     let files = Replica::open(&copy, LEAST_CHUNK_BYTES)?;
     refuse_partial(&copy)?;
@@ -111,16 +183,19 @@ pub fn unseal(dir: &Path) -> Result<bool, RunError> {
             copy,
         });
     }
-    set_immutable(mount_point.root(), false).map_err(failed)?;
+    if was_sealed {
+        set_immutable(mount_point.root(), false).map_err(failed)?;
+    }
     if files.is_mount_point().map_err(failed)? {
+        files.end_privacy().map_err(failed)?;
         let advice = format!(
             "the files are on a disk of their own: mount that at {} instead",
             dir.display()
         );
         return Err(RunError::at(copy, io::Error::other(advice)));
     }
-    fs::rename(&copy, dir)
-        .and_then(|()| sync_parent(dir))
+    move_back(dir)
+        .and_then(|()| files.end_privacy())
         .map_err(failed)?;
     Ok(true)
 }
@@ -153,14 +228,15 @@ fn has_files(dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Creates a folder with the owner and mode of `model`, unless it exists.
-fn make_like(path: &Path, model: &File) -> io::Result<()> {
+/// Creates a folder with this owner and mode, unless it exists.
+fn make_like(path: &Path, model: Permissions) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         made => {
-            let (folder, model) = (made.and_then(|()| File::open(path))?, model.metadata()?);
-            fchown(&folder, Some(model.uid()), Some(model.gid()))?;
-            folder.set_permissions(model.permissions())
+            let folder = made.and_then(|()| File::open(path))?;
+            // Only root can give it away, or to a group that it is not in.
+            drop(fchown(&folder, Some(model.uid), Some(model.gid)));
+            folder.set_permissions(fs::Permissions::from_mode(model.mode))
         }
     }
 }

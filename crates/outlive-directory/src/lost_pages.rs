@@ -1,7 +1,6 @@
 //! The warning of changed pages that the kernel could not write back.
 //!
-//! Only an `fsync` would tell the program, and a program that is being stopped loses its pages just
-//! before another host takes over. So the warning goes from owner to owner in the
+//! The program is killed for that, and may start again on another host. So the warning goes from owner to owner in the
 //! [history](super::history), until an operator who could see it has the program stopped.
 
 use std::io;
@@ -31,7 +30,7 @@ impl LostPages {
     pub fn note(&self, path: &[u8], error: &io::Error) {
         lock(&self.warning).get_or_insert_with(|| {
             format!(
-                "cached changes of {:?} could not be stored, and are lost ({error}): check the program's data, \
+                "cached changes of {:?} could not be stored, so the program was killed ({error}): make room, \
                  and end this warning with a switchover or restart",
                 String::from_utf8_lossy(&path[path.len().saturating_sub(PATH_BYTES)..])
             )

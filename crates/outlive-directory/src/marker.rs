@@ -15,15 +15,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive::RegionId;
 use outlive::membership::{boot_id, is_same_boot};
-use rustix::fs::{AtFlags, Mode, OFlags, Timestamps, fstat, futimens, openat, renameat, unlinkat};
+use rustix::fs::{AtFlags, Mode, OFlags, fstat, openat, renameat, unlinkat};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::sum;
 use crate::error::{RunError, naming};
-use crate::files::{accessed, modified, with_access};
+use crate::files::keeping_times;
 use crate::history::Point;
+use crate::kept::has_program_files;
 use crate::locks::lock;
 use crate::processes;
 use crate::reserved::{MARKER, NEW_MARKER};
@@ -69,9 +70,6 @@ pub(crate) struct State {
     pub(crate) pause: u64,
     /// Changes with each start of the host.
     pub(crate) boot: String,
-    /// The mark of the site's authority. Releases before 0.4.0 write none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) site: Option<String>,
     /// When the marker's file was made. One that was made later is a copy. Zero: not known.
     made_us: u64,
 }
@@ -175,9 +173,17 @@ pub fn died_as_owner(dir: &Path) -> bool {
     state.was_owner && !state.is_clean
 }
 
-/// The site that has kept this directory last, if its marker says so.
-pub(crate) fn site_of(dir: &Path) -> Option<String> {
-    state_of(dir).site
+/// Refuses to fill a region from files that another region has kept. No host can know whether
+/// another one went on with them, so only a person can choose the newest.
+pub(crate) fn refuse_kept(dir: &Path) -> Result<(), RunError> {
+    let is_marked = File::open(dir).and_then(|root| open(&root));
+    match is_marked.is_ok_and(|marker| marker.is_some()) && has_program_files(dir) {
+        true => Err(RunError::Kept {
+            dir: dir.to_owned(),
+            was_owner: was_owner(dir),
+        }),
+        false => Ok(()),
+    }
 }
 
 /// The pause count that this host had when it last had a part in this region.
@@ -190,7 +196,7 @@ pub fn pause_count(dir: &Path, region: RegionId) -> u64 {
 
 /// Refuses to make a half-restored directory the source of a region. The same holds after a crash
 /// of its host: only the region makes files durable, so the disk may lack what was acknowledged.
-pub fn refuse_partial(dir: &Path) -> Result<(), RunError> {
+pub(crate) fn refuse_partial(dir: &Path) -> Result<(), RunError> {
     let state = state_of(dir);
     match state.is_partial || !state.boot.is_empty() && state.has_lost_power() {
         true => Err(RunError::Partial { dir: dir.to_owned() }),
@@ -292,9 +298,8 @@ impl Marker {
             root.sync_all()?;
             io::Result::Ok(marker)
         };
-        with_access(root, || {
-            let before = fstat(root)?;
-            let written = replace().or_else(|error| {
+        keeping_times(root, || {
+            replace().or_else(|error| {
                 remove_new()?;
                 // Only a marked directory may lose the files that have filled its disk.
                 let is_full = matches!(Errno::from_io_error(&error), Some(Errno::NOSPC | Errno::DQUOT));
@@ -302,14 +307,7 @@ impl Marker {
                     true => begin(MARKER, OFlags::empty()),
                     false => Err(error),
                 }
-            });
-            // Also after a failure, which the next start would take for somebody's change.
-            let times = Timestamps {
-                last_access: accessed(&before).into(),
-                last_modification: modified(&before).into(),
-            };
-            let restored = futimens(root, &times);
-            written.and_then(|marker| Ok(restored.map(|()| marker)?))
+            })
         })
     }
 
@@ -455,7 +453,6 @@ fn the_longest_state_fits_into_a_sector() {
     let longest = |state: &mut State| {
         (state.checked_us, state.swept_us) = (Some(time), time);
         (state.applied, state.origin) = (point, Some(time));
-        state.site = Some("twelve chars".to_owned());
     };
     marker.change(longest).unwrap();
     let state = lock(&marker.state).clone();

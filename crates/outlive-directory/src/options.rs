@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use outlive::Session;
 
-use crate::choice::Chooser;
 use crate::error::RunError;
 use crate::instructions::Instructions;
-use crate::marker::refuse_partial;
+use crate::marker::{refuse_kept, refuse_partial};
+use crate::surroundings::{Chooser, Surroundings};
 
 /// Threads that serve a file system by default. A thread is busy while a program waits for a
 /// commit, so there are more than processors.
@@ -28,7 +28,7 @@ pub struct OwnerOptions {
     pub writeback_cache: bool,
     /// Threads that serve the file system.
     pub threads: usize,
-    /// Delete what is in the directory if the region holds another one.
+    /// Set the directory's files aside where they would be refused, and use the region's.
     pub replace: bool,
 }
 
@@ -56,7 +56,7 @@ pub struct Keeping {
     pub program: String,
     /// The supervisor's options are those of a service.
     pub is_service: bool,
-    /// Decides where the program starts.
+    /// Decides where and under which host name the program starts.
     pub launch: Option<Arc<dyn Chooser>>,
     /// Options that all hosts need alike, by their names.
     pub settings: BTreeMap<String, String>,
@@ -71,9 +71,15 @@ pub struct Keeping {
 impl Keeping {
     /// Refuses a directory that must not fill a region.
     pub fn refuse_source(&self, dir: &Path) -> Result<(), RunError> {
-        if !self.adopt {
-            self.instructions.refuse_other_site(dir)?;
+        refuse_partial(dir)?;
+        if self.adopt { Ok(()) } else { refuse_kept(dir) }
+    }
+
+    /// The surroundings that the program gets on this host.
+    pub(crate) fn choose(&self, remembered: Option<Surroundings>) -> Result<Surroundings, RunError> {
+        match &self.launch {
+            Some(launch) => launch.choose(remembered),
+            None => Ok(remembered.unwrap_or_default()),
         }
-        refuse_partial(dir)
     }
 }

@@ -1,7 +1,6 @@
 //! The owner's side: a directory whose every change is committed in a region.
 
 mod threads;
-mod workdir;
 
 use std::io;
 use std::path::Path;
@@ -12,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use outlive::{JournalUsage, Primary, TakenOver};
 
-use crate::admission::{history_of, note_loss, refuse_rollback};
+use crate::admission::{history_of, history_with, note_loss, refuse_rollback};
 use crate::change::{Change, Entry, FileId, Time};
 use crate::error::RunError;
 use crate::follower::{Base, Follower};
 use crate::growth::{Grower, Limits, lacks_mirror};
 use crate::history::{History, note_level};
 use crate::journal::LEAST_JOURNAL_BYTES;
+use crate::label::last_surroundings;
 use crate::lease::Lease;
 use crate::locks::lock;
 use crate::lost_pages::LostPages;
@@ -127,6 +127,9 @@ impl Owned {
             follower.refuse_others()?;
         }
         follower.apply(sets)?;
+        if !keeping.has_joined {
+            follower.refuse_links()?;
+        }
         Self::go_on(primary, follower, options, keeping)
     }
 
@@ -162,7 +165,7 @@ impl Owned {
         if taken.certificate.ahead.is_none() {
             return Self::go_on(taken.primary, follower, options, keeping);
         }
-        let owned = Self::start(taken.primary, follower.into_base()?, options, keeping)?;
+        let owned = Self::start(taken.primary, follower.into_base(keeping)?, options, keeping)?;
         owned.recorder.save()?;
         owned.announce()?;
         Ok(owned)
@@ -176,7 +179,7 @@ impl Owned {
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
         let has_note = follower.note().is_some();
-        let owned = Self::start(primary, follower.into_base()?, options, keeping)?;
+        let owned = Self::start(primary, follower.into_base(keeping)?, options, keeping)?;
         owned.announce()?;
         // A note is about the last owner, and any later set makes it void.
         if has_note {
@@ -193,11 +196,17 @@ impl Owned {
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
         let (id, region) = (primary.region(), primary.name().to_owned());
-        let workdir = match keeping
+        // An adoption replaces the files and not the program, so what the region remembers counts.
+        let remembered = || {
+            let sets = keeping.adopt.then(|| primary.read_all())?.ok()?;
+            let sets: Vec<_> = [sets.snapshot?].into_iter().chain(sets.updates).collect();
+            Some(history_with(&sets).ok()?.surroundings())
+        };
+        let chosen = keeping
             .refuse_source(below)
-            .and_then(|()| keeping.workdir_of_import(&primary))
-        {
-            Ok(workdir) => workdir,
+            .and_then(|()| keeping.choose(remembered().or_else(|| last_surroundings(below))));
+        let surroundings = match chosen {
+            Ok(surroundings) => surroundings,
             Err(error) => {
                 primary.close()?;
                 return Err(error);
@@ -218,8 +227,11 @@ impl Owned {
         if keeping.adopt {
             refuse_rollback(&primary, &replica)?;
         }
-        replica.scan()?;
-        if let Err(error) = replica.refuse_writers() {
+        let scanned = replica
+            .scan()
+            .and_then(|()| replica.refuse_writers())
+            .and_then(|()| replica.refuse_links(true));
+        if let Err(error) = scanned {
             primary.close()?;
             return Err(error);
         }
@@ -262,14 +274,14 @@ impl Owned {
         }
         if options.replace && !replica.tree().is_empty() {
             replica.remark(format!(
-                "region {region} was empty, so --replace has deleted nothing, and the region has this directory's files now: if another host has newer ones, run `outlive stop {region}`, and start that host with --adopt"
+                "region {region} was empty, so --replace has set nothing aside, and the region has this directory's files now: if another host has newer ones, run `outlive stop {region}`, and start that host with --adopt"
             ));
         }
         let base = Base {
             replica,
             restored_from: primary.last_sequence() + 1,
             sequence: primary.last_sequence(),
-            workdir,
+            surroundings,
             // A history of its own tells every other host that it must compare its directory.
             before: History::default(),
         };
@@ -300,7 +312,7 @@ impl Owned {
             replica,
             restored_from,
             sequence,
-            workdir,
+            surroundings,
             before,
         } = base;
         let mut history = before.clone();
@@ -315,7 +327,7 @@ impl Owned {
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
         history.is_service = Some(keeping.is_service);
-        history.workdir = keeping.workdir_after(workdir);
+        history.surroundings = surroundings;
         history.settings.clone_from(&keeping.settings);
         note_level(&mut history.settings, primary.level());
         let failed = |error| RunError::at(replica.dir(), error);
@@ -441,6 +453,12 @@ impl Owned {
     /// Whether the kernel has lost changes under this owner or an earlier one.
     pub fn lost_pages(&self) -> &LostPages {
         &self.recorder.lost_pages
+    }
+
+    /// Moves the files from the [local copy](crate::local_copy) to the directory's path, once this
+    /// owner has closed the region and nothing is mounted there.
+    pub fn put_back(&self) -> io::Result<()> {
+        self.recorder.replica.put_back()
     }
 
     /// Has a person told of the links that lead out of the directory.

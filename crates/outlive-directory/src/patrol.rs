@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{StatVfs, fstatvfs};
 
 use crate::processes;
-use crate::replica::{Outward, Replica, Sweep, Writers};
+use crate::replica::{Replica, Sweep, Writers};
 use crate::reserved::{ASIDE, LOST_AND_FOUND};
 
 /// Files that are looked at in a second. That takes a few hundredths of a processor.
@@ -168,7 +168,7 @@ impl Patrol {
             (self.linked, self.following) = (None, None);
         } else if self.following.is_none() {
             let thread = thread::Builder::new().name("outlive-links".to_owned());
-            self.following = Some(thread.spawn(move || outward.iter().find_map(Outward::warning))?);
+            self.following = Some(thread.spawn(move || outward.iter().find_map(|it| it.hazard(false)))?);
         }
         Ok(())
     }

@@ -91,10 +91,15 @@ pub fn describe(thread: u32) -> Option<String> {
 }
 
 fn process_of(thread: u32) -> Option<u32> {
-    let status = fs::read(format!("/proc/{thread}/status")).ok()?;
+    status_field(thread, "Tgid")?.parse().ok()
+}
+
+/// A value in `/proc/PID/status`.
+pub fn status_field(id: u32, name: &str) -> Option<String> {
+    let status = fs::read(format!("/proc/{id}/status")).ok()?;
     let status = String::from_utf8_lossy(&status);
     let mut lines = status.lines();
-    lines.find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok())
+    lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))
 }
 
 /// For how long process 1 has run. Nobody has worked on this host for longer.
@@ -104,7 +109,8 @@ pub(crate) fn age_of_first() -> Option<Duration> {
     crate::clock::now().checked_sub(started)
 }
 
-fn parent(id: u32) -> Option<u32> {
+/// The process that has started this one, or has inherited it.
+pub fn parent(id: u32) -> Option<u32> {
     stat_field(id, 4)
 }
 

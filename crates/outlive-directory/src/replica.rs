@@ -14,6 +14,7 @@ mod handles;
 mod leaving;
 mod links;
 mod mounts;
+mod private;
 mod reading;
 mod restore;
 mod scan;
@@ -26,7 +27,6 @@ mod writers;
 
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::discard::Expendable;
-pub(crate) use self::links::Outward;
 pub use self::links::{NOT_KEPT, is_expendable};
 pub(crate) use self::stamps::{ALTERED, Sweep};
 pub(crate) use self::survey::Surveyed;
@@ -41,8 +41,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard};
 use outlive::RegionId;
 use rustix::fs::{
     AtFlags, FallocateFlags, FlockOperation, Gid, Mode, OFlags, RenameFlags, Timespec, Uid, XattrFlags,
-    chmodat, chownat, fallocate, fchmod, fchown, fgetxattr_query, flock, fremovexattr, fsetxattr, fstat,
-    linkat, openat, renameat_with, unlinkat,
+    chmodat, chownat, fallocate, fchmod, fgetxattr_query, flock, fremovexattr, fsetxattr, fstat, linkat,
+    openat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -70,6 +70,8 @@ const MOST_REMARKS: usize = 10;
 /// A directory whose files have numbers.
 pub struct Replica {
     dir: PathBuf,
+    /// Set when the folder has become the local copy.
+    moved_to: OnceLock<PathBuf>,
     root: Arc<File>,
     tree: RwLock<Tree>,
     /// Locked for writing while names change, and for reading while a file is opened by its name.
@@ -105,13 +107,14 @@ impl Replica {
             Err(Errno::WOULDBLOCK) => return Err(RunError::InUse { dir: dir.to_owned() }),
             locked => locked.map_err(failed)?,
         }
-        let permissions = permissions(&fstat(&root).map_err(failed)?);
+        let permissions = private::permissions_of(&root).map_err(|error| RunError::at(dir, error))?;
         let marking = Marking {
             chunk_bytes,
             after: 0,
         };
         Ok(Self {
             dir: dir.to_owned(),
+            moved_to: OnceLock::new(),
             root: Arc::new(root),
             tree: RwLock::new(Tree::new(permissions, marking)),
             names: RwLock::default(),
@@ -136,7 +139,7 @@ impl Replica {
         self.instructions.check_stop()
     }
 
-    /// Marks the directory as the region's, before anything in it is changed.
+    /// Marks the directory as the region's and makes it private, before anything in it is changed.
     pub(crate) fn claim(&self, region: RegionId, reached: Option<Point>) -> Result<(), RunError> {
         if self.marker.get().is_none() {
             let marker = self
@@ -146,8 +149,10 @@ impl Replica {
                     let swept_us = lock(&self.checked).at_us;
                     marker.change(|state| state.swept_us = swept_us).map(|()| marker)
                 });
-            let marker = marker.map_err(|error| RunError::at(self.dir.join(MARKER), error))?;
+            let marker = marker.map_err(|error| RunError::at(self.dir().join(MARKER), error))?;
             self.marker.get_or_init(|| marker);
+            self.make_private()
+                .map_err(|error| RunError::at(self.dir(), error))?;
         }
         Ok(())
     }
@@ -180,13 +185,13 @@ impl Replica {
 
     /// Whether its path still leads to it. Not for a directory that this process has mounted over.
     pub(crate) fn is_in_place(&self) -> bool {
-        let found = rustix::fs::stat(&self.dir).and_then(|there| Ok((there, fstat(&*self.root)?)));
+        let found = rustix::fs::stat(self.dir()).and_then(|there| Ok((there, fstat(&*self.root)?)));
         found.is_ok_and(|(there, root)| (there.st_dev, there.st_ino) == (root.st_dev, root.st_ino))
     }
 
     /// Its path, for messages.
     pub(crate) fn dir(&self) -> &Path {
-        &self.dir
+        self.moved_to.get().unwrap_or(&self.dir)
     }
 
     /// What is known of it. Hold this only for a moment.
@@ -364,12 +369,11 @@ impl Replica {
     }
 
     fn set_permissions(&self, file: FileId, new: Permissions) -> io::Result<()> {
+        if file == FileId::ROOT {
+            return self.set_root_permissions(new);
+        }
         let (owner, group) = (Some(Uid::from_raw(new.uid)), Some(Gid::from_raw(new.gid)));
         let mode = Mode::from_raw_mode(new.mode);
-        if file == FileId::ROOT {
-            fchown(&*self.root, owner, group)?;
-            return Ok(fchmod(&*self.root, mode)?);
-        }
         // A file without a name has its permissions in the tree only.
         let names = read(&self.names);
         let Ok((folder, name)) = self.place(file) else {
@@ -390,6 +394,9 @@ impl Replica {
 
     /// The tree has the attribute also where the directory's file system has none.
     fn set_attribute(&self, file: FileId, name: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+        if let (FileId::ROOT, HISTORY, Some(history)) = (file, name, value) {
+            return self.label_with(history);
+        }
         let can_have = matches!(
             self.tree().node(file)?.content,
             Content::File { .. } | Content::Folder(_)

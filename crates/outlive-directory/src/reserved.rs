@@ -9,11 +9,13 @@ use crate::change::{Entry, FileId};
 pub(crate) const MARKER: &str = ".outlive-run";
 /// The marker's name while it is written.
 pub(crate) const NEW_MARKER: &str = ".outlive-run.new";
+/// The directory's [label](super::label).
+pub(crate) const LABEL: &str = ".outlive-label";
 /// Where files are [set aside](super::replica), if that cannot be done beside the directory.
 pub(crate) const ASIDE: &str = ".outlive-aside";
 /// File systems make this in the top folder of a volume.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
-const RESERVED: [&str; 4] = [MARKER, NEW_MARKER, ASIDE, LOST_AND_FOUND];
+const RESERVED: [&str; 5] = [MARKER, NEW_MARKER, LABEL, ASIDE, LOST_AND_FOUND];
 
 /// Whether programs cannot use this name.
 pub(crate) fn is_reserved(at: Entry<'_>) -> bool {
@@ -21,7 +23,7 @@ pub(crate) fn is_reserved(at: Entry<'_>) -> bool {
 }
 
 /// Whether this name in the directory itself is neither shown nor followed.
-pub fn is_reserved_name(name: &[u8]) -> bool {
+pub(crate) fn is_reserved_name(name: &[u8]) -> bool {
     RESERVED.iter().any(|reserved| reserved.as_bytes() == name)
 }
 

@@ -36,9 +36,11 @@
 #![cfg(target_os = "linux")]
 
 mod cgroup;
+mod enclosure;
 pub mod enter;
 mod fork;
 mod identity;
+mod launch;
 mod mount;
 mod owned;
 pub mod program;
@@ -46,7 +48,6 @@ pub mod relay;
 pub mod restarts;
 mod stage;
 pub mod supervisor;
-mod workdir;
 
 pub use mount::{Mounted, mount_options};
 pub use outlive_directory::{

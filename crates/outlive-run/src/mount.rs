@@ -58,6 +58,10 @@ const GROUP_RUNS: u32 = 0o0010;
 /// thread from confirming it too early.
 pub(crate) type MustWait = Box<dyn Fn(u32) -> bool + Send + Sync>;
 
+/// Kills the program, as a local disk does that has no room for a mapped page. It must not go on
+/// with a file from which its changes have vanished.
+pub(crate) type OnLoss = Box<dyn Fn() + Send + Sync>;
+
 /// A file system that is being served. Dropping it does not unmount it: unmount it, or end its
 /// connection, where it was mounted.
 pub struct Mounted {
@@ -111,6 +115,7 @@ pub(crate) fn serve(
     usage: Usage,
     writers: Arc<Writers>,
     must_wait: MustWait,
+    on_loss: OnLoss,
 ) -> io::Result<Mounted> {
     #[cfg(target_env = "gnu")]
     allocator::map_large_blocks();
@@ -128,6 +133,7 @@ pub(crate) fn serve(
         usage,
         writers,
         must_wait,
+        on_loss,
         numbers: Numbers::random(),
         lookups: Mutex::default(),
         listings: Listings::default(),
@@ -149,6 +155,7 @@ struct Files {
     usage: Usage,
     writers: Arc<Writers>,
     must_wait: MustWait,
+    on_loss: OnLoss,
     numbers: Numbers,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,
@@ -318,14 +325,14 @@ impl Files {
         Ok(written)
     }
 
-    /// Tells a person that pages which the kernel had gathered are lost. Only an `fsync` would tell
-    /// the program.
+    /// Ends the program and tells a person, because pages that the kernel had gathered are lost.
     fn report_lost_pages(&self, file: FileId, error: &io::Error) {
         // An owner that has ended says so itself.
         let Ok(path) = self.tree().map(|tree| tree.path(file)) else {
             return;
         };
         self.recorder.lost_pages.note(&path, error);
+        (self.on_loss)();
     }
 
     fn allocate(&self, file: FileId, mode: FallocateFlags, offset: u64, length: u64) -> io::Result<()> {

@@ -227,6 +227,7 @@ impl Unit {
 pub(crate) fn under_run(outlive: &Path, flags: &[&str], data: &Path, program: &Command) -> Command {
     let mut command = Command::new(outlive);
     command.arg("run").args(flags).arg("--dir").arg(data);
+    command.arg("--workdir").arg(data);
     command
         .arg("--")
         .arg(program.get_program())

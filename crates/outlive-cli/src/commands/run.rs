@@ -14,7 +14,8 @@ use outlive_run::enter::{EnterOptions, Place, enter_in};
 use outlive_run::program::{ProgramOptions, may_mount};
 use outlive_run::restarts::RestartPolicy;
 use outlive_run::supervisor::{
-    Check, Forwarding, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError, supervise_with,
+    Check, Forwarding, Hostname, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError,
+    supervise_with,
 };
 use outlive_run::{OwnerOptions, RunError};
 use outlive_server::ServerError;
@@ -78,23 +79,26 @@ pub(crate) struct Run {
     enter: bool,
     #[command(flatten)]
     managed: ManagedArguments,
-    /// Make the directory of a unit or container an ordinary one again, with this host's files,
-    /// and exit. Stop `run` on this host first
+    /// Move this host's files from DIR.outlive back to the directory, and exit. Stop `run` on this
+    /// host first
     #[arg(long, conflicts_with_all = ["enter", "command", "manager"])]
     put_back: bool,
     /// The folder that the command starts in; the region remembers the program's. Default for a
-    /// new one: the directory, unless the command needs files of the present folder
+    /// new one: the present folder if it is in the directory, or else the directory if it is empty
     #[arg(long, value_name = "DIR")]
     workdir: Option<PathBuf>,
     /// Run the program as this user; as root only
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Let the program see this name of its host, on all hosts. For programs that name their files
-    /// after the host, such as RabbitMQ
+    /// Let the program see this name of its host. Default: the name under which it first ran, on
+    /// all hosts, because programs such as RabbitMQ name their files after the host
     #[arg(long, value_name = "NAME", value_parser = parse_hostname, conflicts_with = "enter")]
     hostname: Option<String>,
+    /// Let the program see each host's real name. For programs that tell their clients that name
+    #[arg(long, conflicts_with_all = ["enter", "hostname"])]
+    own_hostname: bool,
     /// Accept that the files at this path, as the program or its container sees it, do not survive
-    /// the host. That ends the warning of them; may be repeated
+    /// the host. That ends the warning or refusal; may be repeated
     #[arg(long, value_name = "PATH", value_parser = parse_absolute)]
     not_kept: Vec<PathBuf>,
     /// Size that the region begins with; it grows by itself. Default for a new one: twice the
@@ -110,7 +114,8 @@ pub(crate) struct Run {
     /// loses power, that unit loses the last seconds of commits
     #[arg(long, value_enum)]
     level: Option<LevelName>,
-    /// Forward clients that connect here to whichever host runs the program
+    /// Forward clients that connect here to whichever host runs the program. As with --check, a
+    /// program that exits is then restarted, even with code 0
     #[arg(long, value_name = "ADDR", value_parser = listening_address, requires = "port")]
     listen: Option<SocketAddr>,
     /// The port at which the program itself listens, for --listen
@@ -163,7 +168,7 @@ pub(crate) struct Run {
     /// It needs --trust-syncs
     #[arg(long)]
     cache: bool,
-    /// If directory and region disagree, keep the region's files and delete what differs here
+    /// If directory and region disagree, use the region's files, and move this host's to DIR.aside
     #[arg(long)]
     replace: bool,
     /// Overwrite the region with this directory's files. Use it once, after you have restored files
@@ -218,8 +223,6 @@ for_service(!is_forbidden, error.into())
             .claim_if_preferred(&session, &self.name, &options.address);
         let mut supervision = self.supervision();
         supervision.managed = managed;
-        let site = invocation.context()?.client_tls().authority_marks();
-        supervision.site = site.map_err(|error| Failure::from_error(Exit::Failure, &error))?;
         let [judged, asked, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
         let _ready = probes::require(move || judged.obstacle());
         let _primary = probes::primary_unless(move || asked.why_not_primary());
@@ -368,7 +371,11 @@ for_service(!is_forbidden, error.into())
     fn supervision(&self) -> Supervision {
         let mut supervision = Supervision::default();
         supervision.workdir.clone_from(&self.workdir);
-        supervision.hostname.clone_from(&self.hostname);
+        supervision.hostname = match &self.hostname {
+            Some(name) => Hostname::Given(name.clone()),
+            None if self.own_hostname => Hostname::Own,
+            None => Hostname::Remembered,
+        };
         supervision.not_kept.clone_from(&self.not_kept);
         supervision.trusts_syncs = self.trust_syncs;
         supervision.check.clone_from(&self.check);
@@ -471,7 +478,7 @@ SupervisorError::Region(error) => error.into(),
         }
         SupervisorError::Directory(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. }) => {
             Failure::from_error(Exit::Failure, &error).and(&format!(
-                "with --replace the region counts, and what is there is deleted; with --adopt the directory counts, after `outlive stop {name}`, and later commits of other hosts are given up"
+                "with --replace the region counts, and these files are set aside; with --adopt the directory counts, after `outlive stop {name}`, and later commits of other hosts are given up"
             ))
         }
         error => Failure::from_error(Exit::Failure, &error),

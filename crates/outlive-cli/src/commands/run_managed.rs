@@ -13,12 +13,13 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 
 /// The options of a command that `run` starts itself. A manager has its own settings for these.
-const OWN: [&str; 7] = [
+const OWN: [&str; 8] = [
     "command",
     "enter",
     "workdir",
     "user",
     "hostname",
+    "own_hostname",
     "stop_command",
     "stop_signal",
 ];
@@ -72,7 +73,7 @@ impl ManagedArguments {
 
 /// `outlive run --put-back`.
 pub(super) fn put_back(name: &str, dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
-    let found = remove_dead_mount(dir).and_then(|_| dir.canonicalize());
+    let found = remove_dead_mount(dir).and_then(|_| dir.canonicalize().map(|it| local_copy::as_seen(&it)));
     let dir = found.map_err(|error| Failure::file("open", dir, &error))?;
     let was_sealed = local_copy::unseal(&dir).map_err(|error| Failure::from_error(Exit::Failure, &error))?;
     let shown = json!({"directory": dir.to_string_lossy(), "put_back": was_sealed});

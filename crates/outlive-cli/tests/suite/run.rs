@@ -13,6 +13,7 @@ mod mistakes;
 mod one_host;
 mod other_site;
 mod outsiders;
+mod private;
 mod relay;
 mod slowness;
 mod supervision;
@@ -132,6 +133,9 @@ impl Hosts {
             .args(options)
             .env("OUT", self.world.path(""))
             .env("HOST", name);
+        if dir.exists() && !options.contains(&"--workdir") {
+            command.arg("--workdir").arg(&dir);
+        }
         if !options.contains(&"--size") {
             command.args(["--size", "64MiB"]);
         }
@@ -229,6 +233,11 @@ impl Host {
         }
     }
 
+    /// The local copy, which has the files while the program does not run here.
+    fn files(&self) -> PathBuf {
+        self.dir.with_extension("outlive")
+    }
+
     fn said(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -320,6 +329,8 @@ fn a_directory_that_its_region_cannot_hold_is_refused_until_the_region_grows() {
             "large",
             "--max-size",
             size,
+            "--workdir",
+            dir.to_str().unwrap(),
             "--dir",
             dir.to_str().unwrap(),
             "--",
@@ -421,7 +432,10 @@ fn a_program_that_has_succeeded_ends_on_both_hosts() {
     second.await_event("standing_by", 1);
     fs::write(hosts.world.path("acknowledged"), "1").unwrap();
     assert_eq!((first.process.wait(), second.process.wait()), (0, 0));
-    assert_eq!(fs::read_to_string(second.dir.join("result")).unwrap(), "done\n");
+    assert_eq!(
+        [hosts.read("a/result"), hosts.read("b.outlive/result")],
+        ["done\n"; 2]
+    );
 }
 
 #[test]
@@ -497,6 +511,8 @@ fn a_unit_without_room_for_the_region_asks_for_a_smaller_one() {
         "counter",
         "--dir",
         dir.to_str().unwrap(),
+        "--workdir",
+        "/",
         "--",
         "true",
     ];

@@ -86,9 +86,6 @@ fn a_backup_host_warns_of_a_missing_unit_and_lets_nothing_else_start_it() {
     });
 
     site.on('b', "systemctl stop protection");
-    let refusal = site.try_on('b', "outlive run --name idle --dir /srv/idle -- true");
-    assert!(refusal.unwrap_err().contains("--put-back"));
-
     let put_back = |host| site.on(host, "outlive run --name idle --dir /srv/idle --put-back 2>&1");
     site.on('a', "echo later > /srv/idle/file; systemctl stop protection");
     let (behind, current) = (put_back('b'), put_back('a'));

@@ -254,6 +254,45 @@ fn replace_sets_aside_the_files_of_the_last_owner_of_another_region() {
 }
 
 #[test]
+fn replace_sets_aside_unrelated_files_and_those_that_the_region_has_lost() {
+    let (site, owned) = site_with("old");
+    let older = site.sets();
+    let replace_with = |sets: Vec<Set>| {
+        let mut follower = Follower::open(&site.folder("dir"), &mut site.backup(), true).unwrap();
+        follower.admit(&sets, false, false).unwrap();
+        follower.apply(sets).unwrap();
+        follower.leave();
+    };
+    fs::write(site.folder("dir").join("letter"), "mine").unwrap();
+    write(&owned, "new");
+    replace_with(site.sets());
+    assert_eq!(
+        (site.text("letter"), site.aside("letter").unwrap()),
+        (None, "mine".to_owned())
+    );
+    replace_with(site.sets());
+    assert_eq!(site.aside("file"), None);
+    replace_with(older);
+    assert_eq!(
+        [site.text("file").unwrap(), site.aside("file").unwrap()],
+        ["old", "new"]
+    );
+}
+
+#[test]
+fn kept_files_fill_another_region_only_if_they_are_adopted() {
+    let (site, owned) = site_with("old");
+    join(&site, site.sets()).leave();
+    owned.close().unwrap();
+    drop(owned);
+    let new = Site::new();
+    for (host, has_run) in [("dir", false), ("below", true)] {
+        let begun = Owned::begin(new.primary(), &site.folder(host), &OwnerOptions::default());
+        assert!(matches!(begun, Err(RunError::Kept { was_owner, .. }) if was_owner == has_run));
+    }
+}
+
+#[test]
 fn replace_says_that_an_empty_region_gets_the_directory() {
     let site = Site::new();
     fs::write(site.folder("dir").join("file"), "mine").unwrap();
@@ -267,7 +306,7 @@ fn replace_says_that_an_empty_region_gets_the_directory() {
             .remarks()
             .0
             .concat()
-            .contains("--replace has deleted nothing")
+            .contains("--replace has set nothing aside")
     );
     assert_eq!(site.text("file").unwrap(), "mine");
 }

@@ -304,7 +304,7 @@ fn a_rewritten_page_costs_what_has_changed_and_reaches_every_follower() {
     let mut rotten = page;
     rotten[5000] ^= 1;
     for follower in [follower, late] {
-        let replica = follower.into_base().unwrap().replica;
+        let replica = follower.into_base(&crate::Keeping::default()).unwrap().replica;
         let written = replica.tree().node(FileId(2)).unwrap().written.clone();
         assert_eq!(
             [page, rotten].map(|it| written.contradicts(3, &it[4096..])),

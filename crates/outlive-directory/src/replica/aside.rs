@@ -141,7 +141,7 @@ impl Replica {
         let inside = is_there(self.root(), ASIDE.as_ref()).then(|| self.dir().join(ASIDE));
         // Somebody may have renamed the directory since.
         let is_usable = |path: &PathBuf| path.metadata().is_ok_and(|it| it.dev() == self.device());
-        let named = || Some(self.dir().with_added_extension("aside")).filter(is_usable);
+        let named = || Some(self.seen_at().with_added_extension("aside")).filter(is_usable);
         inside.or(beside.map(|(.., path)| path)).or_else(named)
     }
 
@@ -156,7 +156,8 @@ impl Replica {
     /// mount.
     fn beside(&self) -> io::Result<(File, OsString, PathBuf)> {
         let dir = std::fs::read_link(format!("/proc/self/fd/{}", self.root().as_raw_fd()))?;
-        let mut name = dir.file_name().ok_or(Errno::XDEV)?.to_owned();
+        let seen_at = self.instructions.directory().unwrap_or(&dir);
+        let mut name = seen_at.file_name().ok_or(Errno::XDEV)?.to_owned();
         name.push(".aside");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let parent = File::from(openat(self.root(), "..", flags, Mode::empty())?);

@@ -12,6 +12,7 @@ use rustix::fs::{FileType, fstat};
 
 use super::aside::and_more;
 use super::create::{self, look_up};
+use super::private::permissions_of;
 use super::scan::attributes;
 use super::{Replica, permissions};
 use crate::change::{FileId, is_followed_attribute};
@@ -46,8 +47,12 @@ fn compare(
     differing: &mut Vec<FileId>,
 ) -> io::Result<()> {
     let (stat, wanted) = (fstat(there)?, region.node(folder)?);
+    let found = match folder {
+        FileId::ROOT => permissions_of(there)?,
+        _ => permissions(&stat),
+    };
     if changed(&stat).may_be_after(time_us)
-        && (permissions(&stat) != wanted.permissions || !has_attributes_of(wanted, there)?)
+        && (found != wanted.permissions || !has_attributes_of(wanted, there)?)
     {
         differing.push(folder);
     }

@@ -2,15 +2,21 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
+
+use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::Replica;
 use crate::change::FileId;
-use crate::local_copy;
+use crate::error::RunError;
 use crate::tree::Content;
 
 /// A file of this name in a folder outside says that its contents need not survive the host.
 pub const NOT_KEPT: &str = ".outlive-not-kept";
+
+/// Folders of the system, in which programs keep no data.
+const SYSTEM: [&str; 5] = ["/etc", "/proc", "/run", "/sys", "/usr"];
 
 /// Whether the operator has accepted the loss of what is at this path.
 pub fn is_expendable(path: &Path) -> bool {
@@ -19,21 +25,35 @@ pub fn is_expendable(path: &Path) -> bool {
 
 /// A link that leads out of the directory.
 pub(crate) struct Outward {
+    dir: PathBuf,
     /// Its path below the directory.
     link: PathBuf,
     target: PathBuf,
 }
 
 impl Replica {
+    fn links(&self) -> Vec<FileId> {
+        let tree = self.tree();
+        let links = tree
+            .files()
+            .filter(|(_, node)| matches!(node.content, Content::Symlink(_)));
+        links.map(|(file, _)| file).collect()
+    }
+
     pub(crate) fn remark_on_links(&self) {
-        let links: Vec<_> = {
-            let tree = self.tree();
-            let links = tree
-                .files()
-                .filter(|(_, node)| matches!(node.content, Content::Symlink(_)));
-            links.map(|(file, _)| file).collect()
-        };
-        links.into_iter().for_each(|link| self.remark_on_link(link));
+        self.links()
+            .into_iter()
+            .for_each(|link| self.remark_on_link(link));
+    }
+
+    /// Refuses a link to an outside folder. `with_files`: also one to a file, as a person may have
+    /// made it. Programs leave such links to their logs, which must not prevent a restart.
+    pub(crate) fn refuse_links(&self, with_files: bool) -> Result<(), RunError> {
+        let mut outward = self.links().into_iter().filter_map(|link| self.leading_out(link));
+        match outward.find_map(|link| link.hazard(with_files)) {
+            Some(what) => Err(RunError::Outward { what }),
+            None => Ok(()),
+        }
     }
 
     /// Has a person told if this file is a link that leads out of the directory.
@@ -48,30 +68,39 @@ impl Replica {
             Content::Symlink(target) => PathBuf::from(OsStr::from_bytes(target)),
             _ => return None,
         };
-        let link = self.inside(link, b"");
-        let target = outside(self.dir(), &link, &target)?;
-        Some(Outward { link, target })
+        let (dir, link) = (self.seen_at().to_owned(), self.inside(link, b""));
+        let target = outside(&dir, &link, &target)?;
+        (!self.instructions.need_not_keep(&target)).then_some(Outward { dir, link, target })
     }
 }
 
 impl Outward {
-    /// A lasting warning if it leads to a folder, such as a log on another disk. Programs only read
-    /// what is below `/usr`. This follows the link, so it may wait for any file system.
-    pub(crate) fn warning(&self) -> Option<String> {
-        (!self.target.starts_with("/usr") && self.target.is_dir() && !is_expendable(&self.target)).then(
-            || {
-                format!(
-                    "{}: move that folder into the directory, or accept that with `touch {}`",
-                    self.remark(),
-                    self.target.join(NOT_KEPT).display()
-                )
-            },
-        )
+    /// Says what to do if the program could write data there, as with a log on another disk. This
+    /// follows the link, so it may wait for any file system.
+    pub(crate) fn hazard(&self, with_files: bool) -> Option<String> {
+        let real = self.target.canonicalize().ok()?;
+        let found = real.metadata().ok()?;
+        let is_data_file = found.is_file() && found.mode() & 0o111 == 0;
+        let may_get_data = (found.is_dir() || with_files && is_data_file)
+            && !SYSTEM.iter().any(|folder| real.starts_with(folder))
+            && !statvfs(&real).is_ok_and(|disk| disk.f_flag.contains(StatVfsMountFlags::RDONLY));
+        let is_lost = may_get_data && !real.starts_with(&self.dir) && !is_expendable(&self.target);
+        is_lost.then(|| {
+            let (remark, target) = (self.remark(), self.target.display());
+            match found.is_dir() {
+                true => format!(
+                    "{remark}: move that folder into the directory, or accept that with `touch {target}/{NOT_KEPT}`"
+                ),
+                false => format!(
+                    "{remark}: move that file into the directory, or accept that with `--not-kept {target}`"
+                ),
+            }
+        })
     }
 
     fn remark(&self) -> String {
         format!(
-            "the link {} leads out of the directory, to {}: what the program writes there does not survive this host",
+            "the link {} leads out of the directory, to {}, and what the program writes there does not survive this host",
             self.link.display(),
             self.target.display()
         )
@@ -81,9 +110,6 @@ impl Outward {
 /// The link's absolute target, if it leads out. Judges by the names alone: to follow the link might
 /// wait for this very file system.
 fn outside(dir: &Path, link: &Path, target: &Path) -> Option<PathBuf> {
-    // The program sees a local copy at the path without this extension.
-    let is_copy = dir.extension() == Some(local_copy::EXTENSION.as_ref());
-    let seen_at = Some(dir.with_extension("")).filter(|_| is_copy);
     let mut path = PathBuf::new();
     for part in dir.join(link).with_file_name("").join(target).components() {
         match part {
@@ -91,8 +117,7 @@ fn outside(dir: &Path, link: &Path, target: &Path) -> Option<PathBuf> {
             part => path.push(part),
         }
     }
-    let is_inside = path.starts_with(dir) || seen_at.is_some_and(|dir| path.starts_with(dir));
-    (!is_inside && !path.starts_with("/dev")).then_some(path)
+    (!path.starts_with(dir) && !path.starts_with("/dev")).then_some(path)
 }
 
 #[cfg(test)]
@@ -107,10 +132,6 @@ mod tests {
             !["x", "../x", "/srv/db/x", "../../db/x", "/dev/null"]
                 .into_iter()
                 .any(out)
-        );
-        assert_eq!(
-            outside("/srv/db.outlive".as_ref(), "wal".as_ref(), "/srv/db/x".as_ref()),
-            None
         );
     }
 }

@@ -12,7 +12,6 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::aside::and_more;
 use super::create::look_up;
 use super::{Replica, mounts, permissions};
 use crate::change::{Change, Entry, FileId, Kind, is_followed_attribute};
@@ -34,8 +33,7 @@ impl Replica {
         let mut linked = Linked::new();
         let mut times = vec![times(FileId::ROOT, &root)];
         let mut folders = vec![FileId::ROOT];
-        let mut with_lists = Vec::new();
-        self.find_attributes(FileId::ROOT, &mut with_lists)
+        self.find_attributes(FileId::ROOT)
             .map_err(|error| self.failed(FileId::ROOT, b"", error))?;
         while let Some(folder) = folders.pop() {
             let handle = self
@@ -65,7 +63,7 @@ impl Replica {
                     times.push(self::times(file, &stat));
                     let kind = FileType::from_raw_mode(stat.st_mode);
                     if matches!(kind, FileType::RegularFile | FileType::Directory) {
-                        self.find_attributes(file, &mut with_lists).map_err(failed)?;
+                        self.find_attributes(file).map_err(failed)?;
                     }
                     if kind == FileType::Directory {
                         folders.push(file);
@@ -79,14 +77,6 @@ impl Replica {
                 .map_err(|refusal| RunError::at(self.dir(), refusal.into()))?;
         }
         write(&self.tree).take_stale_times();
-        if let Some(first) = with_lists.first() {
-            self.remark(format!(
-                "the access control lists of {}{} are not kept: on other hosts, the group gets the rights of \
-                 the list's mask. Remove them with `setfacl -R -b`, and use owner, group and mode",
-                self.dir().join(self.inside(*first, b"")).display(),
-                and_more(with_lists.len() as u64 - 1)
-            ));
-        }
         Ok(())
     }
 
@@ -151,12 +141,15 @@ impl Replica {
         Ok(Some(file))
     }
 
-    /// Adds the file to `with_lists` if it has an access control list.
-    fn find_attributes(&self, file: FileId, with_lists: &mut Vec<FileId>) -> io::Result<()> {
+    /// Fails for an access control list. Without it, the group would get the rights of its mask.
+    fn find_attributes(&self, file: FileId) -> io::Result<()> {
         let handle = self.handle(file)?;
         let names = reaching(&handle, || attribute_names(&handle))?;
         if names.iter().any(|name| name.starts_with(b"system.posix_acl_")) {
-            with_lists.push(file);
+            return Err(io::Error::other(format!(
+                "a region cannot keep its access control list, and nothing was touched: grant those rights by owner, group and mode, and remove the lists with `setfacl -R -b {}`",
+                self.dir().display()
+            )));
         }
         for (name, value) in reaching(&handle, || kept_attributes(&handle, &names))? {
             self.note(&Change::Attribute {

@@ -23,8 +23,8 @@ pub(crate) use self::stage::run as run_stage;
 use self::registration::{Process, Registered};
 use self::stage::Assignment;
 use crate::identity::Account;
+use crate::launch::{found_from, present_folder};
 use crate::program::Program;
-use crate::workdir::{Start, names_itself};
 
 /// What to run, and beside which program.
 #[derive(Clone, Debug, Default)]
@@ -96,6 +96,15 @@ pub enum EnterError {
         /// Where they work.
         directories: Vec<PathBuf>,
     },
+    /// The present folder is that of the program, but is not in its directory.
+    #[error(
+        "it is unclear where the command is to start: add `--workdir .` to start it here like the program, or `--workdir {}` to start it in the directory",
+        directory.display()
+    )]
+    UnclearWorkdir {
+        /// The program's directory.
+        directory: PathBuf,
+    },
     /// There is no such user.
     #[error("there is no user {name} on this host")]
     NoSuchUser {
@@ -126,7 +135,7 @@ impl EnterError {
 
 /// Replaces this process by one that runs the command in the namespaces of a running program, and
 /// that ends with the command's exit code once its changes are committed. Returns only if that
-/// fails. The command starts in the program's directory, unless it names files of the present one.
+/// fails. The command starts in the program's directory, unless the present folder is inside that.
 ///
 /// # Errors
 /// If the program does not run here, or the command cannot be prepared.
@@ -143,27 +152,27 @@ pub fn enter_in(options: &EnterOptions, place: &Place) -> Result<Infallible, Ent
         return Err(EnterError::NoCommand);
     }
     let found = place.choose(&options.name)?;
-    // A supervisor of an earlier release names no directory.
-    let present = std::env::current_dir().unwrap_or_else(|_| "/".into());
-    // A tool that is called in the program's own folder finds the data as the program does.
-    let shared = found
-        .workdir
-        .filter(|folder| *folder == present && place.workdir.is_none() && !names_itself(&options.command));
-    if let Some(folder) = &shared {
-        eprintln!(
-            "outlive: the command starts in {}, like the program (--workdir chooses the folder)",
-            folder.display()
-        );
-    }
-    let start = Start::of(
-        &options.command,
-        found.directory.as_ref().unwrap_or(&present),
-        place.workdir.as_deref().or(shared.as_deref()),
-    );
-    if let Some(remark) = &start.remark {
-        eprintln!("outlive: {remark}");
-    }
-    let mut stage = stage_for(found.process, options.user.as_deref(), start, found.directory)?;
+    let present = present_folder().unwrap_or_else(|| "/".into());
+    // A supervisor names no directory whose path is no text.
+    let directory = found.directory.as_ref().unwrap_or(&present);
+    let workdir = match &place.workdir {
+        Some(given) => present.join(given),
+        None if present.starts_with(directory) => present.clone(),
+        // A tool may look for the data as the program does, or expect to start among it.
+        None if found.workdir.as_ref() == Some(&present) => {
+            let directory = directory.clone();
+            return Err(EnterError::UnclearWorkdir { directory });
+        }
+        None => directory.clone(),
+    };
+    let command = found_from(&present, &options.command, Path::is_file);
+    let mut stage = stage_for(
+        found.process,
+        options.user.as_deref(),
+        workdir,
+        command,
+        found.directory,
+    )?;
     // This process may have threads. The kernel ends them here, and the stage begins with one.
     Err(EnterError::failed("start this command again")(stage.exec()))
 }
@@ -176,27 +185,24 @@ pub(crate) fn shell_beside(
     script: &OsStr,
 ) -> Result<Command, EnterError> {
     let process = Process::new(program.init()).map_err(EnterError::failed("find the program"))?;
-    let start = Start {
-        workdir: workdir.to_owned(),
-        command: vec!["sh".into(), "-c".into(), script.to_owned()],
-        remark: None,
-    };
-    stage_for(process, user, start, None)
+    let command = vec!["sh".into(), "-c".into(), script.to_owned()];
+    stage_for(process, user, workdir.to_owned(), command, None)
 }
 
 fn stage_for(
     process: Process,
     user: Option<&str>,
-    start: Start,
+    workdir: PathBuf,
+    command: Vec<OsString>,
     synced: Option<PathBuf>,
 ) -> Result<Command, EnterError> {
     let account = user.map(find_account).transpose()?;
     let assignment = Assignment {
         process,
         identity: account.as_ref().and_then(Account::to_assume),
-        workdir: start.workdir,
+        workdir,
         synced,
-        command: start.command,
+        command,
     };
     let mut stage = crate::stage::command(crate::stage::ENTER);
     stage

@@ -11,6 +11,7 @@ use rustix::process::Uid;
 use serde::{Deserialize, Serialize};
 
 use super::EnterError;
+use crate::launch::real_hostname;
 use crate::program::Program;
 
 /// Stands in a file's name between that of the program and the number of its init.
@@ -47,7 +48,7 @@ pub(super) struct Registered {
     pub(super) directory: Option<PathBuf>,
     /// The id of its region. Programs of several units may have one name.
     pub(super) region: Option<String>,
-    /// The folder in which it has started, if its region has chosen that.
+    /// The folder in which it has started.
     pub(super) workdir: Option<PathBuf>,
 }
 
@@ -163,7 +164,7 @@ fn folders_of(user: Uid, variable: impl Fn(&str) -> Option<OsString>) -> Result<
     let runtime = [variable("XDG_RUNTIME_DIR"), of_logins].into_iter().flatten();
     let mut folders: Vec<_> = runtime.map(|folder| folder.join("outlive/programs")).collect();
     // Hosts may share a home.
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host = real_hostname();
     folders.extend(variable("HOME").map(|home| home.join(".outlive/programs").join(escaped(&host))));
     folders.dedup();
     match folders.is_empty() {

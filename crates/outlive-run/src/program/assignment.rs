@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use super::Alias;
 use crate::identity::Identity;
 
 const PRIVATE: &str = "private";
@@ -20,7 +21,7 @@ pub(super) struct Assignment {
     pub(super) umask: Option<u32>,
     pub(super) open_files: Option<u64>,
     /// The host's name as the program sees it, if that is not the real one.
-    pub(super) hostname: Option<OsString>,
+    pub(super) alias: Option<Alias>,
     pub(super) command: Vec<OsString>,
 }
 
@@ -35,7 +36,7 @@ impl Assignment {
             .open_files
             .map_or_else(|| NONE.into(), |most| most.to_string().into());
         let (directory, workdir) = (self.directory.clone().into(), self.workdir.clone().into());
-        let hostname = self.hostname.clone().unwrap_or_default();
+        let hostname = self.alias.as_ref().map(Alias::to_argument).unwrap_or_default();
         let mut arguments = vec![
             mount.into(),
             identity,
@@ -76,7 +77,7 @@ impl Assignment {
                 NONE => None,
                 most => Some(most.parse().ok()?),
             },
-            hostname: (!hostname.is_empty()).then(|| hostname.clone()),
+            alias: Alias::from_argument(hostname),
             command: command.to_vec(),
         })
     }
@@ -95,7 +96,7 @@ mod tests {
             identity: None,
             umask: None,
             open_files: None,
-            hostname: None,
+            alias: None,
             command: vec!["server".into(), "-".into(), "--".into()],
         };
         let passed = |assignment: &Assignment| Assignment::from_arguments(&assignment.to_arguments());
@@ -104,7 +105,10 @@ mod tests {
         assignment.identity = Identity::from_argument("5,6,7".as_ref()).unwrap();
         assignment.umask = Some(0o027);
         assignment.open_files = Some(1024);
-        assignment.hostname = Some("mq".into());
+        assignment.alias = Some(Alias {
+            name: "mq".into(),
+            addresses: vec![[192, 0, 2, 1].into(), [0; 16].into()],
+        });
         assert_eq!(passed(&assignment).as_ref(), Some(&assignment));
     }
 }

@@ -25,6 +25,8 @@ pub(super) enum Order {
     Start,
     /// Send it this signal.
     Signal(i32),
+    /// It is to end, so processes that outlast their parents get this signal from now on.
+    EndOthersWith(i32),
     /// Freeze it at this time of the clock of leases, and let it run until then.
     Lease(Duration),
 }
@@ -40,11 +42,7 @@ pub(super) enum Report {
     /// A step failed. After `Step::Start` the next order is awaited, after others nothing is left.
     Failed(Failure),
     /// The program ended with this wait status.
-    Ended {
-        status: i32,
-        left_running: bool,
-        catches_term: bool,
-    },
+    Ended { status: i32 },
 }
 
 /// A system call that failed in a stage.

@@ -10,25 +10,18 @@ use std::process::ExitStatus;
 pub struct Ended {
     /// Its exit code or signal.
     pub status: ExitStatus,
-    /// It left processes running, which were then killed. A program that turns itself into a
-    /// daemon does so; it must be told to stay in the foreground.
-    pub left_running: bool,
-    /// It had a handler for SIGTERM. So exit code 0 may only mean that somebody has sent that.
-    pub(crate) catches_term: bool,
 }
 
 impl Ended {
-    pub(super) fn new(wait_status: i32, left_running: bool) -> Self {
+    pub(super) fn new(wait_status: i32) -> Self {
         Self {
             status: ExitStatus::from_raw(wait_status),
-            left_running,
-            catches_term: false,
         }
     }
 
     /// For a program of another manager, which tells only an exit code.
     pub(crate) fn with_code(code: u8) -> Self {
-        Self::new(i32::from(code) << 8, false)
+        Self::new(i32::from(code) << 8)
     }
 
     /// The code with which a supervisor passes it on: the exit code, or 128 and the signal's
@@ -43,14 +36,7 @@ impl Ended {
 
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.status)?;
-        match self.left_running && self.status.success() {
-            true => write!(
-                f,
-                ", but had started a daemon: tell the program to stay in the foreground"
-            ),
-            false => Ok(()),
-        }
+        self.status.fmt(f)
     }
 }
 
@@ -60,13 +46,7 @@ mod tests {
 
     #[test]
     fn codes_pass_and_signals_count_from_128() {
-        assert_eq!(Ended::new(3 << 8, false).code(), 3);
-        assert_eq!(Ended::new(9, false).code(), 137);
-    }
-
-    #[test]
-    fn a_daemon_is_named_as_the_reason() {
-        assert!(Ended::new(0, true).to_string().contains("foreground"));
-        assert!(!Ended::new(0, false).to_string().contains("foreground"));
+        assert_eq!(Ended::new(3 << 8).code(), 3);
+        assert_eq!(Ended::new(9).code(), 137);
     }
 }

@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 
 use nix::errno::Errno;
@@ -15,13 +15,12 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::Mode;
-use rustix::process::{
-    PidfdFlags, Resource, Rlimit, WaitOptions, WaitStatus, getrlimit, pidfd_open, setrlimit, wait,
-};
+use rustix::process::{Resource, Rlimit, WaitOptions, WaitStatus, getrlimit, setrlimit, wait};
 
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Order, Report, Step};
 use super::freezer::{ALARM, EVERY_OTHER, Freezer, freeze_others};
+use super::heads::Heads;
 use super::syncs::Syncs;
 use crate::fork;
 
@@ -41,9 +40,7 @@ pub(super) struct Init<'a> {
     freezer: Freezer<fn(bool)>,
     /// `None` where the system allows no filter.
     syncs: Option<Syncs>,
-    program: Option<Pid>,
-    /// The program was seen with a handler for SIGTERM.
-    catches_term: bool,
+    heads: Heads,
 }
 
 impl<'a> Init<'a> {
@@ -70,8 +67,7 @@ impl<'a> Init<'a> {
             signals: SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
             freezer: Freezer::<fn(bool)>::new(freeze_others)?,
             syncs: None,
-            program: None,
-            catches_term: false,
+            heads: Heads::default(),
         })
     }
 
@@ -107,7 +103,7 @@ impl<'a> Init<'a> {
                 self.syncs = self.syncs.take().or_else(Syncs::hold);
                 let report = match self.start(file) {
                     Ok(program) => {
-                        (self.program, self.catches_term) = (Some(program), false);
+                        self.heads = Heads::of(program);
                         Report::Started
                     }
                     Err(failure) => Report::Failed(failure),
@@ -115,14 +111,16 @@ impl<'a> Init<'a> {
                 self.freezer.enforce()?;
                 self.report(&report)
             }
-            Order::Lease(until) => {
-                // Of a process that has ended, this cannot be asked any more.
-                self.catches_term = self.catches_term || self.program.is_some_and(catches_term);
-                self.freezer.renew(until)
-            }
+            Order::Lease(until) => self.freezer.renew(until),
             Order::Signal(number) => {
                 if let Ok(signal) = Signal::try_from(number) {
-                    self.forward(signal);
+                    self.heads.signal(signal);
+                }
+                Ok(())
+            }
+            Order::EndOthersWith(number) => {
+                if let Ok(signal) = Signal::try_from(number) {
+                    self.heads.end_others_with(signal);
                 }
                 Ok(())
             }
@@ -134,7 +132,7 @@ impl<'a> Init<'a> {
             match i32::try_from(received.ssi_signo).map(Signal::try_from) {
                 Ok(Ok(Signal::SIGCHLD)) => self.reap()?,
                 Ok(Ok(ALARM)) => self.freezer.enforce()?,
-                Ok(Ok(signal)) => self.forward(signal),
+                Ok(Ok(signal)) => self.heads.signal(signal),
                 _ => {}
             }
         }
@@ -165,41 +163,19 @@ impl<'a> Init<'a> {
         }
     }
 
-    fn forward(&self, signal: Signal) {
-        if let Some(program) = self.program {
-            // An error means that the program has just ended.
-            let _ = kill(program, signal);
-        }
-    }
-
-    /// Collects ended processes: the program, and those whose parents have ended.
+    /// Collects ended processes. When the program has ended, kills what is left so that it can be
+    /// started again, and reports.
     fn reap(&mut self) -> io::Result<()> {
-        let mut program_ended = None;
         while let Some((pid, status)) = wait_for_any(WaitOptions::NOHANG)? {
-            if self.program.is_some_and(|program| program.as_raw() == pid) {
-                program_ended = Some(status);
+            if let Some(status) = self.heads.after(Pid::from_raw(pid), status) {
+                self.heads = Heads::default();
+                // An error means that there is no process.
+                let _ = kill(EVERY_OTHER, Signal::SIGKILL);
+                while wait_for_any(WaitOptions::empty())?.is_some() {}
+                return self.report(&Report::Ended { status });
             }
         }
-        match program_ended {
-            Some(status) => self.finish(status),
-            None => Ok(()),
-        }
-    }
-
-    /// Ends what the program left running, so that it can be started again, and reports.
-    fn finish(&mut self, status: WaitStatus) -> io::Result<()> {
-        self.program = None;
-        // Only its own processes are children of the init, and not those that have entered.
-        let left_running = !matches!(wait(WaitOptions::NOHANG), Err(rustix::io::Errno::CHILD));
-        // An error means that there is no process.
-        let _ = kill(EVERY_OTHER, Signal::SIGKILL);
-        while wait_for_any(WaitOptions::empty())?.is_some() {}
-        let (status, catches_term) = (status.as_raw(), self.catches_term);
-        self.report(&Report::Ended {
-            status,
-            left_running,
-            catches_term,
-        })
+        Ok(())
     }
 
     fn report(&self, report: &Report) -> io::Result<()> {
@@ -209,30 +185,6 @@ impl<'a> Init<'a> {
             sent => sent,
         }
     }
-}
-
-/// Whether a child has a handler for SIGTERM. Where `/proc` has the host's numbers, it says the
-/// child's number, too.
-fn catches_term(child: Pid) -> bool {
-    let read = |path: String| std::fs::read_to_string(path).ok();
-    let field = |text: &str, name: &str| {
-        Some(
-            text.lines()
-                .find_map(|line| line.strip_prefix(name))?
-                .trim()
-                .to_owned(),
-        )
-    };
-    let caught = || {
-        let held = pidfd_open(
-            rustix::process::Pid::from_raw(child.as_raw())?,
-            PidfdFlags::empty(),
-        )
-        .ok()?;
-        let number = field(&read(format!("/proc/self/fdinfo/{}", held.as_raw_fd()))?, "Pid:")?;
-        u64::from_str_radix(&field(&read(format!("/proc/{number}/status"))?, "SigCgt:")?, 16).ok()
-    };
-    caught().is_some_and(|signals| signals & 1 << (Signal::SIGTERM as u32 - 1) != 0)
 }
 
 /// `None` if no child has ended, or if there is none.

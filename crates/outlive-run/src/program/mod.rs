@@ -9,6 +9,8 @@
 //! - **Ends together.** The init ends when the supervisor does, and with process 1 the kernel ends
 //!   all processes of a PID namespace: also daemons, and programs that changed their user. The
 //!   mount is in a mount namespace that ends with them.
+//! - **All its processes.** A program that succeeds and leaves processes behind, as a daemon does,
+//!   runs until the last of them has ended.
 //! - **Never hangs.** A process that waits for the supervisor's file system cannot be killed. So
 //!   the stage, which does not use that file system, ends its connection first.
 //! - **No stale numbers.** The program is always one of the first processes that it can see. A
@@ -46,6 +48,8 @@ mod channel;
 mod ended;
 mod error;
 mod freezer;
+mod heads;
+mod hostname;
 mod init;
 mod mount;
 mod obstacle;
@@ -61,6 +65,7 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
+use outlive_directory::local_copy::files_of;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -68,6 +73,7 @@ pub(crate) use self::channel::Channel;
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
 pub(crate) use self::freezer::{ALARM, Freezer};
+pub(crate) use self::hostname::Alias;
 pub(crate) use self::mount::FUSE_DEVICE;
 pub use outlive_directory::is_kept;
 
@@ -139,7 +145,7 @@ impl Program {
     pub(crate) fn prepare_in(
         options: &ProgramOptions,
         workdir: &Path,
-        hostname: Option<&str>,
+        alias: Option<Alias>,
     ) -> Result<(Self, OwnedFd), ProgramError> {
         let Some(command) = options.command.first() else {
             return Err(ProgramError::NoCommand);
@@ -153,7 +159,7 @@ impl Program {
             identity: account.as_ref().and_then(Account::to_assume),
             umask: options.umask,
             open_files: options.open_files,
-            hostname: hostname.map(Into::into),
+            alias,
             command: options.command.clone(),
         };
         let (channel, theirs) = Channel::pair().map_err(ProgramError::Stage)?;
@@ -162,7 +168,7 @@ impl Program {
         if let Some(account) = account {
             stage.envs(account.environment);
         }
-        stage.envs(hostname.map(|name| ("HOSTNAME", name)));
+        stage.envs(assignment.alias.map(|alias| ("HOSTNAME", alias.name)));
         // Ctrl-C reaches only the supervisor, which decides what it means for the program.
         let started = stage.process_group(0).spawn().map_err(ProgramError::Stage)?;
         // Holds the stage's end of the channel.
@@ -220,6 +226,13 @@ impl Program {
             .map_err(|_| ProgramError::Lost)
     }
 
+    /// Has this signal sent to each process that its parent leaves behind from now on.
+    pub(crate) fn end_others_with(&self, number: i32) -> Result<(), ProgramError> {
+        self.channel
+            .send(&Order::EndOthersWith(number))
+            .map_err(|_| ProgramError::Lost)
+    }
+
     /// Lets the program run until this time of the clock of leases. Then all its processes
     /// are stopped until a later time is given.
     pub(crate) fn lease(&self, until: Duration) -> Result<(), ProgramError> {
@@ -248,19 +261,9 @@ impl Program {
             Err(error) => return Err(ProgramError::Stage(error.into())),
         }
         match self.receive()? {
-            (
-                Report::Ended {
-                    status,
-                    left_running,
-                    catches_term,
-                },
-                _,
-            ) => {
+            (Report::Ended { status }, _) => {
                 self.runs = false;
-                Ok(Some(Ended {
-                    catches_term,
-                    ..Ended::new(status, left_running)
-                }))
+                Ok(Some(Ended::new(status)))
             }
             _ => Err(ProgramError::Lost),
         }
@@ -313,7 +316,7 @@ pub(crate) fn make_directory(options: &ProgramOptions) -> Result<PathBuf, Progra
     let directory = &options.directory;
     let made = remove_dead_mount(directory).and_then(|_| match directory.try_exists()? {
         true => {
-            let account = account.filter(|_| is_new_volume(directory));
+            let account = account.filter(|_| is_new_volume(directory) && files_of(directory) == *directory);
             if let Some(Err(error)) = account.map(|account| account.identity.give(directory)) {
                 tracing::debug!(%error, "the empty directory stays root's");
             }
@@ -361,7 +364,12 @@ fn find_directory(directory: &Path) -> Result<PathBuf, ProgramError> {
 }
 
 /// Fails if the command is not there, or nobody may execute it. Only its start shows the rest.
-pub(crate) fn find_command(command: &OsStr, workdir: &Path) -> Result<(), ProgramError> {
+/// `locate` says where this host has a file.
+pub(crate) fn find_command(
+    command: &OsStr,
+    workdir: &Path,
+    locate: &dyn Fn(&Path) -> PathBuf,
+) -> Result<(), ProgramError> {
     let is_path = command.as_encoded_bytes().contains(&b'/');
     let folders = match std::env::var_os("PATH") {
         _ if is_path => vec![workdir.to_owned()],
@@ -370,7 +378,7 @@ pub(crate) fn find_command(command: &OsStr, workdir: &Path) -> Result<(), Progra
     };
     let files = folders
         .iter()
-        .filter_map(|folder| folder.join(command).metadata().ok());
+        .filter_map(|folder| locate(&folder.join(command)).metadata().ok());
     let is_executable = files
         .filter(std::fs::Metadata::is_file)
         .map(|file| file.mode() & 0o111 != 0)
@@ -411,7 +419,13 @@ mod tests {
 
     #[test]
     fn a_command_must_be_an_executable_file() {
-        let find = |command: &str| find_command(command.as_ref(), Path::new(env!("CARGO_MANIFEST_DIR")));
+        let find = |command: &str| {
+            find_command(
+                command.as_ref(),
+                Path::new(env!("CARGO_MANIFEST_DIR")),
+                &Path::to_owned,
+            )
+        };
         assert!(find("sh").is_ok());
         assert!(matches!(find("./Cargo.toml"), Err(ProgramError::Command { .. })));
         assert!(matches!(find("./src"), Err(ProgramError::CommandNotFound { .. })));

@@ -126,9 +126,8 @@ fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<Infallible,
     // Without a terminal: it would stop a program that reads from it in the background.
     setsid().map_err(Step::Init.failed())?;
     detach_mounts().map_err(Step::Namespaces.failed())?;
-    if let Some(name) = &assignment.hostname {
-        unshare(CloneFlags::CLONE_NEWUTS).map_err(Step::Namespaces.failed())?;
-        rustix::system::sethostname(name.as_encoded_bytes()).map_err(Step::Namespaces.failed())?;
+    if let Some(alias) = &assignment.alias {
+        alias.assume().map_err(Step::Namespaces.failed())?;
     }
     shield(&assignment.directory);
     mount_proc();

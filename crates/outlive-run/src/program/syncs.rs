@@ -23,6 +23,9 @@ use rustix::process::{WaitOptions, wait};
 use super::channel::Channel;
 use crate::fork::{Fork, fork};
 
+/// The name of the processes that serve these calls. They are no part of the program.
+pub(super) const HELPER: &std::ffi::CStr = c"outlive-syncs";
+
 /// A second argument, which `syncfs` ignores. The filter lets a call with it pass.
 const OWN_CALL: u32 = 0x6f75_746c;
 /// Offset of the call's number in the filter's input (`struct seccomp_data`).
@@ -75,6 +78,7 @@ impl Syncs {
         match fork() {
             Ok(Fork::Parent(_)) => {}
             Ok(Fork::Child) => {
+                let _ = rustix::thread::set_name(HELPER);
                 self.answer(call.id, &sync_directory(directory));
                 std::process::exit(0);
             }
@@ -134,6 +138,7 @@ pub(crate) fn hold_entered_syncs(directory: &Path) -> io::Result<()> {
     let serve = || {
         // Neither Ctrl-C nor a reader of the command's output concerns this process.
         rustix::process::setsid()?;
+        rustix::thread::set_name(HELPER)?;
         let null = File::options().read(true).write(true).open("/dev/null")?;
         rustix::stdio::dup2_stdin(&null)?;
         rustix::stdio::dup2_stdout(&null)?;

@@ -77,11 +77,6 @@ pub enum SupervisorError {
         /// Their number.
         bytes: u64,
     },
-    /// The program went on in the background.
-    #[error(
-        "the program went on in the background and was ended: start it in the foreground (Redis: `daemonize no`, nginx: `daemon off;`)"
-    )]
-    Daemon,
     /// The program fails on every host.
     #[error("the program fails on every host, last with {failure}: fix it, and start it again")]
     Fails {

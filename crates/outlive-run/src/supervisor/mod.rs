@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 use outlive::membership::Profile;
 use outlive::{Content, Declaration, MemberKind, RegionId, RegionSpec, Session};
 use outlive_directory::{
-    Choice, Instructions, Owned, RunError, died_as_owner, local_copy, pause_count, refuse_nested,
+    Instructions, Owned, Surroundings, died_as_owner, local_copy, pause_count, refuse_nested,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -53,6 +53,7 @@ pub use self::notice::Notice;
 pub use self::observer::Observer;
 pub use self::options::{RunOptions, Supervision};
 pub use self::site::orders::Order;
+pub use crate::launch::Hostname;
 
 use self::gate::Safeguard;
 use self::health::disk::Disk;
@@ -62,15 +63,16 @@ use self::managed::Service;
 use self::network::floating::Floating;
 use self::options::{access, settings};
 use self::roles::note::Note;
+use self::roles::surroundings::OwnAddresses;
 use self::roles::{standby, watch};
 use self::site::orders::Orders;
 use self::site::peers::Peers;
 use self::site::{member, retry};
 use self::state::{Doing, State, Topic};
 use self::threads::spawn;
+use crate::launch::Launch;
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Admits, Relay, Target};
-use crate::workdir::Launch;
 
 /// Interval at which a host that waits for the region looks for an order to stop.
 const STOP_LOOK: Duration = Duration::from_millis(500);
@@ -124,26 +126,30 @@ pub fn supervise_with(
     let session = &session.declaring(Declaration::of(Content::Directory));
     outlive::register_raw_format(outlive_directory::RAW_FORMAT);
     let remark = |text| tell(Notice::Warning { text });
-    refuse_nested(&options.program.directory)?;
-    let directory = make_directory(&options.program)?;
-    // Without a slash at its end, resolving it asks the mount nothing.
-    let given = std::path::absolute(&options.program.directory).map(|it| it.components().collect());
-    let link = given.ok().filter(|given: &PathBuf| *given != directory);
     let (mut options, mut supervision) = (options.clone(), supervision.clone());
-    let (mut service, mut files) = (None, directory.clone());
+    // Without a slash at its end, resolving it asks the mount nothing.
+    let given = std::path::absolute(&options.program.directory).map(|it| local_copy::as_seen(&it));
+    if let Ok(given) = given {
+        options.program.directory = given.components().collect();
+    }
+    let given = options.program.directory.clone();
+    refuse_nested(&given)?;
+    let new_parent = given.parent().filter(|it| !it.exists()).map(PathBuf::from);
+    let directory = make_directory(&options.program)?;
+    let link = (given != directory).then_some(given);
+    let mut service = None;
     if let Some(managed) = &supervision.managed {
         service = Some(Arc::new(Service::new(
             managed,
             &directory,
             &supervision.not_kept,
         )?));
-        files = local_copy::path_of(&directory);
         options.program.command = vec![managed.to_string().into()];
-        supervision.workdir = Some(directory.clone());
-    } else if local_copy::is_sealed(&directory) {
-        return Err(RunError::Sealed { dir: directory }.into());
+        (supervision.workdir, supervision.hostname) = (Some(directory.clone()), Hostname::Own);
+    } else {
+        local_copy::prepare(&directory)?;
     }
-    let may_be_engaged = died_as_owner(&files);
+    let may_be_engaged = died_as_owner(&local_copy::files_of(&directory));
     let access = access::of(&options, &supervision, &directory);
     supervision.check = supervision.check.map(|it| it.past(options.forwarding.as_ref()));
     let supervision = &supervision;
@@ -153,8 +159,9 @@ pub fn supervise_with(
     let launch = Launch::of(
         &program.command,
         &program.directory,
-        link.as_deref(),
         supervision.workdir.as_deref(),
+        supervision.hostname.clone(),
+        new_parent,
     );
     program.command = launch.command().to_vec();
     // What this host lacks shows now, and not when it has to take over.
@@ -168,8 +175,14 @@ pub fn supervise_with(
         .as_ref()
         .map(|forwarding| forwarding.listen(&remark))
         .transpose()?;
-    let instructions = Arc::new(Instructions::of_site(supervision.site.clone()));
-    let state = Arc::new(State::new(Disk::watch(&files, &instructions)?));
+    let instructions = Arc::new(Instructions::new(
+        options.program.directory.clone(),
+        supervision.not_kept.clone(),
+    ));
+    let state = Arc::new(State::new(Disk::watch(
+        &options.program.directory,
+        &instructions,
+    )?));
     let mut profile = Profile::new(&options.name, &options.address, MemberKind::Program);
     profile.clients = Some(access);
     let (reporter, orders) = member::join(session, profile, &state, &instructions, orders)?;
@@ -179,10 +192,10 @@ pub fn supervise_with(
         options: &options,
         supervision,
         service,
-        files,
         settings,
         launch: Arc::new(launch),
-        choice: RefCell::default(),
+        surroundings: RefCell::default(),
+        own_addresses: OwnAddresses::look_up()?,
         unused: Unused::default(),
         link,
         new_region,
@@ -207,6 +220,7 @@ pub fn supervise_with(
     };
     supervisor.try_gate();
     let outcome = supervisor.run();
+    supervisor.say_where_files_stay();
     reporter.leave(outcome.as_ref().err().map(ToString::to_string).as_deref());
     outcome
 }
@@ -231,12 +245,11 @@ struct Supervisor<'a> {
     supervision: &'a Supervision,
     /// The program, if another manager starts it.
     service: Option<Arc<Service>>,
-    /// Where this host's files are: in the directory, or in its local copy for such a program.
-    files: PathBuf,
     settings: settings::Settings,
     launch: Arc<Launch>,
-    /// What the region remembers of the program's folder, as far as this host has read it.
-    choice: RefCell<Choice>,
+    /// Those that the program gets on this host, as far as it has read the region.
+    surroundings: RefCell<Surroundings>,
+    own_addresses: OwnAddresses,
     unused: Unused,
     /// The directory's path as it was given, if that leads through a link.
     link: Option<PathBuf>,
@@ -287,6 +300,8 @@ struct Held {
     is_on_trial: Cell<bool>,
     /// When to ask again for a host whose hook may work, since that of this one has failed.
     seeks_relief_at: Cell<Option<Instant>>,
+    /// What this host has left to the next owner, if it has ended in good order.
+    last_note: Cell<Option<Note>>,
     /// The length of this host's [lease].
     lease: Duration,
     /// When that of the last owner ends.
@@ -299,7 +314,7 @@ impl Supervisor<'_> {
             return Ok(Outcome::Stopped);
         };
         // Before the first report: the manager may have forgotten the pause.
-        let pauses = pause_count(&self.files, region);
+        let pauses = pause_count(&self.files(), region);
         self.state.membership.recall_pause(pauses);
         // No marker is open yet, so nothing is written.
         drop(self.instructions.keep_pause_count(pauses));
@@ -383,7 +398,25 @@ impl Supervisor<'_> {
         self.warn(Topic::LostPages, None);
         self.state.set(Doing::Starting { why: String::new() });
         self.release();
+        self.put_back(&held);
         served
+    }
+
+    /// Where this host's files are: in the directory, or in its local copy.
+    fn files(&self) -> PathBuf {
+        local_copy::files_of(&self.options.program.directory)
+    }
+
+    /// Says where a command's files are, if they stay away from their path.
+    fn say_where_files_stay(&self) {
+        let (directory, files) = (&self.options.program.directory, self.files());
+        if self.service.is_none() && self.is_joined.get() && files != *directory {
+            self.remark(format!(
+                "this host's files stay in {} for its next start, since another host may have newer ones (--put-back returns them to {})",
+                files.display(),
+                directory.display()
+            ));
+        }
     }
 
     /// Moves the files of a managed service to the local copy, unless they are there.
@@ -396,8 +429,8 @@ impl Supervisor<'_> {
                 .stop(self.options.stop_within)
                 .map_err(SupervisorError::Managed)?;
             self.remark(format!(
-                "the service was stopped, and its files move to {}",
-                self.files.display()
+                "the service was stopped, and its files move to {}.outlive",
+                self.options.program.directory.display()
             ));
             Ok(())
         })

@@ -123,3 +123,20 @@ fn a_shared_mount_that_nobody_serves_any_more_can_be_removed() {
     supervisor.expect_nothing_left();
     assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 0);
 }
+
+#[test]
+fn a_program_that_succeeds_runs_until_its_last_process_ends() {
+    let daemon = "(trap 'exit 7' USR1; while kill -0 $$ 2> /dev/null; do :; done; echo alone
+                  while :; do sleep 0.01; done) &";
+    for user in BOTH {
+        let Some(mut supervisor) = serving(user, &[], &["sh", "-c", daemon]) else {
+            continue;
+        };
+        for (signal, end) in [("signal 10", "ended 7"), ("signal 15", "ended 0")] {
+            supervisor.order("run");
+            assert_eq!(supervisor.hear(), "alone");
+            supervisor.order(signal);
+            assert!(supervisor.hear().starts_with(end));
+        }
+    }
+}

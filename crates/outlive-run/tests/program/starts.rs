@@ -152,18 +152,15 @@ fn a_missing_program_is_named_and_can_be_tried_again() {
 }
 
 #[test]
-fn a_program_that_ended_is_started_again_without_what_it_left() {
+fn a_program_that_failed_is_started_again_without_what_it_left() {
     for user in BOTH {
-        let Some(mut supervisor) = serving(user, &[], &["sh", "-c", "sleep 1000 & exit 0"]) else {
+        let Some(mut supervisor) = serving(user, &[], &["sh", "-c", "sleep 1000 & exit 3"]) else {
             continue;
         };
         for _ in 0..3 {
             supervisor.order("run");
             let ended = supervisor.hear();
-            assert!(
-                ended.starts_with("ended 0") && ended.contains("foreground"),
-                "{ended}"
-            );
+            assert!(ended.starts_with("ended 3"), "{ended}");
             until("only the init is left", || supervisor.processes() == 1);
         }
     }

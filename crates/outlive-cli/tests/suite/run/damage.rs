@@ -29,7 +29,7 @@ fn the_owner_repairs_a_file_for_a_host_that_joins() {
     damage(&hosts);
     let second = hosts.host("b", IDLES);
     second.await_event("standing_by", 1);
-    assert_eq!(hosts.read("b/orders"), ORDERS);
+    assert_eq!(hosts.read("b.outlive/orders"), ORDERS);
 }
 
 #[test]
@@ -67,5 +67,5 @@ fn a_corrupt_journal_is_replaced_by_an_adopted_directory_and_by_nothing_else() {
     let adopted = hosts.host_with("a", &["--adopt"], IDLES);
     adopted.await_event("running", 1);
     hosts.host("b", IDLES).await_event("standing_by", 1);
-    assert_eq!(hosts.read("b/orders").trim_end(), ORDERS);
+    assert_eq!(hosts.read("b.outlive/orders").trim_end(), ORDERS);
 }

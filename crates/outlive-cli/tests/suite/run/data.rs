@@ -122,8 +122,7 @@ fn the_program_and_an_entered_command_start_in_the_directory() {
     };
     assert_eq!(entered(&["--", "ls", "."]), ["hosts\n", ""]);
     assert_eq!(entered(&["--workdir", "/", "--", "pwd"]), ["/\n", ""]);
-    let [listed, said] = entered(&["--", "ls", "b.log"]);
-    assert!(listed == "b.log\n" && said.contains("--workdir"), "{said}");
+    assert_eq!(entered(&["--", "ls", "b.log"])[0], "");
 }
 
 #[test]
@@ -136,6 +135,36 @@ fn a_link_that_leads_out_and_another_program_are_warned_of() {
     other.arg(hosts.world.path("b")).args(["--", "sleep", "1000"]);
     let _second = Host::of(&hosts.world, "b", other);
     eventually(|| hosts.status().contains("give each its own --name"));
+}
+
+#[test]
+fn a_start_is_refused_while_a_link_leads_to_data_outside() {
+    let Some(hosts) = Hosts::new() else { return };
+    for folder in ["a", "fast"] {
+        fs::create_dir(hosts.world.path(folder)).unwrap();
+    }
+    hosts.write("shop.db", "");
+    for (link, target) in [
+        ("wal", "../fast"),
+        ("db", "../shop.db"),
+        ("sh", "/bin/sh"),
+        ("etc", "/etc"),
+    ] {
+        std::os::unix::fs::symlink(target, hosts.world.path("a").join(link)).unwrap();
+    }
+    let database = hosts.world.path("shop.db").display().to_string();
+    let ends_with = |options: &[&str], code, words: &str| {
+        let mut host = hosts.host_with("a", options, "echo paid > wal/1");
+        assert_eq!(host.process.wait(), code, "{}", host.said());
+        assert!(host.said().contains(words), "{}", host.said());
+    };
+    ends_with(&["--not-kept", &database], 1, "fast/.outlive-not-kept");
+    assert_eq!(hosts.read("fast/1"), "");
+    hosts.write("fast/.outlive-not-kept", "");
+    ends_with(&[], 1, &format!("--not-kept {database}"));
+    ends_with(&["--not-kept", &database], 0, "running");
+    fs::remove_file(hosts.world.path("fast/.outlive-not-kept")).unwrap();
+    ends_with(&[], 1, "fast/.outlive-not-kept");
 }
 
 #[test]
@@ -162,7 +191,10 @@ fn changes_of_a_stopped_directory_are_refused_until_one_side_is_chosen() {
         starts_with("a", &[choice], orders);
         starts_with("b", &[], orders);
     }
-    assert_eq!(aside(&hosts, "b"), "first\n");
+    assert_eq!(
+        [aside(&hosts, "a"), aside(&hosts, "b")],
+        ["restored\n", "first\n"]
+    );
 }
 
 #[test]
@@ -251,10 +283,11 @@ fn a_standby_whose_directory_is_moved_or_removed_makes_it_again() {
         &format!("[ -f by ] || echo $HOST > by; sync by; cat by; {IDLES}"),
     );
     first.process.line();
-    fs::rename(&second.dir, hosts.world.path("moved")).unwrap();
+    fs::rename(second.files(), hosts.world.path("moved")).unwrap();
     second.await_event("standing_by", 2);
     second.process.stop();
-    fs::remove_dir_all(&second.dir).unwrap();
+    fs::remove_dir_all(second.files()).unwrap();
+    fs::remove_dir(&second.dir).unwrap();
     first.process.kill();
     second.process.signal(Signal::CONT);
     assert_eq!(second.process.line(), "a");
@@ -295,16 +328,16 @@ fn damage_on_a_standby_is_set_aside_and_never_served() {
         let Some(hosts) = Hosts::new() else { return };
         let (first, second) = hosts.pair(&[], &script);
         let all = first.process.line();
-        eventually(|| hosts.read("b/removed") == "removed\n");
+        eventually(|| hosts.read("b.outlive/removed") == "removed\n");
         // Not while it writes these files itself.
         first.end();
         second.process.line();
         let third = hosts.host("a", &script);
         third.await_event("standing_by", 1);
         third.process.stop();
-        hosts.write("a/changed", "CHANGED\n");
-        hosts.write("a/added", "added\n");
-        fs::remove_file(third.dir.join("removed")).unwrap();
+        hosts.write("a.outlive/changed", "CHANGED\n");
+        hosts.write("a.outlive/added", "added\n");
+        fs::remove_file(third.files().join("removed")).unwrap();
         if is_noticed_before {
             third.process.signal(Signal::CONT);
             third.await_event("standing_by", 2);
@@ -432,13 +465,13 @@ fn change_both(before: &str, meddle: impl Fn(&Hosts), change: &str) -> Option<(H
         r#"{before}; sync; until [ -f "$OUT/go" ]; do sleep 0.01; done; {change}; sync; echo changed; {IDLES}"#
     );
     let (first, second) = hosts.pair(&[], &script);
-    eventually(|| hosts.read("b/folder/file") == "old\n");
+    eventually(|| hosts.read("b.outlive/folder/file") == "old\n");
     second.process.stop();
     meddle(&hosts);
     hosts.write("go", "");
     assert_eq!(first.process.line(), "changed");
     second.process.signal(Signal::CONT);
-    eventually(|| hosts.read("b/last") == "theirs\n");
+    eventually(|| hosts.read("b.outlive/last") == "theirs\n");
     Some((hosts, first, second))
 }
 
@@ -446,7 +479,7 @@ fn change_both(before: &str, meddle: impl Fn(&Hosts), change: &str) -> Option<(H
 fn a_file_in_the_way_of_the_program_is_set_aside() {
     let meddle = |hosts: &Hosts| {
         for name in ["created", "renamed", "empty/added"] {
-            hosts.write(&format!("b/{name}"), &format!("my {name}\n"));
+            hosts.write(&format!("b.outlive/{name}"), &format!("my {name}\n"));
         }
     };
     let before = "mkdir empty folder; echo old > folder/file";
@@ -459,7 +492,8 @@ fn a_file_in_the_way_of_the_program_is_set_aside() {
 
 #[test]
 fn a_folder_that_was_moved_out_of_a_standby_is_left_alone() {
-    let meddle = |hosts: &Hosts| fs::rename(hosts.world.path("b/folder"), hosts.world.path("moved")).unwrap();
+    let meddle =
+        |hosts: &Hosts| fs::rename(hosts.world.path("b.outlive/folder"), hosts.world.path("moved")).unwrap();
     let before = "mkdir folder; echo old > folder/file";
     let change = "echo new >> folder/file; rm folder/file; echo theirs > last";
     let Some((hosts, ..)) = change_both(before, meddle, change) else {
@@ -472,7 +506,7 @@ fn a_folder_that_was_moved_out_of_a_standby_is_left_alone() {
 fn the_first_damage_that_is_found_hides_no_other() {
     let meddle = |hosts: &Hosts| {
         for name in ["folder/file", "quiet", "added"] {
-            hosts.write(&format!("b/{name}"), &format!("my {name}\n"));
+            hosts.write(&format!("b.outlive/{name}"), &format!("my {name}\n"));
         }
     };
     let before = "mkdir folder; touch quiet; echo old > folder/file";

@@ -19,7 +19,7 @@ fn contents_and_names_outgrow_the_first_region_under_a_standby() {
     third.end();
     first.process.kill();
     second.await_event("running", 1);
-    for dir in ["b", "c"].map(|host| hosts.world.path(host)) {
+    for dir in ["b", "c.outlive"].map(|host| hosts.world.path(host)) {
         assert!(fs::read(dir.join("large")).unwrap() == large);
         assert!(
             (0..3000).all(|number| fs::read_to_string(dir.join(name(number))).unwrap() == number.to_string())
@@ -86,10 +86,21 @@ fn cached_changes_that_find_no_room_are_reported() {
 }
 
 #[test]
+fn a_job_whose_mapped_pages_find_no_room_neither_goes_on_nor_counts_as_finished() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.compile("fills", include_str!("fills.c"));
+    let script = r#"[ -e large ] && rm large && echo again && exit; "$OUT/fills" large; echo went on"#;
+    let mut host = hosts.host_with("a", &["--size", "16MiB", "--max-size", "16MiB"], script);
+    assert_eq!(host.process.line(), "again");
+    assert_eq!(host.process.wait(), 0);
+    assert!(host.said().contains("could not be stored"), "{}", host.said());
+}
+
+#[test]
 fn changes_that_are_lost_while_the_program_ends_are_reported_by_the_next_host() {
     let Some(hosts) = Hosts::new() else { return };
-    let script = r#"trap '[ $HOST = a ] && head -c 20M /dev/urandom > large; rm -f large; exit' TERM
-        echo trapped; while sleep 0.01; do :; done"#;
+    let script = r#"trap '[ $HOST = a ] && head -c 20M /dev/urandom > large; exit' TERM
+        rm -f large; echo trapped; while sleep 0.01; do :; done"#;
     let options = super::SMALL_AND_CACHED;
     let (first, second) = hosts.pair(&options, script);
     first.process.line();

@@ -202,7 +202,7 @@ fn a_mount_over_the_directory_is_warned_of_and_gets_nothing_of_the_program() {
     there(&["mount", "-t", "tmpfs", "other"]);
     eventually(|| hosts.status().contains("something was mounted at"));
     hosts.write("go", "");
-    eventually(|| second.dir.join("late").exists());
+    eventually(|| second.files().join("late").exists());
     there(&["umount"]);
     eventually(|| hosts.status().starts_with("ok"));
 }
@@ -246,7 +246,7 @@ fn a_warning_stands_while_its_host_changes_roles() {
     let Some(hosts) = Hosts::new() else { return };
     let (first, second) = hosts.pair(&[], IDLES);
     eventually(|| hosts.status().starts_with("ok"));
-    fs::write(second.dir.join("by-hand"), "text").unwrap();
+    fs::write(second.files().join("by-hand"), "text").unwrap();
     eventually(|| hosts.status().contains("aside"));
     for (host, times) in [(&second, 1), (&first, 2), (&second, 2)] {
         let (world, (moving, moved)) = (&hosts.world, std::sync::mpsc::channel::<()>());

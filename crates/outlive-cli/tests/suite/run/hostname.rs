@@ -1,6 +1,8 @@
-//! `--hostname` gives the program the same name on each host.
+//! The program sees the same name on each host.
 
-use super::{Hosts, IDLES, eventually};
+use std::process::Command;
+
+use super::{Host, Hosts, IDLES, eventually};
 
 #[test]
 fn the_program_its_check_and_entered_commands_see_the_name_and_the_host_keeps_its_own() {
@@ -18,10 +20,40 @@ fn the_program_its_check_and_entered_commands_see_the_name_and_the_host_keeps_it
     assert_eq!(hosts.world.ok(&entered), b"queue\n");
     assert_eq!(real(), before);
 
-    let _forgetful = hosts.host_with("c", &options[2..], &script);
-    eventually(|| {
-        hosts
-            .status()
-            .contains("--hostname (not given here, queue there)")
-    });
+    let _other = hosts.host_with("c", &["--hostname", "other"], &script);
+    hosts.await_warning("--hostname (other here, queue there)");
+}
+
+#[test]
+fn a_program_keeps_its_first_hosts_name_unless_it_is_to_see_each_hosts_own() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script =
+        format!("touch queue; echo $(uname -n) $(getent hosts alpha > /dev/null && echo resolves); {IDLES}");
+    let start = |name: &str, options: &[&str]| {
+        let run = hosts.command(name, options, &script);
+        let named = r#"echo "$0" > /proc/sys/kernel/hostname && exec "$@""#;
+        let mut command = hosts
+            .world
+            .on(Command::new("unshare"), &["--uts", "sh", "-c", named, name]);
+        command.arg(run.get_program()).args(run.get_args());
+        Host::of(&hosts.world, name, command)
+    };
+    let first = start("alpha", &[]);
+    assert!(first.process.line().starts_with("alpha"));
+    let second = start("beta", &[]);
+    eventually(|| hosts.status().starts_with("ok"));
+    first.process.kill();
+    assert_eq!(second.process.line(), "alpha resolves");
+    second.end();
+
+    hosts.world.ok(&["region", "rename", &hosts.name, "lost"]);
+    let again = start("beta", &["--adopt", "--size", "16MiB"]);
+    assert_eq!(again.process.line(), "alpha resolves");
+    again.end();
+    assert!(
+        start("beta", &["--own-hostname"])
+            .process
+            .line()
+            .starts_with("beta")
+    );
 }

@@ -170,11 +170,14 @@ fn a_program_that_failed_everywhere_is_missed_by_the_next_manager() {
 
 #[test]
 fn a_start_that_ends_with_an_error_is_missed_by_the_next_manager() {
-    for (changed, script) in [("a/stray", IDLES), ("elsewhere", "sleep 1000 &")] {
+    for (changed, options) in [
+        ("a/stray", &[][..]),
+        ("elsewhere", &["--workdir", "/not/deployed"]),
+    ] {
         let Some(mut hosts) = Hosts::new() else { return };
         assert_eq!(hosts.host("a", "touch kept").process.wait(), 0);
         hosts.write(changed, "");
-        assert_eq!(hosts.host("a", script).process.wait(), 1);
+        assert_eq!(hosts.host_with("a", options, IDLES).process.wait(), 1);
         hosts.serve.process.kill();
         hosts.serve = hosts.world.serve();
         hosts.await_warning("NO PRIMARY");

@@ -50,7 +50,7 @@ fn a_host_waits_for_the_restore_and_keeps_its_newer_files() {
     host.await_words("the region was replaced");
     assert_eq!(host.process.wait(), 1);
 
-    fs::remove_file(host.dir.join(".outlive-run")).unwrap();
+    fs::remove_file(host.files().join(".outlive-run")).unwrap();
     let mut host = hosts.host_with("a", &["--adopt", "--size", "16MiB"], "grep late orders");
     assert_eq!(host.process.wait(), 0, "{}", host.said());
 }
@@ -66,6 +66,25 @@ fn a_revoked_host_does_not_wait() {
     host.await_event("running", 1);
     hosts.world.ok(&["access", "revoke", "shop", "--yes"]);
     assert_ne!(host.process.wait(), 0, "{}", host.said());
+}
+
+#[test]
+fn after_the_loss_of_the_region_no_host_fills_it_until_one_is_chosen() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = format!("[ -e balance ] || echo old > balance; sync; cat balance; {IDLES}");
+    let (first, second) = hosts.pair(&SMALL, &script);
+    eventually(|| hosts.read("b.outlive/balance") == "old\n");
+    second.end();
+    hosts.write("a/balance", "new\n");
+    first.end();
+    hosts.world.ok(&["region", "rename", &hosts.name, "lost"]);
+    for (name, role) in [("b", "only kept as a backup host"), ("a", "ran the program on")] {
+        let mut refused = hosts.host_with(name, &SMALL, &script);
+        assert_eq!(refused.process.wait(), 1);
+        assert!(refused.said().contains(role), "{}", refused.said());
+    }
+    let adopted = hosts.host_with("a", &["--adopt", "--size", "16MiB"], &script);
+    assert_eq!(adopted.process.line(), "new");
 }
 
 #[test]

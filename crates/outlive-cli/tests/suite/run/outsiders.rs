@@ -54,8 +54,8 @@ fn a_host_is_not_ready_while_another_process_writes_below_its_mount() {
     let Some(hosts) = Hosts::new() else { return };
     // The check passes whoever answers it, as one through a balancer does.
     let (first, second) = hosts.pair(&["--check", "true"], &format!("touch orders; {IDLES}"));
-    eventually(|| second.dir.join("orders").exists());
-    let stale = writer(&hosts, "b/orders");
+    eventually(|| second.files().join("orders").exists());
+    let stale = writer(&hosts, "b.outlive/orders");
     second.await_words("set aside");
     hosts.await_backups(1);
     first.end();

@@ -15,12 +15,12 @@ use crate::support::child_process::below;
 use crate::support::site::vacant;
 
 /// Ends with 0 after SIGTERM, as servers do.
-const ENDS_WELL: &str = "trap 'exit 0' TERM; sleep 0.3; echo up; while true; do sleep 0.01; done";
+const ENDS_WELL: &str = "trap 'exit 0' TERM; echo up; while true; do sleep 0.01; done";
 
 /// Sends SIGTERM to the program alone. The init passes it on.
-fn terminate(host: &Host, start: usize) {
+fn terminate(host: &Host) {
     assert_eq!(host.process.line(), "up");
-    let init = host.await_event("running", start)["init"].to_string();
+    let init = host.await_event("running", 1)["init"].to_string();
     assert!(
         Command::new("sh")
             .args(["-c", "kill $0", &init])
@@ -249,16 +249,36 @@ fn a_stop_command_that_fails_is_followed_by_the_signal() {
 }
 
 #[test]
-fn a_program_that_somebody_else_has_ended_is_not_finished_everywhere() {
+fn a_service_that_somebody_else_has_ended_is_started_again() {
     let Some(hosts) = Hosts::new() else { return };
-    let mut first = hosts.host("a", ENDS_WELL);
-    first.await_event("running", 1);
-    let second = hosts.host_with("b", &["--check", "true"], ENDS_WELL);
-    hosts.await_backups(1);
-    terminate(&first, 1);
-    assert_eq!(first.process.wait(), 0);
-    terminate(&second, 1);
-    second.await_event("running", 2);
+    let host = hosts.host_with("a", &["--check", "true"], ENDS_WELL);
+    terminate(&host);
+    host.await_event("running", 2);
+}
+
+#[test]
+fn a_job_with_a_signal_handler_runs_once() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script =
+        r#"trap 'exit 1' TERM; until [ -f "$OUT/go" ]; do sleep 0.01; done; echo paid >> "$OUT/sent""#;
+    let (mut first, mut second) = hosts.pair(&[], script);
+    hosts.write("go", "");
+    assert_eq!([first.process.wait(), second.process.wait()], [0, 0]);
+    assert_eq!(hosts.read("sent"), "paid\n");
+}
+
+#[test]
+fn a_server_in_the_background_or_behind_a_script_saves_its_state_at_a_switchover() {
+    for end in ["", "wait"] {
+        let Some(hosts) = Hosts::new() else { return };
+        let script = format!(
+            "(trap 'echo saved > state; exit' TERM; echo up $(cat state); while sleep 0.01; do :; done) & {end}"
+        );
+        let (first, second) = hosts.pair(&["--stop-within", "10m"], &script);
+        assert_eq!(first.process.line(), "up");
+        hosts.switch_over();
+        assert_eq!(second.process.line(), "up saved");
+    }
 }
 
 #[test]
@@ -319,13 +339,6 @@ fn a_standby_that_could_not_serve_is_not_ok() {
 
     let second = hosts.host_with("b", &["--workdir", "/not/deployed"], IDLES);
     warns("--workdir /not/deployed is missing");
-    second.end();
-
-    std::fs::write(hosts.world.path("app.conf"), "").unwrap();
-    let mut command = hosts.command("b", &[], IDLES);
-    command.arg("app.conf").current_dir(hosts.world.path(""));
-    let second = Host::of(&hosts.world, "b", command);
-    warns("since it names app.conf");
     second.end();
 
     let listen = vacant(2).to_string();

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use super::{Host, Hosts, eventually};
+use super::{Host, Hosts};
 
 /// It is passed in the environment, so that no argument names the directory.
 const SHOP: &str = r#"mkdir -p data; touch data/orders; echo "orders: $(cat data/orders)"; exec sleep 1000"#;
@@ -42,8 +42,10 @@ impl Hosts {
 fn an_unclear_folder_is_refused_and_the_answer_is_remembered() {
     let Some(hosts) = Hosts::with_shops() else { return };
     let mut refused = hosts.shop("a", &[], "./shop");
-    refused.await_words("add `--workdir .` if it opens data/FILE");
+    refused.await_words("or `--workdir .` if it expects to start in");
     assert_eq!(refused.process.wait(), 1);
+    // An installed program is no clearer.
+    assert_eq!(hosts.shop("a", &[], "sh").process.wait(), 1);
     hosts
         .world
         .fails(&["region", "show", &hosts.name], 3, &hosts.name);
@@ -56,7 +58,9 @@ fn an_unclear_folder_is_refused_and_the_answer_is_remembered() {
     assert_eq!(second.process.line(), "orders: 3");
     second.await_words("as its region remembers");
     second.await_event("running", 1);
-    let mut entered = hosts.shop_command("b", &["--enter"], "./shop");
+    let unclear = hosts.shop_command("b", &["--enter"], "./shop").output().unwrap();
+    assert!(String::from_utf8_lossy(&unclear.stderr).contains("unclear where the command"));
+    let mut entered = hosts.shop_command("b", &["--enter", "--workdir", "."], "./shop");
     assert_eq!(
         entered.env("SHOP", "cat data/orders").output().unwrap().stdout,
         b"3"
@@ -71,30 +75,58 @@ fn an_unclear_folder_is_refused_and_the_answer_is_remembered() {
 }
 
 #[test]
-fn data_that_is_made_anew_one_level_deeper_is_not_ok() {
+fn an_argument_that_names_a_file_does_not_move_the_program_out_of_the_directory() {
     let Some(hosts) = Hosts::with_shops() else { return };
-    let first = hosts.shop("a", &[], "sh");
-    hosts.await_warning("data/data/orders in place of data/orders");
-    first.end();
-    let first = hosts.shop("a", &["--workdir", "."], "sh");
-    assert_eq!(first.process.line(), "orders: 3");
-    let _second = hosts.shop("b", &["--workdir", "."], "sh");
-    eventually(|| hosts.status().starts_with("ok"));
+    hosts.write("b/app", "");
+    let output = hosts
+        .shop_command("b", &[], "sh")
+        .env("SHOP", "echo paid > log")
+        .output();
+    assert!(output.unwrap().status.success());
+    assert_eq!(hosts.read("b/data/log"), "paid\n");
 }
 
 #[test]
-fn a_program_starts_where_its_module_is() {
+fn a_new_region_gets_the_folder_that_the_directory_remembers() {
     let Some(hosts) = Hosts::with_shops() else { return };
-    hosts.write("a/app.py", "");
-    let host = hosts.shop("a", &[], "sh");
-    assert_eq!(host.process.line(), "orders: 3");
-    hosts.await_warning("its code seems to be there");
+    let first = hosts.shop("a", &["--workdir", "."], "sh");
+    first.await_event("running", 1);
+    first.end();
+    hosts.world.ok(&["region", "rename", &hosts.name, "lost"]);
+    assert_eq!(hosts.shop("a", &["--adopt"], "sh").process.line(), "orders: 3");
+}
+
+#[test]
+fn a_start_from_inside_the_directory_can_be_repeated_from_the_same_shell() {
+    let Some(hosts) = Hosts::with_shops() else { return };
+    let start = |folder: &str| {
+        let mut command = hosts
+            .world
+            .command(["run", "--name", &hosts.name, "--size", "32MiB"]);
+        command.args([
+            "--dir",
+            ".",
+            "--",
+            "sh",
+            "-c",
+            "cat orders; echo; exec sleep 1000",
+        ]);
+        command.current_dir(hosts.world.path(folder));
+        Host::of(&hosts.world, "a", command)
+    };
+    // The shell's present folder has moved with the files.
+    for folder in ["a/data", "a/data.outlive"] {
+        let host = start(folder);
+        assert_eq!(host.process.line(), "3");
+        host.process.kill();
+    }
+    assert!(!hosts.world.path("a/data.outlive.outlive").exists());
 }
 
 #[test]
 fn a_program_that_fails_in_the_directory_is_told_of_the_other_folder() {
     let Some(hosts) = Hosts::with_shops() else { return };
-    let mut command = hosts.shop_command("a", &[], "sh");
+    let mut command = hosts.shop_command("b", &[], "sh");
     command.env("SHOP", "test -e shop");
-    Host::of(&hosts.world, "a", command).await_words("add `--workdir .`");
+    Host::of(&hosts.world, "b", command).await_words("add `--workdir .`");
 }

@@ -150,7 +150,7 @@ fn a_folder_that_was_changed_meanwhile_is_set_back_with_a_remark() {
 }
 
 #[test]
-fn an_import_warns_of_access_control_lists() {
+fn an_import_refuses_access_control_lists() {
     let site = Site::new();
     // Version 2, then tag, rights and id of the owner, user 7, the group, the mask and the others.
     let entries = [(1, 7, !0), (2, 7, 7), (4, 0, !0), (16, 7, !0), (32, 0, !0)];
@@ -160,7 +160,10 @@ fn an_import_warns_of_access_control_lists() {
     let list: Vec<_> = [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect();
     let name = "system.posix_acl_access";
     match setxattr(site.folder("below/shared"), name, &list, XattrFlags::empty()) {
-        Ok(()) => assert!(site.adopt("below").remarks().0[0].contains("below/shared are not kept")),
+        Ok(()) => {
+            let refusal = crate::region_for(&site.folder("below")).unwrap_err().to_string();
+            assert!(refusal.contains("below/shared: a region cannot keep its access control list"));
+        }
         Err(error) => eprintln!("SKIPPED: {error}"),
     }
 }

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use outlive_directory::local_copy;
+
 use super::check::{Check, Checked};
 use crate::enter::runs_here;
 use crate::program::{FUSE_DEVICE, find_command};
@@ -89,13 +91,15 @@ impl Fitness {
         }
         let workdir = host.workdir();
         let missing = host.find_program(&workdir).err();
-        let no_workdir =
-            || (!workdir.is_dir()).then(|| format!("--workdir {} is missing", workdir.display()));
+        let no_workdir = || {
+            (!host.locate(&workdir).is_dir()).then(|| format!("--workdir {} is missing", workdir.display()))
+        };
         let missing = missing.map(|error| error.to_string()).or_else(no_workdir);
         let missing = missing
             .or_else(|| missing_input(host))
             .or_else(|| missing_script(host))
             .or_else(|| missing_address(host, owner))
+            .or_else(|| stray_files(host))
             .or_else(missing_fuse);
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = self.probes.iter().find(|it| it.passed_by_others >= FOREIGN_AFTER);
@@ -119,6 +123,12 @@ impl Fitness {
         });
         host.warn(Topic::HeldAddress, held);
     }
+}
+
+/// Root can write to the empty folder at the path, and the next start would refuse that.
+fn stray_files(host: &Supervisor<'_>) -> Option<String> {
+    let refused = local_copy::refuse_strays(&host.options.program.directory);
+    refused.err().as_ref().map(ToString::to_string)
 }
 
 fn missing_fuse() -> Option<String> {
@@ -161,16 +171,23 @@ fn missing_input(host: &Supervisor<'_>) -> Option<String> {
 fn missing_script(host: &Supervisor<'_>) -> Option<String> {
     let check = host.supervision.check.as_ref().map(Check::text).map(Into::into);
     let scripts = [
-        ("--check", &check),
-        ("--on-takeover", &host.options.on_takeover),
-        ("--on-release", &host.supervision.on_release),
-        ("--stop-command", &host.supervision.stop_command),
+        ("--check", &check, true),
+        ("--on-takeover", &host.options.on_takeover, false),
+        ("--on-release", &host.supervision.on_release, false),
+        ("--stop-command", &host.supervision.stop_command, true),
     ];
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-".contains(letter);
-    scripts.into_iter().find_map(|(option, script)| {
+    scripts.into_iter().find_map(|(option, script, sees_directory)| {
+        let locate = |path: &Path| {
+            if sees_directory {
+                host.locate(path)
+            } else {
+                path.to_owned()
+            }
+        };
         let first = script.as_ref()?.to_str()?.split_whitespace().next()?;
         let is_path = first.starts_with('/') && first.chars().all(is_plain);
-        (is_path && find_command(first.as_ref(), &host.workdir()).is_err())
+        (is_path && find_command(first.as_ref(), &host.workdir(), &locate).is_err())
             .then(|| format!("{option} {first} is missing or not executable"))
     })
 }

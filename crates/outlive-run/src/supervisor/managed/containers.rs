@@ -26,7 +26,8 @@ pub enum Engine {
 impl Engine {
     /// The engine that has a container of this name.
     pub(super) fn with_container(name: &str) -> Result<Self, String> {
-        let is_installed = |it: &Self| find_command(it.program().as_ref(), Path::new("/")).is_ok();
+        let is_installed =
+            |it: &Self| find_command(it.program().as_ref(), Path::new("/"), &Path::to_owned).is_ok();
         let installed = [Self::Docker, Self::Podman].into_iter().filter(is_installed);
         let (mut found, mut failures) = (Vec::new(), Vec::new());
         for engine in installed {

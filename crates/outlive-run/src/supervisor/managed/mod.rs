@@ -294,7 +294,7 @@ impl Service {
         self.cgroups().iter().any(Cgroup::is_populated)
     }
 
-    fn kill(&self) {
+    pub(super) fn kill(&self) {
         self.cgroups().iter().for_each(Cgroup::kill);
     }
 }

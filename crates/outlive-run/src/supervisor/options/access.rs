@@ -6,8 +6,8 @@ use std::path::Path;
 
 use outlive::{ClientAccess, SecretMark};
 
+use crate::launch::{paths_in, real_hostname};
 use crate::supervisor::{RunOptions, Supervision};
-use crate::workdir::paths_in;
 
 /// `options` are as given; `directory` is where their directory has turned out to be.
 pub(in crate::supervisor) fn of(
@@ -38,8 +38,7 @@ pub(in crate::supervisor) fn of(
 /// Stands for a text, which may contain a password, on any host.
 pub(super) fn digest(text: &str, options: &RunOptions, directory: &Path) -> u64 {
     let given = std::path::absolute(&options.program.directory).unwrap_or_else(|_| directory.to_owned());
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let text = on_any_host(text, [directory, &given], &host);
+    let text = on_any_host(text, [directory, &given], &real_hostname());
     xxhash_rust::xxh3::xxh3_64(format!("{}\0{text}", options.name).as_bytes())
 }
 

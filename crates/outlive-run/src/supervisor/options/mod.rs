@@ -11,6 +11,7 @@ use outlive::Level;
 use outlive_directory::OwnerOptions;
 
 use super::{Check, Forwarding, Managed, Observer};
+use crate::launch::Hostname;
 use crate::program::ProgramOptions;
 use crate::restarts::RestartPolicy;
 
@@ -55,14 +56,13 @@ pub struct RunOptions {
 #[non_exhaustive]
 pub struct Supervision {
     /// The folder that the program starts in. The region remembers it. `None`: as before, and at
-    /// first its directory, unless the command needs files of the present folder.
+    /// first its directory, if that has no files.
     pub workdir: Option<PathBuf>,
     /// The program is a service that another manager starts. The [command](ProgramOptions::command)
-    /// is not used then, and the files are in the [local copy](outlive_directory::local_copy).
+    /// is not used then.
     pub managed: Option<Managed>,
-    /// The host's name as the program, its checks and entered commands see it. `None`: the real
-    /// one.
-    pub hostname: Option<String>,
+    /// The host's name as the program, its checks and entered commands see it.
+    pub hostname: Hostname,
     /// Paths, as the program sees them, whose files need not survive this host.
     pub not_kept: Vec<PathBuf>,
     /// The program syncs whatever it acknowledges. Otherwise its packets wait until the writes
@@ -83,9 +83,6 @@ pub struct Supervision {
     pub adopt: bool,
     /// The size up to which the region grows. `None`: as far as its units have room.
     pub max_size: Option<u64>,
-    /// The marks of the authorities that this host trusts. Only with [`adopt`](Self::adopt) does a
-    /// directory that was kept under another one fill a region. Empty: any directory does.
-    pub site: Vec<String>,
     /// Shows other threads what the supervisor does.
     pub observer: Observer,
 }
@@ -96,7 +93,7 @@ impl Default for Supervision {
         Self {
             workdir: None,
             managed: None,
-            hostname: None,
+            hostname: Hostname::default(),
             not_kept: Vec::new(),
             trusts_syncs: false,
             check: None,
@@ -105,7 +102,6 @@ impl Default for Supervision {
             stop_command: None,
             adopt: false,
             max_size: None,
-            site: Vec::new(),
             observer: Observer::default(),
         }
     }

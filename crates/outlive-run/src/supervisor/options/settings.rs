@@ -7,9 +7,10 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use outlive::Level;
-use outlive_directory::note_level;
+use outlive_directory::{History, note_level};
 
 use super::access;
+use crate::launch::Hostname;
 use crate::program::user_id;
 use crate::relay::own_addresses;
 use crate::supervisor::network::floating;
@@ -17,6 +18,20 @@ use crate::supervisor::{RunOptions, Supervision, SupervisorError};
 
 /// Values by the names of their options. Other releases compare them, so their words must stay.
 pub(in crate::supervisor) type Settings = BTreeMap<String, String>;
+
+const HOSTNAME: &str = "--hostname";
+
+/// Those of the last owner, with the host name that its program saw.
+pub(in crate::supervisor) fn of_owner(history: &History) -> Settings {
+    let mut settings = history.settings.clone();
+    settings.extend(
+        history
+            .surroundings()
+            .hostname
+            .map(|name| (HOSTNAME.to_owned(), name)),
+    );
+    settings
+}
 
 /// `options` are as given; `directory` is where their directory has turned out to be.
 pub(in crate::supervisor) fn of(
@@ -36,19 +51,19 @@ pub(in crate::supervisor) fn of(
     let settings = [
         ("--user", format!("id {}", user_id(&options.program)?)),
         ("--check", check.unwrap_or_else(|| "none".to_owned())),
-        (
-            "--hostname",
-            supervision
-                .hostname
-                .clone()
-                .unwrap_or_else(|| "not given".to_owned()),
-        ),
         ("--level", level.to_owned()),
         ("--names-async", switch(options.owner.names_async)),
         ("--trust-syncs", switch(supervision.trusts_syncs)),
         ("--cache", switch(options.owner.writeback_cache)),
     ];
     let mut settings = Settings::from(settings.map(|(name, value)| (name.to_owned(), value)));
+    let hostname = match &supervision.hostname {
+        Hostname::Remembered => None,
+        Hostname::Given(name) => Some(name.clone()),
+        Hostname::Own if supervision.managed.is_some() => None,
+        Hostname::Own => Some("the host's own".to_owned()),
+    };
+    settings.extend(hostname.map(|name| (HOSTNAME.to_owned(), name)));
     // The medium may not offer it, and then the takeover fails.
     if options.level == Some(Level::Persistent) {
         note_level(&mut settings, Level::Persistent);

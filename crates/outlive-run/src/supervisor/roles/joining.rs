@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 use outlive_directory::{
-    Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, note_loss, regions_for, was_owner,
+    Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, last_surroundings, note_loss,
+    regions_for, was_owner,
 };
 
 use super::lease;
@@ -53,9 +54,10 @@ impl Supervisor<'_> {
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
         // A mistyped command should leave no region behind.
-        self.find_program(&self.launch.folder(&self.launch.first_choice()?))?;
+        self.keeping().refuse_source(&self.files())?;
+        let chosen = self.launch.choose(last_surroundings(&self.files()))?;
+        self.find_program(&self.launch.folder(&chosen))?;
         self.seal()?;
-        self.keeping().refuse_source(&self.files)?;
         let most = self.supervision.max_size.unwrap_or(u64::MAX);
         let create = |region| {
             self.session
@@ -64,7 +66,7 @@ impl Supervisor<'_> {
         if let Some(size) = self.options.size {
             return Ok(create(outlive_directory::region(size.min(most)))?);
         }
-        let [usual, small] = regions_for(&self.files, most)?;
+        let [usual, small] = regions_for(&self.files(), most)?;
         let is_smaller = small.size < usual.size;
         match create(usual) {
             Err(Error::NoSpace { .. }) if is_smaller => Ok(create(small)?),
@@ -76,7 +78,9 @@ impl Supervisor<'_> {
     pub(in crate::supervisor) fn find_program(&self, workdir: &Path) -> Result<(), SupervisorError> {
         match (&self.service, self.options.program.command.first()) {
             (Some(service), _) => service.lack().map(SupervisorError::Managed).map_or(Ok(()), Err),
-            (None, command) => Ok(command.map_or(Ok(()), |command| find_command(command, workdir))?),
+            (None, command) => Ok(command.map_or(Ok(()), |command| {
+                find_command(command, workdir, &|path| self.locate(path))
+            })?),
         }
     }
 
@@ -107,7 +111,7 @@ impl Supervisor<'_> {
         if self.yields() {
             return Ok(None);
         }
-        let stays_back = !self.state.membership.may_open() && !was_owner(&self.files);
+        let stays_back = !self.state.membership.may_open() && !was_owner(&self.files());
         let region = self.session.describe(&self.options.name)?;
         // The lowest, because a region that was made anew counts from the beginning.
         let first = region.generation + u64::from(!region.owner_alive);
@@ -164,7 +168,7 @@ impl Supervisor<'_> {
         }
         let fenced = clock::now();
         self.compare();
-        let directory = Owned::begin_with(primary, &self.files, &self.owner_options(), &keeping)?;
+        let directory = Owned::begin_with(primary, &self.files(), &self.owner_options(), &keeping)?;
         if keeping.adopt {
             self.remark("the region has this directory's files now, and hosts that have followed it set theirs aside: leave --adopt out from now on".to_owned());
         }
@@ -182,6 +186,7 @@ impl Supervisor<'_> {
             note: None,
             is_on_trial: false.into(),
             seeks_relief_at: None.into(),
+            last_note: None.into(),
             lease: keeping.lease,
             serves_from,
         })
@@ -219,7 +224,7 @@ impl Supervisor<'_> {
                 self.supervision.max_size.unwrap_or(u64::MAX),
             )),
             program: self.program_name(),
-            is_service: self.is_service(true),
+            is_service: self.is_service(),
             launch: Some(self.launch.clone()),
             settings: self.settings.clone(),
             lease: lease::length(self.options.suspect_after),
@@ -239,7 +244,7 @@ impl Supervisor<'_> {
     /// Whether the last owner did the same work as this host. Only then does the end of one's
     /// program finish that of the other.
     pub(super) fn is_alike(&self, history: &History) -> bool {
-        self.other_program(history).is_none() && history.is_service != Some(!self.is_service(true))
+        self.other_program(history).is_none() && history.is_service != Some(!self.is_service())
     }
 
     fn program_name(&self) -> String {

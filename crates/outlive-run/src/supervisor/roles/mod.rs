@@ -6,5 +6,5 @@ mod lease;
 pub(super) mod note;
 mod serving;
 pub(super) mod standby;
+pub(super) mod surroundings;
 pub(super) mod watch;
-mod workdir;

@@ -27,8 +27,6 @@ const YIELDS_BACK_FOR: Duration = Duration::from_secs(30);
 const RELIEF_WITHIN: Duration = Duration::from_millis(250);
 /// How long an ending host waits for a manager to release the region, once everything is committed.
 const RELEASES_WITHIN: Duration = Duration::from_secs(3);
-/// A program that starts a daemon ends within this time, and leaves the daemon running.
-const DAEMON_STARTS: Duration = Duration::from_secs(5);
 /// A program that does not find its files fails within this time.
 const FAILS_AT_START: Duration = Duration::from_secs(5);
 /// Interval between two looks for the first lease, which takes one round trip.
@@ -44,7 +42,7 @@ pub(in crate::supervisor) enum Cause {
     Itself(Ended),
     /// It could not be started.
     NotStarted(ProgramError),
-    /// It was killed, since it did not pass its check.
+    /// It was killed, since it did not pass its check, or has lost changes.
     Hung { well_for: Duration, how: String },
     /// It was ended because of this order.
     Told(Told),
@@ -83,9 +81,8 @@ impl Supervisor<'_> {
         let _watchdog = Watchdog::start(self, held)?;
         held.directory.remark_on_links();
         self.warn(Topic::FailedHere, None);
-        let choice = held.directory.history().workdir();
-        self.recall_workdir(&choice);
-        let mut hint = self.launch.hint(&choice);
+        self.surround_with(held.directory.history().surroundings());
+        let mut hint = self.launch.hint(&self.workdir());
         loop {
             let prevented = self.get_ready(held);
             let began = Instant::now();
@@ -95,11 +92,8 @@ impl Supervisor<'_> {
             let (failure, ran_for) = match held.lost().map_or(cause, Ok) {
                 Ok(Cause::Itself(ended)) => match Failure::of(ended.status) {
                     Some(failure) => (failure, began.elapsed()),
-                    None if ended.left_running && began.elapsed() < DAEMON_STARTS => {
-                        return Err(self.fail(held, Note::HandedOver, SupervisorError::Daemon));
-                    }
-                    None if self.is_service(ended.catches_term) => (Failure::Code(0), began.elapsed()),
-                    None => return self.finish(held, ended),
+                    None if self.is_service() => (Failure::Code(0), began.elapsed()),
+                    None => return self.finish(held),
                 },
                 // A manager may refuse for a moment, as Docker does just after a boot.
                 Ok(Cause::NotStarted(ProgramError::Manager(how))) => {
@@ -248,24 +242,14 @@ impl Supervisor<'_> {
     }
 
     /// Whether the options say that a program which has succeeded should still be running.
-    pub(super) fn is_service(&self, catches_term: bool) -> bool {
-        let has_clients = self.options.forwarding.is_some() || self.supervision.stop_command.is_some();
-        self.supervision.check.is_some() || self.service.is_some() || (catches_term && has_clients)
+    pub(super) fn is_service(&self) -> bool {
+        self.supervision.check.is_some() || self.options.forwarding.is_some() || self.service.is_some()
     }
 
-    /// Nothing tells whether a program that catches SIGTERM is done, or was told to end by somebody
-    /// else. So the next host runs it: one that is done ends again.
-    fn finish(&self, held: &Held, ended: Ended) -> Result<Option<Outcome>, SupervisorError> {
-        if ended.catches_term && self.peers.has_standby() == Some(true) {
-            self.remark("the program ended with code 0, perhaps because of a signal, so another host runs it and this one ends; with --check it would be started again here".to_owned());
-        }
-        if ended.catches_term {
-            self.give_up(held, Note::HandedOver)?;
-        } else {
-            self.give_up(held, Note::Finished)?;
-            if !self.was_expected.get() || self.is_alike(held.directory.before()) {
-                self.state.finish();
-            }
+    fn finish(&self, held: &Held) -> Result<Option<Outcome>, SupervisorError> {
+        self.give_up(held, Note::Finished)?;
+        if !self.was_expected.get() || self.is_alike(held.directory.before()) {
+            self.state.finish();
         }
         Ok(Some(Outcome::Finished))
     }
@@ -299,7 +283,7 @@ impl Supervisor<'_> {
             _ => {}
         }
         if !reason.is_fenced() {
-            let directory = self.files.clone();
+            let directory = self.files();
             return Err(SupervisorError::Lost {
                 directory,
                 source: reason,
@@ -339,6 +323,16 @@ impl Supervisor<'_> {
             self.remark(format!(
                 "another host may go on without what the region has lost: {error}"
             ));
+        }
+    }
+
+    /// Returns a command's files to their path, if this host has ended and no other one goes on.
+    pub(in crate::supervisor) fn put_back(&self, held: &Held) {
+        let is_last = held.last_note.get().is_some_and(|note| {
+            matches!(note, Note::Finished | Note::FailedEverywhere(_)) || self.peers.have_all_ended()
+        });
+        if is_last && let Err(error) = held.directory.put_back() {
+            self.remark(format!("the files could not be put back: {error}"));
         }
     }
 
@@ -410,7 +404,12 @@ impl Supervisor<'_> {
         self.warn(Topic::LostPages, held.directory.lost_pages().warning());
         self.pass_on(held.directory.remarks());
         match closed {
-            Ok(closed) => Ok(closed.inspect(|()| held.safeguard.lift())?),
+            Ok(closed) => {
+                closed?;
+                held.safeguard.lift();
+                held.last_note.set((!goes_on).then_some(note));
+                Ok(())
+            }
             Err(_) => Err(uncommitted()),
         }
     }

@@ -52,7 +52,7 @@ impl Supervisor<'_> {
                 ..BackupOptions::default()
             },
         )?;
-        let follower = Follower::open(&self.files, &mut backup, self.owner_options().replace);
+        let follower = Follower::open(&self.files(), &mut backup, self.owner_options().replace);
         // The hook would undo that of the supervisor which has the directory.
         if !matches!(follower, Err(RunError::InUse { .. })) {
             self.release();
@@ -95,6 +95,7 @@ impl Supervisor<'_> {
         }
         self.warn(Topic::OtherProgram, None);
         self.warn(Topic::OtherSettings, None);
+        self.warn(Topic::Exposed, None);
         self.warn(Topic::Refused, None);
         self.warn(Topic::Unfit, None);
         self.warn(Topic::HeldAddress, None);
@@ -171,7 +172,7 @@ impl Standby<'_> {
         }
         self.follower.look()?;
         host.check_link()?;
-        self.announce();
+        self.announce()?;
         let Some(suspicion) = self.backup.await_poll(FOLLOW_EVERY)? else {
             self.suspects_since = None;
             return Ok(Step::Follow);
@@ -299,7 +300,7 @@ impl Standby<'_> {
     }
 
     /// Tells the relay, the manager and the operator where it stands.
-    fn announce(&mut self) {
+    fn announce(&mut self) -> Result<(), SupervisorError> {
         let (host, region) = (self.host, self.backup.region());
         // Its own address may be that of an earlier supervisor, or one that moves.
         host.aim_at(
@@ -312,19 +313,20 @@ impl Standby<'_> {
         let sequence = self.follower.sequence();
         // The first owner is still saving its directory.
         if sequence == 0 {
-            return;
+            return Ok(());
         }
         if self.is_behind() {
             let why = RunError::Behind.to_string();
             host.say_retrying(&RunError::Behind.into());
-            return host.state.set(Doing::Starting { why });
+            host.state.set(Doing::Starting { why });
+            return Ok(());
         }
         host.has_joined();
         host.unread_from.set(Some(region.generation));
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
-        let difference = settings::difference(&host.settings, &self.follower.history().settings);
+        let difference = settings::difference(&host.settings, &settings::of_owner(self.follower.history()));
         host.warn(Topic::OtherSettings, difference);
-        host.recall_workdir(&self.follower.history().workdir());
+        host.recall_surroundings(self.follower.history())?;
         self.fitness.look(host, &region.owner);
         host.state.set(Doing::Following {
             generation: region.generation,
@@ -343,6 +345,7 @@ impl Standby<'_> {
             };
             (host.tell)(Notice::StandingBy { owner });
         }
+        Ok(())
     }
 
     /// During a pause, the host that ran the program last starts it again. After a crash it is a
@@ -390,6 +393,7 @@ impl Standby<'_> {
             note,
             is_on_trial: is_on_trial.into(),
             seeks_relief_at: None.into(),
+            last_note: None.into(),
             lease: keeping.lease,
             serves_from,
         })

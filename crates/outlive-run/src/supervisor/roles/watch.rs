@@ -3,17 +3,19 @@
 use std::ffi::OsStr;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use outlive_directory::{OwnedStatus, clock, processes};
 
 use super::hooks::Hook;
 use super::serving::Cause;
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted, Writers};
-use crate::program::{Program, ProgramError};
+use crate::program::{Program, ProgramError, make_directory};
 use crate::relay::{Admits, Relay, Target};
 use crate::stage;
 use crate::supervisor::health::Health;
@@ -52,6 +54,8 @@ pub(in crate::supervisor) struct Stage {
     mounts: Mounts,
     own_mount: OwnMount,
     writers: Arc<Writers>,
+    /// The program was killed, because the kernel could not write back its pages.
+    has_lost_pages: Arc<AtomicBool>,
     _mounted: Mounted,
 }
 
@@ -94,6 +98,7 @@ impl Supervisor<'_> {
     pub(super) fn run_once(&self, held: &Held) -> Result<Cause, SupervisorError> {
         let kept = held.stage.take().filter(|stage| stage.mounts.are_unchanged());
         let mut stage = kept.map_or_else(|| self.mount(held).map(Box::new), Ok)?;
+        stage.has_lost_pages.store(false, Ordering::Release);
         let program = &mut stage.program;
         program.lease(held.leased_until())?;
         let managed = match &self.service {
@@ -111,10 +116,13 @@ impl Supervisor<'_> {
             },
         };
         self.is_proven.set(true);
-        let remembered = self.launch.remembered_folder(&self.choice.borrow());
         // Without it `--enter` does not find the program, and everything else works.
-        let registration =
-            Registration::of_region(&self.options.name, program, Some(held.region), remembered);
+        let registration = Registration::of_region(
+            &self.options.name,
+            program,
+            Some(held.region),
+            Some(self.workdir()),
+        );
         if let Err(error) = &registration {
             tracing::warn!(%error, "the program cannot be entered");
         }
@@ -138,6 +146,7 @@ impl Supervisor<'_> {
         if let Ok(Cause::Told(_)) = cause {
             self.flush_others(held);
         }
+        let has_lost_pages = stage.has_lost_pages.load(Ordering::Acquire);
         // Dropping it kills whatever is left.
         held.stage.set(has_ended.then_some(stage));
         if let Ok(Cause::Told(_) | Cause::Lost(_)) = cause {
@@ -150,11 +159,17 @@ impl Supervisor<'_> {
         self.warn(Topic::NotKept, None);
         self.warn(Topic::OtherWriter, None);
         self.warn(Topic::Volumes, None);
-        self.warn(Topic::NestedData, None);
         self.warn(Topic::Unused, None);
         self.warn(Topic::Lockout, None);
         self.warn(Topic::Address, None);
-        cause
+        match cause {
+            // It may have lost them as it ended, and must not count as finished then.
+            Ok(Cause::Itself(_)) if has_lost_pages => Ok(Cause::Hung {
+                well_for: Duration::ZERO,
+                how: "changes of a mapped or cached file could not be stored".to_owned(),
+            }),
+            cause => cause,
+        }
     }
 
     /// Commits what other processes of the host have written into the kernel's cache. Call it while
@@ -174,11 +189,9 @@ impl Supervisor<'_> {
     }
 
     fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
-        let (program, device) = Program::prepare_in(
-            &self.options.program,
-            &self.workdir(),
-            self.supervision.hostname.as_deref(),
-        )?;
+        // Somebody may have removed the empty folder at the path.
+        make_directory(&self.options.program)?;
+        let (program, device) = Program::prepare_in(&self.options.program, &self.workdir(), self.alias())?;
         let (init, service) = (program.init(), self.service.clone());
         let writers = Arc::new(Writers::new(move |thread| match &service {
             Some(service) => service.has_thread(thread),
@@ -188,9 +201,23 @@ impl Supervisor<'_> {
             held.safeguard.enclose(init);
         }
         let (usage, must_wait) = (self.unused.usage(), held.safeguard.must_wait());
+        let has_lost_pages = Arc::new(AtomicBool::default());
+        let (has_lost, service) = (Arc::clone(&has_lost_pages), self.service.clone());
+        let on_loss = Box::new(move || {
+            has_lost.store(true, Ordering::Release);
+            service.as_ref().map_or_else(|| kill_below(init), |it| it.kill());
+        });
         Ok(Stage {
-            _mounted: mount::serve(&held.directory, device, usage, Arc::clone(&writers), must_wait)
-                .map_err(SupervisorError::Mount)?,
+            has_lost_pages,
+            _mounted: mount::serve(
+                &held.directory,
+                device,
+                usage,
+                Arc::clone(&writers),
+                must_wait,
+                on_loss,
+            )
+            .map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
             own_mount: OwnMount::of(&program),
             writers,
@@ -214,6 +241,14 @@ impl Supervisor<'_> {
         }
         let user = self.options.program.user.as_deref();
         shell_beside(program, user, &self.workdir(), script).map_err(|error| error.to_string())
+    }
+}
+
+/// Kills the program without a message to its init, which would take a moment.
+fn kill_below(init: u32) {
+    for id in processes::family(init).into_iter().filter(|id| *id != init) {
+        // An error means that it has ended.
+        let _ = kill(Pid::from_raw(id.cast_signed()), Signal::SIGKILL);
     }
 }
 
@@ -335,8 +370,6 @@ impl<'a> Watch<'a> {
         self.host
             .warn(Topic::Volumes, self.managed.as_ref().and_then(Run::warning));
         self.host
-            .warn(Topic::NestedData, self.host.nested_data(self.held));
-        self.host
             .warn(Topic::LostPages, self.held.directory.lost_pages().warning());
         self.host.pass_on(self.held.directory.remarks());
         self.held.lost()
@@ -379,8 +412,7 @@ impl<'a> Watch<'a> {
         } else {
             Duration::ZERO
         };
-        // With each lease the init also looks for the signal handlers that a starting program sets.
-        if self.told_lease.replace(until) != Some(until) || self.unready_at.elapsed() < ARRIVES_AFTER {
+        if self.told_lease.replace(until) != Some(until) {
             self.program.lease(until)?;
             self.managed.as_ref().map_or(Ok(()), |it| it.lease(until))?;
         }
@@ -532,6 +564,7 @@ impl<'a> Watch<'a> {
         if host.state.warns_of(Topic::LostPages) {
             self.held.directory.lost_pages().acknowledge();
         }
+        self.program.end_others_with(host.options.stop_signal)?;
         let started = host.supervision.stop_command.as_ref().map(|script| {
             Shell::start(
                 host.beside(self.program, script)?

@@ -47,7 +47,7 @@ impl Supervisor<'_> {
         }
         let found = self.persist(|| Ok(Some(self.session.describe(&self.options.name)?.id)))?;
         if found.is_some_and(|found| found != region) {
-            let dir = self.files.clone();
+            let dir = self.files();
             return Err(RunError::Replaced { dir }.into());
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What the manager knows of the other hosts. A host asks only after something has failed, and
+//! What the manager knows of the other hosts. A host asks only after a failure and at its end, and
 //! never takes silence for an answer.
 
 use std::cell::Cell;
@@ -14,6 +14,8 @@ use crate::supervisor::threads::spawn;
 const FRESH_FOR: Duration = Duration::from_secs(3);
 /// How long a host waits for an answer while it has no program to start.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// The same for a host that is about to exit.
+const ENDS_WITHIN: Duration = Duration::from_secs(2);
 
 type Answer = (Instant, Vec<MemberView>);
 
@@ -59,6 +61,13 @@ impl Peers {
 
     pub(in crate::supervisor) fn has_standby(&self) -> Option<bool> {
         self.standbys().map(|standbys| !standbys.is_empty())
+    }
+
+    /// False if no manager says so at once.
+    pub(in crate::supervisor) fn have_all_ended(&self) -> bool {
+        let has_ended = |host: &MemberView| matches!(host.state, MemberState::Stopped | MemberState::Gone);
+        self.within(ENDS_WITHIN)
+            .is_some_and(|hosts| hosts.iter().all(has_ended))
     }
 
     fn ask(&self) -> Option<Receiver<Answer>> {

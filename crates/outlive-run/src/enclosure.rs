@@ -1,0 +1,39 @@
+//! The folder above a directory that keeps other users out of it, as a home does.
+//!
+//! Files that are private only through that folder must not be open to all after a takeover.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::Path;
+
+use outlive_directory::{Permissions, RunError};
+
+/// The mode bit that lets every user enter a folder.
+const OTHERS_ENTER: u32 = 0o001;
+
+/// The nearest folder above `directory` that not every user may enter.
+fn of(directory: &Path) -> Option<Permissions> {
+    let mut above = directory.ancestors().skip(1).flat_map(Path::metadata);
+    let closed = above.find(|folder| folder.mode() & OTHERS_ENTER == 0)?;
+    Some(Permissions {
+        mode: closed.mode() & 0o7777,
+        uid: closed.uid(),
+        gid: closed.gid(),
+    })
+}
+
+/// Gives a folder that this process has created the permissions of the `remembered` enclosure,
+/// unless the directory has one. Returns the one that it has then.
+pub(crate) fn adopt(
+    directory: &Path,
+    remembered: Option<Permissions>,
+    new_parent: Option<&Path>,
+) -> Result<Option<Permissions>, RunError> {
+    if let (Some(closed), Some(parent), None) = (remembered, new_parent, of(directory)) {
+        // Only root can give it away.
+        drop(chown(parent, Some(closed.uid), Some(closed.gid)));
+        let mode = fs::Permissions::from_mode(closed.mode);
+        fs::set_permissions(parent, mode).map_err(|error| RunError::at(parent, error))?;
+    }
+    Ok(of(directory))
+}
