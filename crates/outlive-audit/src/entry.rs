@@ -39,6 +39,8 @@ pub enum Act {
     ChangeAccess,
     /// A certificate was signed.
     IssueIdentity,
+    /// An identity renewed its own certificate.
+    RenewCertificate,
     /// An identity was given a role.
     AdmitIdentity,
     /// An identity was revoked.
@@ -59,6 +61,26 @@ pub enum Act {
     Write,
     /// A request to make bytes persistent.
     Persist,
+}
+
+impl Act {
+    /// Whether it needs an administrator or a token. Only such acts may use the log's reserve, so
+    /// that no other client can exhaust it.
+    #[must_use]
+    pub const fn is_administrative(self) -> bool {
+        matches!(
+            self,
+            Self::CreateRegion
+                | Self::RenameRegion
+                | Self::DeleteRegion
+                | Self::ChangeAccess
+                | Self::IssueIdentity
+                | Self::AdmitIdentity
+                | Self::RevokeIdentity
+                | Self::ChangeUnits
+                | Self::FinishUpgrade
+        )
+    }
 }
 
 /// The result of an operation.

@@ -6,9 +6,39 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
 /// Only the owner may read the log.
 const MODE: u32 = 0o600;
+/// Space is allocated this far ahead, so that few lines cost a second system call.
+const ALLOCATION_STEP: u64 = 64 << 10;
+/// The unit of `st_blocks`.
+const SECTOR_BYTES: u64 = 512;
+
+/// An open file of the log, which can be flushed while lines are appended.
+#[derive(Debug)]
+pub(crate) struct OpenFile {
+    file: File,
+    folder: PathBuf,
+    /// Whether its entry in the folder was flushed.
+    is_listed: AtomicBool,
+}
+
+impl OpenFile {
+    /// Makes the lines that were written so far durable.
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        self.file.sync_data()?;
+        if !self.is_listed.load(Ordering::Acquire) {
+            File::open(&self.folder)?.sync_all()?;
+            self.is_listed.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
 
 /// The file that lines are appended to.
 #[derive(Debug)]
@@ -16,7 +46,7 @@ pub(crate) struct LineFile {
     path: PathBuf,
     max_bytes: u64,
     keep: usize,
-    file: File,
+    open: Arc<OpenFile>,
     /// Length in bytes of the whole lines.
     len: u64,
     /// A torn line may follow them.
@@ -25,12 +55,12 @@ pub(crate) struct LineFile {
 
 impl LineFile {
     pub(crate) fn open(path: &Path, max_bytes: u64, keep: usize) -> io::Result<Self> {
-        let (file, len, torn) = open(path)?;
+        let (open, len, torn) = open(path)?;
         Ok(Self {
             path: path.to_owned(),
             max_bytes,
             keep,
-            file,
+            open,
             len,
             torn,
         })
@@ -40,20 +70,31 @@ impl LineFile {
         &self.path
     }
 
-    /// Appends lines, all of them or none. If the file was renamed or removed, a new one is
-    /// created.
-    pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
-        if !self.is_at_its_path() {
-            self.reopen()?;
-        }
+    pub(crate) fn current(&self) -> Arc<OpenFile> {
+        Arc::clone(&self.open)
+    }
+
+    /// Makes sure that the disk has space for so many more bytes. If the file was renamed or
+    /// removed, a new one is created.
+    pub(crate) fn allocate(&mut self, bytes: u64) -> io::Result<()> {
+        let found = self.follow_path()?;
+        self.allocate_behind(&found, bytes)
+    }
+
+    /// Appends lines, all of them or none, if that leaves space for `reserve` more bytes.
+    pub(crate) fn append(&mut self, line: &[u8], reserve: u64) -> io::Result<()> {
+        let mut found = self.follow_path()?;
         if self.len > 0 && self.len + line.len() as u64 > self.max_bytes {
             self.rotate()?;
+            found = self.open.file.metadata()?;
         }
         if self.torn {
             self.cut()?;
+            found = self.open.file.metadata()?;
         }
+        self.allocate_behind(&found, line.len() as u64 + reserve)?;
         self.torn = true;
-        if let Err(error) = self.file.write_all(line) {
+        if let Err(error) = (&self.open.file).write_all(line) {
             // If this fails too, the next append tries again.
             let _ = self.cut();
             return Err(error);
@@ -65,21 +106,39 @@ impl LineFile {
 
     /// Opens the path again, since it may name another file now.
     pub(crate) fn reopen(&mut self) -> io::Result<()> {
-        (self.file, self.len, self.torn) = open(&self.path)?;
+        (self.open, self.len, self.torn) = open(&self.path)?;
         Ok(())
     }
 
-    fn is_at_its_path(&self) -> bool {
-        let same =
-            |here: fs::Metadata, there: fs::Metadata| (here.dev(), here.ino()) == (there.dev(), there.ino());
-        match (self.file.metadata(), fs::metadata(&self.path)) {
-            (Ok(here), Ok(there)) => same(here, there),
-            _ => false,
+    /// Opens the path again if it names another file now. Returns the state of the open file.
+    fn follow_path(&mut self) -> io::Result<fs::Metadata> {
+        match (self.open.file.metadata(), fs::metadata(&self.path)) {
+            (Ok(here), Ok(there)) if (here.dev(), here.ino()) == (there.dev(), there.ino()) => Ok(here),
+            _ => {
+                self.reopen()?;
+                self.open.file.metadata()
+            }
+        }
+    }
+
+    /// The space lies behind the end of the file, so readers see only whole lines.
+    fn allocate_behind(&self, found: &fs::Metadata, bytes: u64) -> io::Result<()> {
+        if found.blocks() * SECTOR_BYTES >= found.len() + bytes {
+            return Ok(());
+        }
+        let (from, len) = (found.len(), bytes + ALLOCATION_STEP);
+        match fallocate(&self.open.file, FallocateFlags::KEEP_SIZE, from, len) {
+            Err(full @ (Errno::NOSPC | Errno::DQUOT)) => Err(full.into()),
+            // Some file systems cannot allocate ahead. Then only the write shows a full disk.
+            _ => Ok(()),
         }
     }
 
     /// Rotates the files: deletes the oldest and renames the others.
     fn rotate(&mut self) -> io::Result<()> {
+        // This frees the reserve for the next file. Another program may have truncated this one.
+        self.len = self.len.min(self.open.file.metadata()?.len());
+        self.cut()?;
         for number in (1..self.keep).rev() {
             let moved = fs::rename(self.numbered(number), self.numbered(number + 1));
             if let Err(error) = moved
@@ -103,7 +162,7 @@ impl LineFile {
     }
 
     fn cut(&mut self) -> io::Result<()> {
-        self.file.set_len(self.len)?;
+        self.open.file.set_len(self.len)?;
         self.torn = false;
         Ok(())
     }
@@ -111,7 +170,7 @@ impl LineFile {
 
 /// Opens the file. Returns it with the length of its whole lines, and whether a torn line follows
 /// them.
-fn open(path: &Path) -> io::Result<(File, u64, bool)> {
+fn open(path: &Path) -> io::Result<(Arc<OpenFile>, u64, bool)> {
     // Opening a pipe would block until it has a reader.
     if fs::metadata(path).is_ok_and(|there| !there.is_file()) {
         let why = "the audit log must be an ordinary file";
@@ -128,7 +187,12 @@ fn open(path: &Path) -> io::Result<(File, u64, bool)> {
         file.set_permissions(Permissions::from_mode(MODE))?;
     }
     let whole = whole_lines(&mut file, there.len())?;
-    Ok((file, whole, whole < there.len()))
+    let open = OpenFile {
+        file,
+        folder: std::path::absolute(path)?.with_file_name(""),
+        is_listed: AtomicBool::new(false),
+    };
+    Ok((Arc::new(open), whole, whole < there.len()))
 }
 
 /// Where the last whole line ends. After a power loss a torn line may follow it.
@@ -165,14 +229,14 @@ mod tests {
         for line in [
             b"one\n", b"two\n", b"thr\n", b"fou\n", b"fiv\n", b"six\n", b"sev\n",
         ] {
-            file.append(line).expect("written");
+            file.append(line, 0).expect("written");
         }
         assert_eq!(text(&path), "sev\n");
         assert_eq!(text(&folder.path().join("log.1")), "fiv\nsix\n");
         assert_eq!(text(&folder.path().join("log.2")), "thr\nfou\n");
         assert!(!folder.path().join("log.3").exists());
         // A line longer than the limit is still written whole.
-        file.append(b"a long line\n").expect("written");
+        file.append(b"a long line\n", 0).expect("written");
         assert_eq!(text(&path), "a long line\n");
         assert_eq!(fs::metadata(&path).expect("there").mode() & 0o777, 0o600);
     }
@@ -183,7 +247,7 @@ mod tests {
         let path = folder.path().join("log");
         let mut file = LineFile::open(&path, 8, 0).expect("opened");
         for line in [b"one\n", b"two\n", b"thr\n"] {
-            file.append(line).expect("written");
+            file.append(line, 0).expect("written");
         }
         assert_eq!(text(&path), "thr\n");
         assert_eq!(fs::read_dir(folder.path()).expect("readable").count(), 1);
@@ -194,11 +258,11 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log");
         let mut file = LineFile::open(&path, 1 << 20, 2).expect("opened");
-        file.append(b"one\n").expect("written");
+        file.append(b"one\n", 0).expect("written");
         fs::rename(&path, folder.path().join("elsewhere")).expect("moved");
-        file.append(b"two\n").expect("written");
+        file.append(b"two\n", 0).expect("written");
         fs::remove_file(&path).expect("removed");
-        file.append(b"three\n").expect("written");
+        file.append(b"three\n", 0).expect("written");
         assert_eq!(text(&path), "three\n");
         assert_eq!(text(&folder.path().join("elsewhere")), "one\n");
     }
@@ -209,12 +273,12 @@ mod tests {
         let path = folder.path().join("log");
         fs::write(&path, "whole\nhal").expect("written");
         let mut file = LineFile::open(&path, 1 << 20, 2).expect("opened");
-        file.append(b"next\n").expect("written");
+        file.append(b"next\n", 0).expect("written");
         assert_eq!(text(&path), "whole\nnext\n");
         let long = "x".repeat(10_000);
         fs::write(&path, format!("whole\n{long}")).expect("written");
         LineFile::open(&path, 1 << 20, 2)
-            .and_then(|mut file| file.append(b"next\n"))
+            .and_then(|mut file| file.append(b"next\n", 0))
             .expect("written");
         assert_eq!(text(&path), "whole\nnext\n");
     }

@@ -12,9 +12,13 @@
 //! - The log is bounded: a full file is rotated, and only the newest files are kept. Each line and
 //!   each table in memory is bounded, too.
 //!
-//! Logging never fails the caller. Lines that cannot be written are counted ([`Audit::lost`]), and
-//! reported in the program's log and in the next line that can be written. Each line is one system
-//! call without a flush, so it survives a crash of the process but not a power loss.
+//! Recording never fails the caller. Lines that cannot be written are counted ([`Audit::lost`]),
+//! and reported in the program's log and in the next line that can be written. Each line is one
+//! write without a flush, so it survives a crash of the process but not a power loss.
+//!
+//! An [administrative](Act::is_administrative) act needs more. It [begins](Audit::begin_act) only
+//! if its line has room, and is confirmed only when that line is [flushed](PendingAct::flush). The
+//! file keeps a reserve for these lines, so that an administrator can still act on a full disk.
 
 mod bounded;
 mod entry;
@@ -24,4 +28,4 @@ mod log;
 
 pub use bounded::RefusalBounds;
 pub use entry::{Act, Entry, Outcome};
-pub use log::{Audit, AuditOptions};
+pub use log::{Audit, AuditOptions, PendingAct};

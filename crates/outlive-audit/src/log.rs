@@ -9,9 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use crate::bounded::{Allowances, Due};
-use crate::file::LineFile;
+use crate::file::{LineFile, OpenFile};
 use crate::line::{self, LeftOut};
 use crate::{Entry, Outcome, RefusalBounds};
+
+/// Space that only the lines of administrative acts may use: about a thousand of them.
+const RESERVE_BYTES: u64 = 256 << 10;
+/// The room with which an administrative act begins. Other acts may be under way, too.
+const ACT_BYTES: u64 = 16 << 10;
 
 /// Size limits of one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +47,16 @@ pub struct Audit {
     log: Option<Arc<Log>>,
 }
 
+/// An administrative act whose line is not known to be durable yet.
+#[derive(Debug)]
+#[must_use]
+pub struct PendingAct {
+    log: Arc<Log>,
+    /// The file when the act began. It may be rotated before the flush.
+    file: Arc<OpenFile>,
+    failed_acts: u64,
+}
+
 #[derive(Debug)]
 struct Log {
     written: Mutex<Written>,
@@ -56,6 +71,8 @@ struct Written {
     allowances: Allowances,
     /// Lines lost since the last successful write.
     lost: u64,
+    /// Failed writes with the line of an administrative act.
+    failed_acts: u64,
 }
 
 impl Audit {
@@ -71,10 +88,14 @@ impl Audit {
     /// The system's error if the file cannot be opened for appending, or if it is not a regular
     /// file.
     pub fn open(path: &Path, options: AuditOptions) -> io::Result<Self> {
+        let mut file = LineFile::open(path, options.max_bytes, options.keep)?;
+        // A server must start on a full disk, too. Each line tries this again.
+        let _ = file.allocate(RESERVE_BYTES);
         let written = Written {
-            file: LineFile::open(path, options.max_bytes, options.keep)?,
+            file,
             allowances: Allowances::new(options.refusals, Instant::now()),
             lost: 0,
+            failed_acts: 0,
         };
         let log = Log {
             written: Mutex::new(written),
@@ -96,6 +117,22 @@ impl Audit {
     pub fn record_all(&self, entries: &[Entry]) {
         let Some(log) = &self.log else { return };
         log.record(entries, SystemTime::now(), Instant::now());
+    }
+
+    /// Call it before an [administrative](crate::Act::is_administrative) act. Returns `None` if
+    /// there is no log.
+    ///
+    /// # Errors
+    /// The system's error if the log has no room for the act's line. The act must not happen then.
+    pub fn begin_act(&self) -> io::Result<Option<PendingAct>> {
+        let Some(log) = &self.log else { return Ok(None) };
+        let mut written = log.written();
+        log.watched(|| written.file.allocate(ACT_BYTES))?;
+        Ok(Some(PendingAct {
+            log: Arc::clone(log),
+            file: written.file.current(),
+            failed_acts: written.failed_acts,
+        }))
     }
 
     /// Opens the file at the path again, for log rotation by another program (SIGHUP). Without this
@@ -127,7 +164,36 @@ impl Audit {
     }
 }
 
+impl PendingAct {
+    /// Waits until the lines that were recorded so far are durable. Other threads can record
+    /// meanwhile.
+    ///
+    /// # Errors
+    /// If the act's line may be missing.
+    pub fn flush(self) -> io::Result<()> {
+        let (current, failed_acts) = {
+            let written = self.log.written();
+            (written.file.current(), written.failed_acts)
+        };
+        if failed_acts != self.failed_acts {
+            return Err(io::Error::other("a line could not be written"));
+        }
+        if !Arc::ptr_eq(&self.file, &current) {
+            self.file.flush()?;
+        }
+        current.flush()
+    }
+}
+
 impl Log {
+    /// Runs a write so that [`Audit::write_under_way`] shows it. The caller holds the lock.
+    fn watched<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+        let outcome = write();
+        self.steps.fetch_add(1, Ordering::Relaxed);
+        outcome
+    }
+
     fn written(&self) -> MutexGuard<'_, Written> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -164,12 +230,13 @@ impl Log {
         if lines.is_empty() {
             return;
         }
-        self.steps.fetch_add(1, Ordering::Relaxed);
-        let appended = written.file.append(&lines);
-        self.steps.fetch_add(1, Ordering::Relaxed);
-        match appended {
+        let is_act = |due: &Due| due.entry.outcome == Outcome::Done && due.entry.act.is_administrative();
+        let has_act = all.iter().any(is_act);
+        let reserve = if has_act { 0 } else { RESERVE_BYTES };
+        match self.watched(|| written.file.append(&lines, reserve)) {
             Ok(()) => written.lost = 0,
             Err(error) => {
+                written.failed_acts += u64::from(has_act);
                 // Logged once per series of losses, so that a full disk does not flood another log.
                 if written.lost == 0 {
                     let path = written.file.path().display();

@@ -178,6 +178,9 @@ const _: () = assert!(2 * timing::ms(REST_OF_MIRRORS) < timing::ms(timing::PAUSE
 /// without it. An owner waits as long for a slow mirror.
 pub(crate) const STALLED_WRITE: Duration = Duration::from_secs(10);
 
+/// How long an administrative act waits for the flush of its line in the audit log.
+pub(crate) const AUDIT_FLUSH: Duration = Duration::from_secs(20);
+
 /// How long a status waits for the figures of one unit, where there are several.
 pub const UNIT_STATUS: Duration = Duration::from_secs(2);
 

@@ -91,6 +91,55 @@ fn a_disk_that_is_full_takes_nothing_from_the_medium() {
     );
 }
 
+/// Other lines cannot use up the room for administrative acts. When that room is gone too, those
+/// acts are refused, and all other work goes on.
+#[test]
+fn an_administrative_act_on_a_full_disk_is_recorded_or_refused() {
+    if !is_root() {
+        return skipped("only the superuser can mount a disk that is soon full");
+    }
+    let world = World::new();
+    let Some(disk) = Disk::mount(&world, "1m") else {
+        return skipped("no mount namespaces here");
+    };
+    let (context, log) = (world.path("context.json"), disk.path("audit.jsonl"));
+    let mut serve = disk.command(&world, &context);
+    serve
+        .args(serving("memory:size=16MiB"))
+        .arg("--audit-log")
+        .arg(&log);
+    let server = Process::start_logging(serve, &world.path("server.log"));
+    server.line();
+    world.create_small("orders");
+    let session = outlive::Session::connect(&outlive::Context::load(&context).unwrap()).unwrap();
+    let logged = |text| String::from_utf8(disk.read(&log)).unwrap().matches(text).count();
+    disk.fill();
+
+    let open = || session.backup("orders").map(drop).unwrap();
+    let is_lost = |_: &u32| {
+        let before = logged("\"open\"");
+        open();
+        logged("\"open\"") == before
+    };
+    (0..1000).find(is_lost).expect("the disk is full");
+    let mut granted = 0;
+    let refused = loop {
+        match session.grant("orders", &"r".repeat(60), outlive::AccessRight::Reader) {
+            Ok(_) => granted += 1,
+            Err(error) => break error.to_string(),
+        }
+        assert!(granted < 5000, "the reserve has an end");
+    };
+    assert!(refused.contains("nothing was done"), "{refused}");
+    assert!(granted > 500, "{granted}");
+    assert_eq!(logged("\"change_access\",\"outcome\":\"done\""), granted);
+    world.fails(&["region", "rm", "orders", "--yes"], 6, "audit log");
+    world.ok_with_input(&["save", "orders"], b"state");
+    disk.free();
+    world.ok(&["region", "rm", "orders", "--yes"]);
+    assert_eq!(logged("\"delete_region\",\"outcome\":\"done\""), 1);
+}
+
 /// All files that a start needs exist from the previous start. So a server can restart on a full
 /// disk, and clients find it.
 #[test]
@@ -331,6 +380,7 @@ impl Disk {
         let holder = self.holder.id().to_string();
         let mut command = world.wrapped("nsenter", &["--target", &holder, "--mount"], &[]);
         command.env("OUTLIVE_CONTEXT", context);
+        command.env("OUTLIVE_VOLATILE_MEDIUM", "1");
         command
     }
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::support::{Process, Serve, World};
+use crate::support::{Process, Serve, World, serving};
 use serde_json::Value;
 
 /// Timeout; nothing in these tests takes this long.
@@ -146,4 +146,27 @@ fn it_goes_elsewhere_or_nowhere_when_asked_and_on_after_a_rotation() {
         missing.to_str().unwrap(),
     ];
     world.fails(&arguments, 1, "--audit-log");
+}
+
+#[test]
+fn an_administrative_act_is_confirmed_only_when_its_line_is_flushed() {
+    let strace = std::process::Command::new("strace").arg("true").output();
+    if !strace.is_ok_and(|it| it.status.success()) {
+        return eprintln!("SKIPPED: it needs strace");
+    }
+    let world = World::new();
+    let log = world.path("audit.jsonl");
+    let log = log.to_str().unwrap();
+    // With `-D`, the server itself is the child that the test ends.
+    let failing = ["-Df", "-o/dev/null", "-P", log, "--inject=fdatasync:error=EIO"];
+    let line = [&serving("memory:size=16MiB")[..], &["--audit-log", log]].concat();
+    let server = Process::start(world.wrapped("strace", &failing, &line));
+    server.line();
+    let created = world.run(&["region", "create", "orders", "--size", "1MiB"]);
+    assert!(
+        created.code != 0 && created.stderr.contains("was done, but may be missing"),
+        "{created:?}"
+    );
+    // An owner waits for no flush of the log.
+    world.ok_with_input(&["save", "orders"], b"state");
 }

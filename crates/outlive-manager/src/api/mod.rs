@@ -1,5 +1,6 @@
 //! The ways into the manager: its gRPC services, and a read-only view for a console.
 
+mod act_audit;
 pub(crate) mod failure_audit;
 pub(crate) mod observer;
 pub(crate) mod service;

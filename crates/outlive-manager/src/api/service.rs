@@ -31,6 +31,7 @@ use tonic::{Request, Response, Status, async_trait};
 use crate::access::call::Call;
 use crate::access::rights::Want;
 use crate::access::{auth, call_audit};
+use crate::api::act_audit;
 use crate::api::failure_audit::CallAudit;
 use crate::api::state::ManagerState;
 use crate::label;
@@ -109,7 +110,13 @@ where
     let audit = CallAudit::of(&caller, &request);
     let want = wanted(&shared, &caller, &request);
     let outcome = match shared.units.authorise(&caller, &want) {
-        Ok(()) => operation(Arc::clone(&shared), caller, request).await,
+        Ok(()) => {
+            let operation = operation(Arc::clone(&shared), caller, request);
+            match Q::ACT.is_administrative() {
+                true => act_audit::recorded(&shared.units.audit, operation).await,
+                false => operation.await,
+            }
+        }
         Err(error) => Err(error),
     };
     outcome.map_err(|error| audit.record_failure(&shared.failures, error))

@@ -83,7 +83,7 @@ impl Membership {
         }
         self.units.certificates.renewed(caller, validity, known.is_some());
         drop(locked);
-        let done = call_audit::done(Act::IssueIdentity, caller).about(caller.name.as_str());
+        let done = call_audit::done(Act::RenewCertificate, caller).about(caller.name.as_str());
         self.units.audit.record(&done);
         Ok(())
     }
