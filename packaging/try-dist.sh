@@ -20,7 +20,7 @@ try() { # NAME ROOT PROGRAM
         rm -f "$work/said"
         mkfifo "$work/said"
         env -i HOME=/home "$chroot" "$root" "$program" serve --media file:/home/unit.media,size=64MiB \
-            --control 127.0.0.1:0 --data 127.0.0.1:0 > "$work/said" &
+            --control 127.0.0.1:0 --data 127.0.0.1:0 --volatile-medium > "$work/said" &
         server=$!
         # One line, when it is ready.
         read -r _ < "$work/said"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
@@ -53,6 +54,8 @@ def server(size: str = "256MiB", *, file: Path | None = None) -> Iterator[Server
         arguments = [command, "serve", "--media", media, *free, "--trust", f"{folder}/trust"]
         process = subprocess.Popen(  # noqa: S603
             [*arguments, "--context", str(context)],
+            # A test's temporary folder may be in memory.
+            env={**os.environ, "OUTLIVE_VOLATILE_MEDIUM": "1"},
             stdout=subprocess.PIPE,
         )
         try:

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use outlive_manager::AttachError;
 use outlive_proto::v1::ErrorCode;
+use outlive_server::node::volatile::VOLATILE_MEDIUM;
 use outlive_server::{Listener, ServerError, SiteError};
 use outlive_unit::UnitError;
 
@@ -17,6 +18,9 @@ impl From<ServerError> for Failure {
         let plain = |exit| Self::from_error(exit, &error);
         match &error {
             E::SlowDiskInMemory => Self::usage("--rehearse-disk needs a medium on a disk: file:PATH"),
+            E::VolatileMedium { .. } => plain(Exit::Usage).and(&format!(
+                "or accept the loss with --volatile-medium, or with {VOLATILE_MEDIUM}=1"
+            )),
             E::MediumMissing {
                 path,
                 served,

@@ -81,7 +81,8 @@ fn apply(count: u64, sets: &[Set]) -> Result<u64> {
 }
 
 fn kill_primaries(options: &[String]) -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    // Beside this program, because a unit refuses a temporary folder that is in memory.
+    let folder = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
     let unit = open(folder.path(), &UNIT)?;
     unit.session()
         .create(REGION, &RegionSpec::checkpoint(UNIT.size / 4))?;

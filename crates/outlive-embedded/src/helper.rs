@@ -12,6 +12,7 @@ use std::time::Duration;
 use outlive::Context;
 use outlive_identity::{Folder as Trust, Party};
 use outlive_media::{MediaError, MediaSpec};
+use outlive_server::node::volatile::{VOLATILE_MEDIUM, check_file_system};
 use outlive_unit::{Unit, UnitError};
 use rustix::process::setsid;
 use rustix::stdio::{dup2_stderr, dup2_stdout};
@@ -149,13 +150,15 @@ fn begin(folder: &Folder, options: &Options) -> Result<Serving, Box<dyn Error>> 
     let parties = [Party::Server, Party::Administrator];
     let trust = Trust::prepare(&folder.trust(), &parties, &[HOST.to_owned()])?;
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    let open = |size| {
-        let medium = MediaSpec::File {
-            path: folder.medium(),
-            size,
-        };
-        Serving::begin(|options| Unit::open(&medium, options), any)
+    let medium = |size| MediaSpec::File {
+        path: folder.medium(),
+        size,
     };
+    if std::env::var_os(VOLATILE_MEDIUM).is_none_or(|value| value != "1") {
+        check_file_system(&medium(None))
+            .map_err(|error| format!("{error}; or accept the loss with {VOLATILE_MEDIUM}=1"))?;
+    }
+    let open = |size| Serving::begin(|options| Unit::open(&medium(size), options), any);
     let mut serving = match open(Some(options.size)) {
         // The medium is larger: keep it as it is.
         Err(ServeError::Unit(UnitError::Media(MediaError::SizeMismatch { .. }))) => open(None),

@@ -118,3 +118,19 @@ fn a_program_that_would_start_itself_again_and_again_is_told() {
     let error = outlive_embedded::open(folder.path(), &outlive_embedded::Options::default()).unwrap_err();
     assert!(error.to_string().contains("init() first"), "{error}");
 }
+
+#[test]
+fn a_folder_in_memory_is_refused_with_the_way_to_accept_it() {
+    let in_memory = tempfile::tempdir_in("/dev/shm").ok();
+    let loses =
+        |it: &tempfile::TempDir| outlive_media::file_system(it.path()).is_ok_and(|it| !it.keeps_flushed());
+    let Some(folder) = in_memory.filter(loses) else {
+        return eprintln!("SKIPPED: no memory is mounted at /dev/shm");
+    };
+    let refused = Command::new(example()).arg(folder.path()).output().unwrap();
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(
+        !refused.status.success() && said.contains("OUTLIVE_VOLATILE_MEDIUM=1"),
+        "{said}"
+    );
+}

@@ -38,8 +38,8 @@ pub struct Manager {
 #[derive(Debug)]
 struct Kept {
     shared: Arc<ManagerState>,
-    /// The task that reconciles the units, and the one that keeps this manager elected.
-    tasks: [AbortHandle; 2],
+    /// They reconcile the units, keep this manager elected, and mirror single copies.
+    tasks: Vec<AbortHandle>,
 }
 
 impl Manager {
@@ -66,14 +66,21 @@ impl Manager {
     async fn start(options: ManagerOptions, network: Option<UnitNetwork>) -> Result<Self, AttachError> {
         let succeeds = network.as_ref().and_then(|network| network.succeeds);
         let claim = succeeds.map_or(Claim::Any, Claim::After);
+        let can_have_units = network.is_some();
         let shared = ManagerState::new(options, network).await;
         let shared = Arc::new(shared.map_err(AttachError::Directory)?);
         let (units, election) = (Arc::clone(&shared.units), Arc::clone(&shared.election));
-        let tasks = [
+        let mut tasks = vec![
             tokio::spawn(reconcile::run(Arc::clone(&shared.membership))).abort_handle(),
             // From now on, because attaching can take longer than a lease lasts.
             tokio::spawn(async move { election.keep(&units).await }).abort_handle(),
         ];
+        if can_have_units {
+            let shared = Arc::clone(&shared);
+            tasks.push(
+                tokio::spawn(async move { shared.regions.mirror_single_copies().await }).abort_handle(),
+            );
+        }
         let manager = Self {
             kept: Arc::new(Kept { shared, tasks }),
         };
@@ -147,16 +154,10 @@ impl Manager {
         self.kept.shared.membership.describe_host(unit, host).await
     }
 
-    /// The returned future keeps [`HostNetwork::known`](crate::HostNetwork::known) up to date. In a
-    /// recovered site it also mirrors the regions onto the hosts that join.
+    /// The returned future keeps [`HostNetwork::known`](crate::HostNetwork::known) up to date.
     pub fn keep_hosts(&self) -> impl Future<Output = ()> + use<> {
         let shared = Arc::clone(&self.kept.shared);
-        async move {
-            tokio::select! {
-                never = shared.membership.keep_hosts() => match never {},
-                never = shared.regions.mirror_recovered() => match never {},
-            }
-        }
+        async move { match shared.membership.keep_hosts().await {} }
     }
 
     /// Makes a token for one more host, as the call `Invite` does.
@@ -232,14 +233,17 @@ impl Manager {
         self.kept.shared.unused.is_whole(region)
     }
 
-    /// Lets the owner of a region grow it, up to the room of its units, even if that identity is no
-    /// administrator.
-    pub fn let_owners_grow(&self) {
-        self.kept
-            .shared
-            .units
-            .owners_grow
-            .store(true, std::sync::atomic::Ordering::Relaxed);
+    /// Lets an owner that is no administrator grow its region to at most `size` bytes. Only the
+    /// first call has an effect.
+    pub fn limit_owners_to(&self, size: u64) {
+        self.kept.shared.units.owners_limit.get_or_init(|| size);
+    }
+
+    /// Lets a site without regions create one only when it has so many `units`. With fewer, it may
+    /// be a mistake beside the real site, whose hosts have the data. The removal of a unit ends
+    /// that wait.
+    pub fn found_with(&self, units: usize) {
+        self.kept.shared.units.await_founders(units);
     }
 
     /// Lets the status list this manager and the others. Only the first call has an effect.

@@ -100,16 +100,14 @@ impl Inspector {
     }
 
     /// Bytes by which a region can grow, which is what the fullest unit that takes part has left,
-    /// and whether enough mirrors take part.
-    async fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<(u64, bool), ControlError> {
-        if !self.units.is_administrator(caller) {
-            if !self.units.lets_owners_grow() {
-                let message = format!(
-                    "{} is no administrator, and may grow its region only if the manager runs with --owners-grow",
-                    caller.name
-                );
-                return Err(ControlError::new(v1::ErrorCode::NoAccess, message));
-            }
+    /// and whether enough mirrors take part. An owner that is no administrator gets less.
+    pub(crate) async fn room_of(
+        &self,
+        caller: &Caller,
+        region: &KnownRegion,
+    ) -> Result<(u64, bool), ControlError> {
+        let is_administrator = self.units.is_administrator(caller);
+        if !is_administrator {
             self.units.authorise(caller, &Want::Own(&region.name))?;
         }
         let level = self.units.highest_format_level();
@@ -119,7 +117,11 @@ impl Inspector {
         for unit in mirrors.unwrap_or_else(|_| region.mirrors().cloned().collect()) {
             rooms.push(unit.room().await.saturating_sub(region.missing_bytes(&unit)));
         }
-        Ok((rooms.into_iter().min().unwrap_or(0), are_enough))
+        let free = rooms.into_iter().min().unwrap_or(0);
+        match is_administrator {
+            true => Ok((free, are_enough)),
+            false => Ok((self.units.owners_room(region, free)?, are_enough)),
+        }
     }
 
     /// Which ranges of a region are mapped, and which connections it has, with their rights.

@@ -24,6 +24,14 @@ pub enum ServerError {
     /// A slow disk was to be simulated below a medium in memory.
     #[error("only a medium on a disk can be slowed")]
     SlowDiskInMemory,
+    /// The medium would lose its data in a power cut, and the user has not accepted that.
+    #[error("the medium {} would not survive a power cut, because {why}", .path.display())]
+    VolatileMedium {
+        /// The medium's file or device.
+        path: PathBuf,
+        /// The reason, and its remedy.
+        why: String,
+    },
     /// The medium does not exist, and records show that one was served before.
     #[error("there is no medium at {path}, although {served} was served before")]
     MediumMissing {

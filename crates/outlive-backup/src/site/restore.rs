@@ -354,7 +354,9 @@ impl<'a> Target<'a> {
 
     /// Mirrors a region that was restored before enough hosts had joined.
     fn add_mirrors(&self, found: &RegionView, region: &Settings) -> Result<()> {
-        if found.single_copy.as_ref().is_some_and(|it| !it.is_intended) {
+        // The manager may have given it the default number of copies since.
+        let has_default = found.copies == 2 && (2, found.min_copies) < (region.copies, region.min_copies);
+        if has_default || found.single_copy.as_ref().is_some_and(|it| !it.is_intended) {
             let wanted = self.mirrored(&found.name, Some(region), region.spec(), OR_REPEAT);
             let copies = if wanted.copies == 0 { 2 } else { wanted.copies };
             self.session.mirror_with(&found.name, copies, wanted.min_copies)?;

@@ -10,6 +10,7 @@ use super::console_arguments::ConsoleArguments;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
+use crate::quantity::parse_offset;
 
 const CONTROL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7780);
 
@@ -35,10 +36,11 @@ pub(crate) struct ControlArguments {
     /// Where to write the audit log, or `off`; default: audit.jsonl in the trust folder
     #[arg(long, value_name = "FILE")]
     audit_log: Option<AuditLog>,
-    /// Let a region's owner grow it while its units have room, as `run` and `kv` do by themselves.
-    /// Without this option, only an administrator can grow a region
-    #[arg(long)]
-    owners_grow: bool,
+    /// The largest size to which an owner that is no administrator may grow its region; 0 forbids
+    /// that. Without a size, it may grow as long as it leaves a reserve on its units
+    #[arg(long, value_name = "SIZE", require_equals = true, value_parser = parse_offset)]
+    #[expect(clippy::option_option, reason = "clap's form of an optional value")]
+    owners_grow: Option<Option<u64>>,
 }
 
 impl ControlArguments {
@@ -83,7 +85,7 @@ impl ControlArguments {
         config.metrics = self.metrics;
         config.console = self.console.options();
         config.audit_log.clone_from(&self.audit_log);
-        config.owners_grow = self.owners_grow;
+        config.owners_limit = self.owners_grow.flatten();
         Ok(config)
     }
 }

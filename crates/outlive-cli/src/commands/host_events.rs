@@ -53,6 +53,7 @@ fn print_ready(serving: &Serving<'_>, media: &MediaSpec, output: Output) -> Resu
         "incarnation": incarnation,
         "active": serving.is_active,
         "managers": managers,
+        "awaits_second_host": serving.awaits_second_host,
         "token_files": tokens.iter().map(|(file, _)| file).collect::<Vec<_>>(),
     });
     add_contacts(&mut event, contacts);
@@ -87,6 +88,12 @@ fn how_to_join(serving: &Serving<'_>) -> String {
             false => file.display().to_string(),
         };
         text.push_str(&format!("\n  outlive serve --join {token}"));
+    }
+    if serving.awaits_second_host {
+        text.push_str(
+            "\nthis site is new, and gets no region until a second host has joined, or you restart it with --new-site; \
+             a host that belonged to a site before needs --join instead",
+        );
     }
     text + "\n`outlive host invite` makes further tokens, and `outlive access invite NAME` those for clients"
 }

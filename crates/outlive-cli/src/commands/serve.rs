@@ -4,12 +4,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::FalseyValueParser;
 use outlive_media::MediaSpec;
 use outlive_proto::location::parse_zone;
 use outlive_server::daemon::host::{self, HostConfig};
 use outlive_server::daemon::serve::{self, Ready};
 use outlive_server::daemon::{ControlConfig, UnitConfig};
 use outlive_server::files::home_folder;
+use outlive_server::node::volatile::VOLATILE_MEDIUM;
 use serde_json::json;
 
 use super::control::{ControlArguments, add_contacts, check_reachable, contacts_text};
@@ -65,6 +67,10 @@ pub(crate) struct Serve {
     /// A host's medium file needs no size=, and then grows
     #[arg(long, value_name = "HOST[:PORT]")]
     site: Option<String>,
+    /// Let a new site hold regions before a second host has joined. Give it once, and never to a
+    /// reinstalled host, which needs --join. A site on a loopback address does not need it
+    #[arg(long, conflicts_with = "join")]
+    new_site: bool,
     /// Join the site of this token, or of the token in this file (`outlive host invite`); without
     /// --site, this host uses the local address from which it reaches that site. Other users see
     /// arguments with `ps`, so prefer the file or the variable
@@ -103,6 +109,10 @@ pub(crate) struct Serve {
     /// back, except from mirrors on other hosts
     #[arg(long)]
     new_medium: bool,
+    /// Accept a medium that loses its data in a power cut, such as a file on tmpfs. Commits then
+    /// have only the level placed
+    #[arg(long, env = VOLATILE_MEDIUM, value_parser = FalseyValueParser::new())]
+    volatile_medium: bool,
     /// Rehearse a slow disk: a file with its speed, for example `flush=400ms rate=20MB/s`, read
     /// again when it changes
     #[arg(long, value_name = "FILE")]
@@ -147,6 +157,11 @@ impl Serve {
         if self.admin.is_some() {
             return Err(Failure::usage(
                 "--admin is for a host of a site: add --site or --join",
+            ));
+        }
+        if self.new_site {
+            return Err(Failure::usage(
+                "--new-site is for the first host of a site: add --site",
             ));
         }
         self.control.check(&[])?;
@@ -198,6 +213,7 @@ impl Serve {
         unit.zone = self.zone.clone().unwrap_or_default();
         unit.rdma_memory = self.rdma_memory.unwrap_or(0);
         unit.new_medium = self.new_medium;
+        unit.volatile_medium = self.volatile_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());
         let trust = self.trust.clone();
@@ -210,6 +226,7 @@ impl Serve {
         let mut config = HostConfig::new(trust, invocation.retry_for);
         config.token.clone_from(&self.join);
         config.peers.clone_from(&self.peer);
+        config.new_site = self.new_site;
         let given = &mut config.given;
         given.name.clone_from(&self.site);
         (given.control, given.data, given.admin) = (self.control.control, self.data, self.admin);

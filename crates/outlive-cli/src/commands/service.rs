@@ -15,7 +15,7 @@ use crate::invocation::Invocation;
 
 const EXAMPLES: &str = "\
 Examples:
-  outlive service enable serve --site a.example --grow --owners-grow
+  outlive service enable serve --site a.example --grow
   outlive service enable run --name cache --dir /var/lib/redis --unit redis-server.service
   outlive service enable kv --pair orders --listen 127.0.0.1:6379
   outlive service enable proxy orders --listen 127.0.0.1:6380

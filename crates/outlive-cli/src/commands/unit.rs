@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use clap::builder::FalseyValueParser;
 use outlive_identity::Name;
 use outlive_media::MediaSpec;
 use outlive_proto::location::parse_zone;
 use outlive_server::daemon::unit::{self, AdminConfig, Ready};
 use outlive_server::daemon::{AuditLog, UnitConfig};
+use outlive_server::node::volatile::VOLATILE_MEDIUM;
 use serde_json::json;
 
 use super::control::check_reachable;
@@ -89,6 +91,10 @@ pub(crate) struct UnitCommand {
     /// back, except from mirrors on other hosts
     #[arg(long)]
     new_medium: bool,
+    /// Accept a medium that loses its data in a power cut, such as a file on tmpfs. Commits then
+    /// have only the level placed
+    #[arg(long, env = VOLATILE_MEDIUM, value_parser = FalseyValueParser::new())]
+    volatile_medium: bool,
     /// Rehearse a slow disk: a file with its speed, for example `flush=400ms rate=20MB/s`, read
     /// again when it changes
     #[arg(long, value_name = "FILE")]
@@ -122,6 +128,7 @@ impl UnitCommand {
         unit.zone = self.zone.clone().unwrap_or_default();
         unit.rdma_memory = self.rdma_memory.unwrap_or(0);
         unit.new_medium = self.new_medium;
+        unit.volatile_medium = self.volatile_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());
         let mut admin = AdminConfig::new(self.admin, trust.to_owned(), self.managers.clone());

@@ -42,6 +42,8 @@ impl ChildProcess {
         command
             .args(["--json", "--die-with-parent", &std::process::id().to_string()])
             .args(arguments);
+        // Demonstrations and benchmarks throw their data away, so any temporary folder will do.
+        command.env(outlive_server::node::volatile::VOLATILE_MEDIUM, "1");
         Self::start_command(name, &mut command, log)
     }
 

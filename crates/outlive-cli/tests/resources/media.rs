@@ -163,8 +163,8 @@ fn a_medium_whose_file_is_gone_acknowledges_nothing() {
     }
 }
 
-/// A file system in memory loses its data with the machine's power, so a medium on it is not called
-/// persistent.
+/// A file system in memory loses its data with the machine's power. So a medium on it is refused
+/// until the user accepts that, and is never called persistent.
 #[test]
 fn a_medium_on_a_file_system_in_memory_promises_no_persistence() {
     let shared = Path::new("/dev/shm");
@@ -178,8 +178,13 @@ fn a_medium_on_a_file_system_in_memory_promises_no_persistence() {
     let world = World::new();
     let log = world.path("server.log");
     let media = format!("file:{},size=16MiB", folder.path().join("m").display());
+    let trust = world.trust();
+    world.fails(&serving(&media), 2, "--volatile-medium");
+    let unit = ["unit", "--media", &media, "--trust", trust.to_str().unwrap()];
+    world.fails(&unit, 2, "put the medium on a disk");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     let mut serve = world.command(serving(&media));
-    serve.arg("--json");
+    serve.args(["--json", "--volatile-medium"]);
     let server = Process::start_logging(serve, &log);
     server.json_line();
     world.ok(&["region", "create", "orders", "--size", "4MiB"]);
@@ -191,7 +196,9 @@ fn a_medium_on_a_file_system_in_memory_promises_no_persistence() {
     assert!(fs::read_to_string(&log).unwrap().contains("in memory"));
     server.kill();
     // It still survives the end of the unit's process.
-    let server = Process::start_logging(world.command(serving(&media)), &log);
+    let mut serve = world.command(serving(&media));
+    serve.env("OUTLIVE_VOLATILE_MEDIUM", "1");
+    let server = Process::start_logging(serve, &log);
     server.line();
     assert_eq!(world.ok(&["load", "orders"]), b"state");
 }

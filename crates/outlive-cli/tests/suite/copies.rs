@@ -138,15 +138,14 @@ fn status_names_a_single_copy_and_is_ok_only_if_that_is_intended() {
         status.starts_with("ONE COPY ") && status.contains("End the drain"),
         "{status}"
     );
-    world.ok(&["unit", "add", &site.address(2)]);
     world.ok(&["region", "mirror", "scratch", "--copies", "1"]);
     let status = site.status();
     assert!(
         status.starts_with("ONE COPY    region old: the only copy is on 127."),
         "{status}"
     );
-    assert!(status.contains("`outlive region mirror old`"), "{status}");
-    world.ok(&["region", "mirror", "old"]);
+    world.ok(&["unit", "add", &site.address(2)]);
+    eventually(|| world.json(&["region", "show", "old"])[0]["copies"] == 2);
     assert!(site.status().starts_with("ONE COPY "), "the second copy is empty");
     world.ok_with_input(&["save", "old"], b"fills it");
     await_ok(&site);

@@ -138,10 +138,10 @@ fn status_warns_before_a_pair_is_full_and_its_remedy_works() {
 }
 
 #[test]
-fn only_a_manager_that_allows_it_lets_other_identities_grow_their_regions() {
-    for (allowed, grows) in [(&[][..], false), (&["--owners-grow"], true)] {
+fn other_identities_grow_their_regions_up_to_the_administrators_limit() {
+    for (limit, grows) in [(&[][..], true), (&["--owners-grow=2MiB"], false)] {
         let world = World::with_media("64MiB");
-        let _serve = world.serve_with(allowed);
+        let _serve = world.serve_with(limit);
         let context = world.path("carol.json");
         let context = context.to_str().unwrap();
         world.ok(&["access", "issue", "carol", "--output", context]);
@@ -150,6 +150,24 @@ fn only_a_manager_that_allows_it_lets_other_identities_grow_their_regions() {
         assert_eq!((0..100).all(|key| set(&mut client, key).is_ok()), grows);
         eventually(|| status(&world).contains("--owners-grow") != grows);
     }
+}
+
+#[test]
+fn an_owner_leaves_a_reserve_that_smaller_regions_and_administrators_can_use() {
+    let world = World::with_media("64MiB");
+    let _serve = world.serve_with(&["--owners-grow"]);
+    let context = world.path("carol.json");
+    let context = context.to_str().unwrap();
+    world.ok(&["access", "issue", "carol", "--output", context]);
+    for name in ["large", "small"] {
+        let owners = ["--owner", "carol", "--owner", "administrator"];
+        world.ok(&[&["region", "create", name, "--size", "1MiB"], &owners[..]].concat());
+    }
+    let resize = |name, size| ["region", "resize", name, "--size", size, "--context", context];
+    world.fails(&resize("large", "58MiB"), 6, "leaves a reserve");
+    world.ok(&resize("large", "52MiB"));
+    world.ok(&resize("small", "3MiB"));
+    world.ok(&["region", "resize", "large", "--size", "58MiB"]);
 }
 
 #[test]

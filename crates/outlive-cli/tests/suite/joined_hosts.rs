@@ -242,7 +242,6 @@ fn a_server_in_use_becomes_the_first_host_and_its_clients_learn_of_the_others() 
     let (first, _) = a.start(&["--site", &a.name]);
     session.describe("orders").unwrap();
     let _others = [&b, &c].map(|host| host.join(&ask(&a.world, &["host", "invite"])));
-    ask(&a.world, &["region", "mirror", "orders"]);
     await_safe(&a.world);
     eventually(|| names(&client, &b) && names(&client, &c));
 

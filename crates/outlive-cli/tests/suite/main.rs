@@ -33,6 +33,7 @@ mod etcd;
 mod expiry;
 mod failures;
 mod first_process;
+mod founding;
 mod fsck;
 mod groups;
 mod growing_pairs;

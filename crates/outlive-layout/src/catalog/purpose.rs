@@ -17,6 +17,7 @@ const PAUSE: u8 = 5;
 const MAX_BACKUP_AGE: u8 = 6;
 const BACKED_UP: u8 = 7;
 const RESTORE_MARK: u8 = 20;
+const AWAITS_MIRRORS: u8 = 21;
 
 /// The declared facts of one region. Zero or empty means that a fact is not declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +41,8 @@ pub struct Purpose {
     pub backed_up_ms: u64,
     /// Set by the restore of a whole site, which recognises its own regions by it.
     pub restore_mark: u64,
+    /// It was created with the default number of copies, in a site with too few hosts for mirrors.
+    pub awaits_mirrors: bool,
     unknown: BTreeMap<u8, Vec<u8>>,
 }
 
@@ -99,6 +102,7 @@ impl Purpose {
             (MAX_BACKUP_AGE, shortest(self.max_backup_age_s)),
             (BACKED_UP, shortest(self.backed_up_ms)),
             (RESTORE_MARK, shortest(self.restore_mark)),
+            (AWAITS_MIRRORS, shortest(self.awaits_mirrors.into())),
         ]);
         to.u64(self.revision);
         for (tag, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
@@ -130,6 +134,11 @@ impl Purpose {
             max_backup_age_s: number(&take(MAX_BACKUP_AGE))?,
             backed_up_ms: number(&take(BACKED_UP))?,
             restore_mark: number(&take(RESTORE_MARK))?,
+            awaits_mirrors: match take(AWAITS_MIRRORS)[..] {
+                [] => false,
+                [1] => true,
+                _ => return Err(INVALID),
+            },
             unknown: fields,
         })
     }

@@ -56,7 +56,7 @@ impl Call for ResizeRegionRequest {
     const ACT: Act = Act::ResizeRegion;
 
     fn want(&self) -> Want<'_> {
-        Want::Grow(&self.name, self.generation)
+        Want::Hold(&self.name, self.generation)
     }
 }
 
@@ -211,7 +211,7 @@ impl Call for IssueIdentityRequest {
 }
 
 impl Call for RenewCertificateRequest {
-    const ACT: Act = Act::IssueIdentity;
+    const ACT: Act = Act::RenewCertificate;
 
     fn want(&self) -> Want<'_> {
         Want::Answer

@@ -55,7 +55,7 @@ pub(crate) enum Right {
     Owner,
     /// Is the identity that opened the region's current generation.
     Holder,
-    /// Creates, grows and deletes regions, and manages access.
+    /// Creates and deletes regions, and manages access.
     Administrator,
 }
 
@@ -77,10 +77,8 @@ pub(crate) enum Want<'a> {
     Read(&'a str),
     /// To become its primary, or to act as a member of its pair.
     Own(&'a str),
-    /// To continue as the primary of this generation.
+    /// To continue as the primary of this generation, or to grow the region as that primary.
     Hold(&'a str, u64),
-    /// To grow it, as the primary of this generation.
-    Grow(&'a str, u64),
     /// To switch the roles of its pair.
     HandOver(&'a str),
     /// To delete it, or to change its access lists.
@@ -174,11 +172,8 @@ pub(crate) fn decide(facts: &impl Facts, caller: &Caller, want: &Want<'_>) -> Ve
         Want::Read(_) => allowed_if(may_read, Right::Reader),
         Want::Own(_) => allowed_if(may_own, Right::Owner),
         Want::HandOver(_) => allowed_if(is_administrator || may_own, Right::Owner),
-        Want::Grow(..) if !is_administrator => Verdict::Missing(Right::Administrator),
-        Want::Hold(..) | Want::Grow(..) if !may_own => Verdict::Missing(Right::Owner),
-        Want::Hold(_, generation) | Want::Grow(_, generation) => {
-            allowed_if(may_hold(entry, name, *generation), Right::Holder)
-        }
+        Want::Hold(..) if !may_own => Verdict::Missing(Right::Owner),
+        Want::Hold(_, generation) => allowed_if(may_hold(entry, name, *generation), Right::Holder),
     }
 }
 
@@ -243,7 +238,6 @@ impl<'a> Want<'a> {
             | Self::Read(region)
             | Self::Own(region)
             | Self::Hold(region, _)
-            | Self::Grow(region, _)
             | Self::HandOver(region)
             | Self::Manage(region) => Some(region),
         }
@@ -252,7 +246,7 @@ impl<'a> Want<'a> {
     /// The generation that the caller claims to own.
     pub(crate) fn generation(&self) -> Option<u64> {
         match self {
-            Self::Hold(_, generation) | Self::Grow(_, generation) => Some(*generation),
+            Self::Hold(_, generation) => Some(*generation),
             _ => None,
         }
     }
@@ -264,7 +258,7 @@ impl<'a> Want<'a> {
             Self::Read(_) => Some(Right::Reader),
             Self::Own(_) | Self::HandOver(_) => Some(Right::Owner),
             Self::Hold(..) => Some(Right::Holder),
-            Self::Administer | Self::Grow(..) | Self::Manage(_) => Some(Right::Administrator),
+            Self::Administer | Self::Manage(_) => Some(Right::Administrator),
         }
     }
 }

@@ -120,6 +120,7 @@ impl ManagerState {
                 replacement: replacement.clone(),
                 reconcile: reconcile.clone(),
                 creations: Creations::default(),
+                mirroring: tokio::sync::Mutex::default(),
             },
             scrubs: Scrubs::new(units.clone(), damages.clone()),
             failures: FailureAudit::new(units.clone()),

@@ -14,6 +14,7 @@ mod writer;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use outlive_fabric::RegionId;
+use outlive_layout::RegionKind;
 use outlive_layout::catalog::{
     Catalog as State, CopyRule, Deletions, Directory, Extent, Followers, IdentityEntry, Members, NameList,
     Purpose, Record,
@@ -113,6 +114,20 @@ impl Catalog {
     /// How many copies a region should have.
     pub(crate) fn copy_rule(&self, region: RegionId) -> CopyRule {
         self.read().state.copy_rule(layout_id(region))
+    }
+
+    /// The regions that are only on this unit, and should be mirrored. A recovery leaves every
+    /// region with one copy, and with the rule that it had before.
+    pub(crate) fn lacking_mirrors(&self, is_recovered: bool) -> Vec<RegionId> {
+        let state = &self.read().state;
+        let awaits_mirrors = |id| state.purposes().get(&id).is_some_and(|it| it.awaits_mirrors);
+        let lacking = state.regions().filter(|entry| {
+            entry.kind == RegionKind::Checkpoint
+                && state.members(entry.region).is_none()
+                && state.copy_rule(entry.region) != CopyRule::ONE
+                && (is_recovered || awaits_mirrors(entry.region))
+        });
+        lacking.map(|entry| RegionId(entry.region.0)).collect()
     }
 
     /// A region's purpose, as far as this unit knows it.

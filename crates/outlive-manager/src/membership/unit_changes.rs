@@ -411,6 +411,8 @@ impl Membership {
         unit.set_task(None);
         self.units
             .set(all.iter().filter(|unit| unit.id() != id).cloned().collect());
+        // An administrator has decided that the site goes on with fewer units.
+        self.units.await_founders(0);
         tracing::info!(address = unit.entry().address, "removed a unit");
         self.announce_hosts(Some(unit.entry()).filter(|_| is_here)).await;
         Ok(())

@@ -28,7 +28,7 @@ use crate::regions::resize::changed_meanwhile;
 use crate::site::majority::every;
 use crate::site::new_part::{members, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::site::placement::{Constraints, is_recovered};
+use crate::site::placement::Constraints;
 use crate::site::store::Listing;
 use crate::site::units::Units;
 
@@ -47,6 +47,10 @@ impl Regions {
         request: &MirrorRegionRequest,
     ) -> Result<Region, ControlError> {
         let want = request.want();
+        let _turn = match self.units.authorised(caller, &want)?.members {
+            None => Some(self.mirroring.lock().await),
+            Some(_) => None,
+        };
         let region = self.units.authorised(caller, &want)?.reached().await?;
         let is_mirrored = region.members.is_some();
         let is_checkpoint = region.kind == RegionKind::Checkpoint;
@@ -77,11 +81,7 @@ impl Regions {
                 self.add_members(caller, &want, &region, rule, &request.distances)
                     .await?
             }
-            // A region on a manager's only unit needs no record, and earlier builds can read on.
-            _ if rule == region.rule
-                || !is_checkpoint
-                || self.units.is_one() && !is_recovered(&self.units.all()) =>
-            {
+            _ if rule == region.rule || !is_checkpoint => {
                 if sets_minimum {
                     self.await_owner_confirms(&region).await?;
                 }

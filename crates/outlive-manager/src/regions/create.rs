@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outlive_audit::Act;
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
-use outlive_layout::catalog::{AccessList, CopyRule, Members, Record, RegionEntry};
+use outlive_layout::catalog::{AccessList, CopyRule, Members, Purpose, Record, RegionEntry};
 use outlive_layout::view::View;
 use outlive_layout::{Geometry, MemberRole, UnitId};
 use outlive_proto::ControlError;
@@ -21,7 +21,9 @@ use crate::regions::creations::{Awaited, Begun};
 use crate::regions::resize::{changed_meanwhile, rounded};
 use crate::site::majority::{every, too_few};
 use crate::site::new_part::{NewPart, PAGE_BYTES, members, rule_change, view_writes};
-use crate::site::placement::{Constraints, can_mirror, promises_mirrors};
+use crate::site::parts::KnownRegion;
+use crate::site::placement::{Constraints, can_mirror};
+use crate::site::purpose::revised;
 use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::{LockFor, RegionLock};
@@ -75,7 +77,11 @@ impl Regions {
         request: CreateRegionRequest,
     ) -> Result<RegionId, ControlError> {
         let mut plan = Plan::of(&request, caller, &self.units.all())?;
-        plan.preferred = self.members_of(&request.beside).unwrap_or_default();
+        let replaced = request.beside.as_slice().try_into().ok();
+        if let Some(replaced) = replaced.and_then(|id| self.units.identified(RegionId(id))) {
+            plan.inherit(&replaced);
+        }
+        self.units.check_founded()?;
         self.refuse_restored(&request.name)?;
         let _name = self.units.claim(&request.name)?;
         let create = async || {
@@ -106,12 +112,6 @@ impl Regions {
         let entry = call_audit::done(Act::CreateRegion, caller).region(&record.name);
         self.units.audit.record(&entry.len(record.size));
         Ok(id)
-    }
-
-    /// The units of the region with this id, if there is one.
-    fn members_of(&self, id: &[u8]) -> Option<Vec<(UnitId, MemberRole)>> {
-        let region = self.units.identified(RegionId(id.try_into().ok()?))?;
-        Some(Listing::of(&region).units.into_iter().collect())
     }
 
     async fn create_on_one(
@@ -147,9 +147,7 @@ impl Regions {
             // Preparing may take minutes, so check again that the caller is an administrator.
             self.units.authorise(caller, &Want::Administer)?;
             let mut change = vec![entry.creation()];
-            if plan.declines_mirror {
-                change.extend(rule_change(entry.region, CopyRule::TWO, plan.rule));
-            }
+            change.extend(plan.reason_for_one_copy(entry.region, &unit));
             unit.commit(&attachment, change).await
         };
         let outcome = outcome.await;
@@ -234,11 +232,14 @@ impl Regions {
         let id = RegionId(region.region.0);
         let lock = self.units.regions.lock_region(id, LockFor::Change).await;
         let facts = |of: &RegionEntry| (of.name.clone(), of.access.clone(), of.size);
-        if let Some(now) = self.units.identified(id)
-            && (facts(now.entry()) != facts(region) || now.members.is_some())
-        {
+        let has_changed = match self.units.identified(id) {
+            Some(now) => facts(now.entry()) != facts(region) || now.members.is_some(),
+            // Only a new region has no extents. More parts would bring a deleted one back.
+            None => !region.extents.is_empty(),
+        };
+        if has_changed {
             parts.for_each(NewPart::give_back);
-            return Err(changed_meanwhile(&now));
+            return Err(changed_meanwhile(region));
         }
         let purpose = self
             .units
@@ -296,12 +297,20 @@ pub(crate) fn copy_rule(copies: u32, min_copies: u32, is_checkpoint: bool) -> Re
     }
 }
 
+/// Why a checkpoint region has one copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OneCopy {
+    Asked,
+    /// The manager mirrors it later (see `single_copies.rs`).
+    TooFewHosts,
+}
+
 /// A checked request to create a region.
 struct Plan {
     size: u64,
     rule: CopyRule,
-    /// The request asks for one copy of a region that could have two.
-    declines_mirror: bool,
+    /// `None` for a raw region, and if the reason is not known.
+    one_copy: Option<OneCopy>,
     /// Checkpoint regions only.
     geometry: Option<Geometry>,
     access: AccessList,
@@ -353,13 +362,40 @@ impl Plan {
         Ok(Self {
             size,
             rule,
-            declines_mirror: request.copies == 1 && geometry.is_some() && promises_mirrors(units),
+            one_copy: match request.copies {
+                _ if geometry.is_none() || rule != CopyRule::ONE => None,
+                0 => Some(OneCopy::TooFewHosts),
+                _ => Some(OneCopy::Asked),
+            },
             geometry,
             distances: request.distances.clone(),
             preferred: Vec::new(),
             is_for_caller: owners.iter().any(|owner| owner == caller.name.as_str()),
             access: crate::regions::access_lists::of(owners, request.readers.clone())?,
         })
+    }
+
+    /// A region that is to replace another one gets its units, and its reason for a single copy.
+    fn inherit(&mut self, replaced: &KnownRegion) {
+        self.preferred = Listing::of(replaced).units.into_iter().collect();
+        if self.one_copy == Some(OneCopy::TooFewHosts) && replaced.members.is_none() {
+            self.one_copy = match replaced.rule {
+                CopyRule::ONE => Some(OneCopy::Asked),
+                _ => replaced.purpose.awaits_mirrors.then_some(OneCopy::TooFewHosts),
+            };
+        }
+    }
+
+    /// The record that says why the region has one copy, if `unit` can store it.
+    fn reason_for_one_copy(&self, region: outlive_layout::RegionId, unit: &ManagedUnit) -> Option<Record> {
+        match self.one_copy? {
+            OneCopy::Asked => rule_change(region, CopyRule::TWO, CopyRule::ONE),
+            OneCopy::TooFewHosts => {
+                let purpose = revised(&Purpose::default(), |it| it.awaits_mirrors = true);
+                let is_taken = unit.catalog.takes_new(&purpose);
+                is_taken.then_some(Record::PurposeSet { region, purpose })
+            }
+        }
     }
 
     fn constraints(&self) -> Constraints<'_> {

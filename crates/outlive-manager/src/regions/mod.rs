@@ -6,13 +6,13 @@ pub(crate) mod create;
 pub(crate) mod creations;
 pub(crate) mod delete;
 mod moves;
-pub(crate) mod recovered;
 pub(crate) mod rename;
 pub(crate) mod resize;
+mod single_copies;
 
 use std::sync::Arc;
 
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 use crate::mirrors::replacement::Replacement;
 use crate::mirrors::reports::Reports;
@@ -34,4 +34,7 @@ pub(crate) struct Regions {
     /// Wakes the task that reconciles the units.
     pub(crate) reconcile: Arc<Notify>,
     pub(crate) creations: Creations,
+    /// Held while a region with one copy gets another rule or more members. The manager and an
+    /// administrator may both do that.
+    pub(crate) mirroring: Mutex<()>,
 }

@@ -118,7 +118,7 @@ impl Regions {
         if request.replaced_generation == 0 {
             return Err(crate::catalog::exists(new_name));
         }
-        let replaced = Want::Grow(new_name, request.replaced_generation);
+        let replaced = Want::Hold(new_name, request.replaced_generation);
         if name < new_name {
             let region = lock_and_refresh(&self.units, caller, &Want::Manage(name)).await?;
             Ok((

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use outlive_audit::Act;
 use outlive_identity::Caller;
-use outlive_layout::catalog::Record;
+use outlive_layout::catalog::{Record, RegionEntry};
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{ErrorCode, Region, ResizeRegionRequest};
@@ -28,7 +28,7 @@ impl Regions {
     ///
     /// # Errors
     /// `FENCED` if the generation is not the current one; `INVALID` for a smaller size; `NO_SPACE`;
-    /// `UNIT_UNREACHABLE` if too few mirrors can take part.
+    /// `NO_ACCESS` beyond the owners' limit; `UNIT_UNREACHABLE` if too few mirrors can take part.
     pub(crate) async fn resize(
         &self,
         caller: &Caller,
@@ -60,6 +60,10 @@ impl Regions {
         check_meant(&now, &region.id.0)?;
         check_generation(&now, request.generation)?;
         let size = size.max(now.size);
+        if size > now.size && !self.units.is_administrator(caller) {
+            let (room, _) = self.inspector.room_of(caller, &now).await?;
+            self.units.check_owners_growth(&now, size, room)?;
+        }
         self.extend(caller, request, now, size).await
     }
 
@@ -209,7 +213,7 @@ fn check_unchanged(before: &RegionRecord, now: &RegionRecord) -> Result<(), Cont
     Err(changed_meanwhile(before))
 }
 
-pub(crate) fn changed_meanwhile(region: &RegionRecord) -> ControlError {
+pub(crate) fn changed_meanwhile(region: &RegionEntry) -> ControlError {
     let message = format!("region {:?} was changed meanwhile: look again", region.name);
     ControlError::new(ErrorCode::LostRace, message)
 }

@@ -160,10 +160,6 @@ impl Units {
     }
 
     fn check(&self, facts: &KnownFacts, caller: &Caller, want: &Want<'_>) -> Result<(), ControlError> {
-        let want = match *want {
-            Want::Grow(region, generation) if self.lets_owners_grow() => &Want::Hold(region, generation),
-            _ => want,
-        };
         let checked = rights::decide(facts, caller, want).check(caller, want);
         // A hidden region gets the same answer as one that is not there.
         match checked {

@@ -212,7 +212,8 @@ pub(crate) fn shown(purpose: &Purpose) -> Option<RegionPurpose> {
     })
 }
 
-fn revised(before: &Purpose, change: impl FnOnce(&mut Purpose)) -> Purpose {
+/// A purpose after a change.
+pub(crate) fn revised(before: &Purpose, change: impl FnOnce(&mut Purpose)) -> Purpose {
     let mut purpose = before.clone();
     change(&mut purpose);
     if purpose != *before {

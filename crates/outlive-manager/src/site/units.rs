@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use outlive_audit::Audit;
 use outlive_fabric::RegionId;
@@ -45,9 +45,12 @@ pub(crate) struct Units {
     rights: watch::Sender<u64>,
     /// Names of regions that are being created or renamed.
     claimed: Mutex<HashSet<String>>,
-    pub(crate) owners_grow: AtomicBool,
+    /// The largest size to which an owner that is no administrator may grow its region.
+    pub(crate) owners_limit: OnceLock<u64>,
+    /// How many units the site needs for its first region.
+    pub(crate) founders: AtomicUsize,
     /// This manager and the others of these units, for the status.
-    pub(crate) managers: std::sync::OnceLock<ManagerGroup>,
+    pub(crate) managers: OnceLock<ManagerGroup>,
     pub(crate) certificates: Certificates,
 }
 
@@ -66,8 +69,9 @@ impl Units {
             all: RwLock::new(Arc::new([first])),
             rights,
             claimed: Mutex::default(),
-            owners_grow: AtomicBool::new(false),
-            managers: std::sync::OnceLock::new(),
+            owners_limit: OnceLock::new(),
+            founders: AtomicUsize::new(0),
+            managers: OnceLock::new(),
             certificates: Certificates::default(),
         }
     }
@@ -238,11 +242,6 @@ impl Units {
     /// Notifies of every change of access rights, once it is in effect.
     pub(crate) fn rights(&self) -> watch::Receiver<u64> {
         self.rights.subscribe()
-    }
-
-    /// Whether a region's owner may grow it without being an administrator.
-    pub(crate) fn lets_owners_grow(&self) -> bool {
-        self.owners_grow.load(Ordering::Relaxed)
     }
 
     /// The entry of an identity.

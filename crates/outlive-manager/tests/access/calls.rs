@@ -15,7 +15,7 @@ const CALLERS: [&str; 6] = ["nobody", "reader", "owner", "other", "administrator
 const EXPECTED: [(&str, &str); 23] = [
     ("CreateRegion", "aaaa+R"),
     ("DeleteRegion", ".aaa+R"),
-    ("ResizeRegion", ".aaaoR"),
+    ("ResizeRegion", ".o+hoR"),
     ("RenameRegion", ".aaa+R"),
     ("ListRegions", "+++++R"),
     ("DescribeRegion", ".++++R"),

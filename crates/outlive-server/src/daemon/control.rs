@@ -38,8 +38,8 @@ pub struct ControlConfig {
     pub console: Option<ConsoleOptions>,
     /// `None` for a file in the trust folder.
     pub audit_log: Option<AuditLog>,
-    /// Whether owners may grow their regions without being administrators.
-    pub owners_grow: bool,
+    /// The largest size to which an owner that is no administrator may grow its region.
+    pub owners_limit: Option<u64>,
 }
 
 impl ControlConfig {
@@ -53,7 +53,7 @@ impl ControlConfig {
             metrics: None,
             console: None,
             audit_log: None,
-            owners_grow: false,
+            owners_limit: None,
         }
     }
 
@@ -202,7 +202,7 @@ impl<'a> ControlFiles<'a> {
             trust: Some(trust.clone()),
             authority: trust.authority()?.map(Arc::new),
             audit: AuditLog::open(config.audit_log.as_ref(), trust.path().join(AUDIT_LOG))?,
-            owners_grow: config.owners_grow,
+            owners_limit: config.owners_limit,
             metrics: config.metrics,
             metrics_endpoint: self.metrics.get().map(|(endpoint, _)| endpoint.clone()),
             console: self.console.clone(),

@@ -21,17 +21,21 @@ const HANDSHAKE: Duration = Duration::from_secs(1);
 /// A clock that is behind refuses new certificates, and one that is ahead refuses short-lived ones.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
 
-/// What a standby lacks if the active manager has an ability and it has not. The index is the
-/// ability's bit in a probe.
-const LACKS: [&str; 3] = [
-    "its trust folder lacks authority.key.pem, which the active manager has",
-    "it runs without --owners-grow, unlike the active manager",
-    "it runs without --etcd, unlike the active manager",
+/// Each ability's bit in a probe, and what a standby lacks if only the active manager has it. Up to
+/// release 0.4.0, the bit 2 said that owners may grow their regions.
+const LACKS: [(u8, &str); 3] = [
+    (
+        1,
+        "its trust folder lacks authority.key.pem, which the active manager has",
+    ),
+    (8, "it runs without --owners-grow=SIZE, unlike the active manager"),
+    (4, "it runs without --etcd, unlike the active manager"),
 ];
 
 /// A manager's abilities, as a probe carries them.
-pub(super) fn abilities(signs: bool, owners_grow: bool, uses_etcd: bool) -> u8 {
-    u8::from(signs) | (u8::from(owners_grow) << 1) | (u8::from(uses_etcd) << 2)
+pub(super) fn abilities(signs: bool, limits_owners: bool, uses_etcd: bool) -> u8 {
+    let all = [signs, limits_owners, uses_etcd].into_iter().zip(LACKS);
+    all.filter_map(|(has, (bit, _))| has.then_some(bit)).sum()
 }
 
 /// The latest findings about this manager. Clones share them.
@@ -151,7 +155,9 @@ impl Fitness {
             ),
             Some((_, needed)) => {
                 let lacking = needed & !findings.abilities;
-                LACKS.get(lacking.trailing_zeros() as usize).copied()
+                LACKS
+                    .into_iter()
+                    .find_map(|(bit, lack)| (lacking & bit != 0).then_some(lack))
             }
         };
         findings.flaw.clone().or_else(|| lack.map(str::to_owned))
@@ -198,8 +204,9 @@ mod tests {
         assert!(said(Duration::MAX).contains("does not reach it"));
         for (active, expected) in [
             (abilities(false, false, false), ""),
-            (abilities(true, true, false), LACKS[0]),
-            (abilities(false, true, true), LACKS[2]),
+            (abilities(true, true, false), LACKS[0].1),
+            (abilities(false, true, true), LACKS[2].1),
+            (2, ""),
         ] {
             fitness.probed(active);
             assert_eq!(said(Duration::MAX), expected);

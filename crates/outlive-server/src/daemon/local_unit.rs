@@ -7,13 +7,14 @@ use outlive::Rdma;
 use outlive_audit::Audit;
 use outlive_fabric::verbs::has_adapter;
 use outlive_media::slowed::SlowDisk;
-use outlive_media::{MediaSpec, Volume};
+use outlive_media::{MediaSpec, Persistence, Volume};
 use outlive_unit::{TlsPolicy, Unit, UnitError, UnitOptions};
 
 use super::ContextFile;
 use super::served::ServedMedium;
 use crate::ServerError;
 use crate::check::scrub::{Schedule, ScrubThread};
+use crate::node::volatile;
 
 /// The unit of `serve` or `unit`.
 #[derive(Debug)]
@@ -37,6 +38,8 @@ pub struct UnitConfig {
     pub rdma_memory: u64,
     /// Whether an empty medium may be created where one was served before.
     pub new_medium: bool,
+    /// Whether a file or persistent memory may be one that loses its data in a power cut.
+    pub volatile_medium: bool,
     /// The file with the speed of the disk to simulate.
     pub rehearse_disk: Option<PathBuf>,
     /// How the medium is scrubbed; `None` for never.
@@ -57,6 +60,7 @@ impl UnitConfig {
             rdma,
             rdma_memory: 0,
             new_medium: false,
+            volatile_medium: false,
             rehearse_disk: None,
             scrub: Some(Schedule::default()),
         }
@@ -80,6 +84,9 @@ impl UnitConfig {
     ///
     /// Call it before any file is created: another server may be using the medium.
     pub(super) fn open_medium(&self) -> Result<Volume, ServerError> {
+        if !self.volatile_medium {
+            volatile::check_file_system(&self.media)?;
+        }
         let media = match self.rdma {
             Rdma::Off => self.media.clone(),
             Rdma::Auto if !has_adapter() => self.media.clone(),
@@ -98,7 +105,18 @@ impl UnitConfig {
             None => media.open_volume(),
             Some(disk) => media.open_volume_on(disk),
         };
-        opened.map_err(ServerError::Medium)
+        let volume = opened.map_err(ServerError::Medium)?;
+        // Only an open device shows what its platform guarantees.
+        let is_refused = !self.volatile_medium && volume.medium().persistence() == Persistence::PlacedOnly;
+        match &self.media {
+            MediaSpec::Dax { path, .. } if is_refused => Err(ServerError::VolatileMedium {
+                path: path.clone(),
+                why: "the platform does not say that this memory is persistent: if you know that it is, add \
+                      ,declared-persistent"
+                    .to_owned(),
+            }),
+            _ => Ok(volume),
+        }
     }
 
     /// The unit on `volume`. `options` say which managers it accepts.

@@ -107,6 +107,7 @@ where
         candidates.vacant = (!self.site.is_alone()).then_some(vacant);
         let mut options = self.files.options()?;
         options.group.clone_from(&self.group);
+        options.founders = self.site.units.len();
         let active = ActiveManager::start(options, None, async |options| {
             let log = self.trust.prepare_all(&candidates.addresses);
             let attach_to = async |address: &str, succeeds| {

@@ -229,6 +229,10 @@ impl Peer<'_> {
             .trust
             .authority()
             .is_ok_and(|authority| authority.is_some());
-        fitness::abilities(signs, self.config.owners_grow, self.site.etcd.is_some())
+        fitness::abilities(
+            signs,
+            self.config.owners_limit.is_some(),
+            self.site.etcd.is_some(),
+        )
     }
 }

@@ -110,8 +110,8 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
     // The handshake's own advice is for clients.
     if outlive_proto::sentences::names_unknown_issuer(&unit.away) {
         let text = format!("{} has a certificate of another authority", name(unit));
-        let advice = "If it missed a rotation, make up for those steps there. If it was reinstalled with --site, it has \
-                      begun another site: stop it and its members, and replace it";
+        let advice = "If it missed a rotation, make up for those steps there. If it was reinstalled with --site, it is \
+                      outside the site: stop it, move its medium and trust folder aside, and start it with --join";
         return vec![Problem::new(Kind::UnitUnreachable, &[&unit.host], text).with_remedy(advice, None)];
     }
     let mut problems = Vec::new();

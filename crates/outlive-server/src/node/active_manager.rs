@@ -45,8 +45,10 @@ pub struct ControlOptions {
     pub authority: Option<Arc<Authority>>,
     /// Records calls and refused connections.
     pub audit: Audit,
-    /// Whether owners may grow their regions without being administrators.
-    pub owners_grow: bool,
+    /// The largest size to which an owner that is no administrator may grow its region.
+    pub owners_limit: Option<u64>,
+    /// See [`Manager::found_with`].
+    pub(crate) founders: usize,
     /// This manager and the others of its site. `None` for a single manager.
     pub(crate) group: Option<ManagerGroup>,
     /// Address for metrics; `None` to serve none.
@@ -72,7 +74,8 @@ impl ControlOptions {
             trust: None,
             authority: None,
             audit: Audit::off(),
-            owners_grow: false,
+            owners_limit: None,
+            founders: 1,
             group: None,
             #[cfg(feature = "metrics")]
             metrics: None,
@@ -129,8 +132,9 @@ impl ActiveManager {
             let alone = || introduce(options.address, &[]);
             manager.belongs_to(options.group.clone().unwrap_or_else(alone));
             manager.listens_with(options.tls.clone());
-            if options.owners_grow {
-                manager.let_owners_grow();
+            manager.found_with(options.founders);
+            if let Some(size) = options.owners_limit {
+                manager.limit_owners_to(size);
             }
             #[cfg(feature = "metrics")]
             if let Some(address) = &mut options.metrics {

@@ -9,6 +9,7 @@ pub(crate) mod control_port;
 mod guarded;
 pub(crate) mod introduction;
 mod shedding;
+pub mod volatile;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -89,7 +89,6 @@ spec:
             - --audit-log=/volume/audit.jsonl
             - --control=0.0.0.0:7780
             - --health=0.0.0.0:7785
-            - --owners-grow
             {{- range include "outlive.hosts" . | splitList " " }}
             - --unit={{ . }}:7782
             - --manager={{ . }}:7780

@@ -85,6 +85,8 @@ pub(crate) fn of(
         let speed = speed.transpose()?;
         let speed_file = speed.as_ref().map(|speed| speed.file().display().to_string());
         let mut arguments = vec!["--json", "--media", &media, "--data", &data, "--trust", &trust];
+        // Without loop devices, the disk is a tmpfs.
+        arguments.push("--volatile-medium");
         if let Some(file) = &speed_file {
             arguments.extend(["--rehearse-disk", file]);
         }

@@ -141,7 +141,6 @@ fn every_want_is_decided_for_every_caller() {
         (Want::Own(REGION), ".o++o+RS"),
         (Want::Hold(REGION, GENERATION), ".oh+ohRS"),
         (Want::Hold(REGION, GENERATION - 1), ".o++o+RS"),
-        (Want::Grow(REGION, GENERATION), ".aaaohRS"),
         (Want::HandOver(REGION), ".o++++RS"),
         (Want::Manage(REGION), ".aaa++RS"),
     ];
@@ -155,7 +154,6 @@ fn every_want_is_decided_for_every_caller() {
                 Want::Read(_) => Want::Read("x"),
                 Want::Own(_) => Want::Own("x"),
                 Want::Hold(_, generation) => Want::Hold("x", generation),
-                Want::Grow(_, generation) => Want::Grow("x", generation),
                 Want::HandOver(_) => Want::HandOver("x"),
                 Want::Manage(_) | Want::Answer | Want::Administer => Want::Manage("x"),
                 Want::Redeem | Want::Join => want,
@@ -169,7 +167,6 @@ fn every_want_is_decided_for_every_caller() {
 fn only_who_opened_a_generation_goes_on_in_it() {
     let held = held_by("administrator-who-holds");
     assert_eq!(row(&held, Want::Hold(REGION, GENERATION)), ".ohho+RS");
-    assert_eq!(row(&held, Want::Grow(REGION, GENERATION)), ".aaao+RS");
     // A closed region has no owner, so the check allows the call and the operation refuses it.
     let mut closed = held;
     let record = Record::Closed {

@@ -74,3 +74,52 @@ async fn a_unit_that_is_needed_and_unreachable_is_named_and_not_called_full() {
     site.attached().await;
     assert_eq!(site.places(&site.mirror("r").await.unwrap()), [A, B, C]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_single_copy_that_is_known_to_be_the_default_is_mirrored_when_a_third_unit_comes() {
+    let site = Site::with(3, |_| {}).await;
+    site.remove(C).await.unwrap();
+    let single = async |name: &str, copies, beside: &[u8]| {
+        let request = CreateRegionRequest {
+            copies,
+            beside: beside.to_vec(),
+            ..mirrored(name)
+        };
+        create(&site.client, request).await.unwrap().id
+    };
+    // The first format level records no reason, as earlier releases did not.
+    let earlier = single("earlier", 0, &[]).await;
+    site.unit_calls()
+        .finish_upgrade(FinishUpgradeRequest {})
+        .await
+        .unwrap();
+    let asked = single("asked", 1, &[]).await;
+    single("asked-later", 0, &[]).await;
+    site.set_copies("asked-later", 1, 0).await.unwrap();
+    single("replaces-earlier", 0, &earlier).await;
+    single("replaces-asked", 0, &asked).await;
+    let default = single("default", 0, &[]).await;
+    single("replaces-default", 0, &default).await;
+
+    site.add_unit(C).await.unwrap();
+    let named = async |has: fn(&Region) -> bool| {
+        let regions = crate::support::page(&site.client, String::new(), 0).await.regions;
+        Vec::from_iter(regions.into_iter().filter(has).map(|it| it.name))
+    };
+    let is_mirrored = |region: &Region| region.members.len() == 3;
+    site.until("two regions are mirrored", async || {
+        named(is_mirrored).await.len() >= 2
+    })
+    .await;
+    // The manager takes the regions in any order, so a later round shows that it has seen all.
+    site.drain(C).await.unwrap();
+    single("last", 0, &[]).await;
+    site.add_unit(C).await.unwrap();
+    site.until("the last region is mirrored", async || {
+        named(is_mirrored).await.contains(&"last".to_owned())
+    })
+    .await;
+    assert_eq!(named(is_mirrored).await, ["default", "last", "replaces-default"]);
+    let is_unexplained = |region: &Region| region.single_copy.as_ref().is_some_and(|it| !it.is_intended);
+    assert_eq!(named(is_unexplained).await, ["earlier", "replaces-earlier"]);
+}

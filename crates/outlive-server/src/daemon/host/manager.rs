@@ -84,6 +84,9 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> Roles<E> for HostM
             active: Some(self.process.clone()),
             listed: list.managers(),
         });
+        if self.membership.awaits_second_host() {
+            options.founders = 2;
+        }
         ActiveManager::start(options, None, async |options| {
             let attach_to =
                 async |address: &str, succeeds| self.trust.attach_to(address, succeeds, None, options).await;
@@ -157,6 +160,7 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
             managers: &managers,
             contacts: self.files.contacts(context, metrics),
             tokens,
+            awaits_second_host: self.membership.awaits_second_host(),
         }))?;
         let role = if is_active { "active" } else { "a standby" };
         service::ready(&format!("host {}, whose manager is {role}", own.manager));
@@ -170,7 +174,9 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
         let (tls, metrics) = (active.options.tls.clone(), active.options.metrics);
         if self.membership.stage() == Stage::Founding {
             let tokens = active.runtime.block_on(self.first_tokens(&manager));
-            self.membership.become_member()?;
+            if !self.membership.awaits_second_host() {
+                self.membership.become_member()?;
+            }
             self.announce(true, metrics, &tokens)?;
         }
         let audit = active.options.audit.clone();

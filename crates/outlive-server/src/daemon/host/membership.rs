@@ -25,11 +25,17 @@ pub(super) struct Membership {
     pub(super) peers: Vec<Vec<String>>,
     pub(super) trust: Folder,
     pub(super) record: Mutex<Record>,
+    /// Whether a site that begins here needs no second host for its first region.
+    pub(super) founds_alone: bool,
 }
 
 impl Membership {
     pub(super) fn stage(&self) -> Stage {
         lock(&self.record).stage
+    }
+
+    pub(super) fn awaits_second_host(&self) -> bool {
+        !self.founds_alone && self.stage() == Stage::Founding
     }
 
     /// Checks that this host's name leads to its own unit, before a site depends on that name.
@@ -102,6 +108,9 @@ impl Membership {
     pub(super) fn save(&self) -> Result<(), ServerError> {
         let mut record = lock(&self.record);
         let list = self.host.links.known.list();
+        if record.stage == Stage::Founding && list.hosts.len() > 1 {
+            record.stage = Stage::Member;
+        }
         // The revision also rises with each change of an identity, which is not worth a write.
         if list.hosts != record.list().hosts {
             record.set_list(list);

@@ -9,6 +9,9 @@
 //! 2. The record is saved, and then the site's authority. The host makes its own keys.
 //! 3. The unit listens, and the active manager adds it. Adding it again changes nothing.
 //! 4. The record says that the host is a member. Only then does its manager stand for election.
+//!
+//! A first start without a token does not found a site yet, because a reinstalled host may repeat
+//! its old command. The site gets regions once a second host has joined, or the operator says so.
 
 mod addresses;
 mod asking;
@@ -62,6 +65,8 @@ pub struct HostConfig {
     pub token: Option<String>,
     /// Other hosts of its site that have new addresses, as `HOST` or `HOST:PORT`.
     pub peers: Vec<String>,
+    /// Whether a site that begins here may hold regions before a second host has joined.
+    pub new_site: bool,
     /// For how long to try again while the site cannot be reached.
     pub retry_for: Duration,
 }
@@ -75,6 +80,7 @@ impl HostConfig {
             given: Given::default(),
             token: None,
             peers: Vec::new(),
+            new_site: false,
             retry_for: retry_for.max(JOIN_FOR),
         }
     }
@@ -112,6 +118,8 @@ pub struct Serving<'a> {
     pub contacts: Contacts<'a>,
     /// Of a new site: the tokens for the next hosts, each with its file.
     pub tokens: &'a [(PathBuf, Token)],
+    /// Whether the site gets no region until a second host has joined.
+    pub awaits_second_host: bool,
 }
 
 /// Whether a host has begun to join with this trust folder. Served alone, the folder would get
@@ -210,6 +218,7 @@ fn start<'a>(
     enrolment.redeem(config, unit.new_medium)?;
     // The manager reports a catalog that cannot be read.
     let catalog = StoredCatalog::read(volume.medium(), &volume.geometry());
+    let has_regions = catalog.as_ref().is_ok_and(StoredCatalog::has_regions);
     let stored = catalog.ok().and_then(|catalog| catalog.hosts());
     stored
         .iter()
@@ -232,6 +241,8 @@ fn start<'a>(
         peers: enrolment.peers.clone(),
         trust: files.trust.clone(),
         record: Mutex::new(enrolment.record.clone()),
+        // Other machines cannot have had a host at a loopback address.
+        founds_alone: config.new_site || has_regions || enrolment.record.ip.is_loopback(),
     };
     let managers = vec![Party::Manager.name()];
     let mut admin = AdminConfig::new(enrolment.addresses.admin, config.trust.clone(), managers);

@@ -18,7 +18,8 @@ const VERSION: u32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Stage {
-    /// It is the first host, and has not yet made the tokens for the next ones.
+    /// It is the first host. Either it has not yet made the tokens for the next ones, or it awaits
+    /// the second host.
     Founding,
     /// It has redeemed its token. The site may not have added it yet.
     Joining,

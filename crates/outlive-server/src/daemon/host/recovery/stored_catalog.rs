@@ -53,6 +53,10 @@ impl StoredCatalog {
         })
     }
 
+    pub(crate) fn has_regions(&self) -> bool {
+        self.state.regions().len() > 0
+    }
+
     /// The site's hosts; `None` if the medium has never been in a site.
     pub(crate) fn hosts(&self) -> Option<HostList> {
         let host = |entry: &UnitEntry| Host {
