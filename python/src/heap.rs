@@ -202,8 +202,8 @@ impl Heap {
     }
 
     /// Tells the next commit that this array or slice may have changed. The finder "touch" needs
-    /// that for every write, and "userfaultfd" for those of a GPU or another process. If that finder
-    /// was chosen by name, it also needs it for writes by RDMA or to io_uring's registered buffers.
+    /// that for every write, and "userfaultfd" for those of a GPU or another process. A program
+    /// that names that finder also needs it for writes by RDMA or to io_uring's registered buffers.
     fn touch(&self, py: Python<'_>, array: &Bound<'_, PyAny>) -> PyResult<()> {
         let (address, bytes) = py
             .import("outlive._arrays")?
