@@ -26,6 +26,7 @@ use crate::events::{Event, Events};
 use crate::exposure::ConnectionExposure;
 use crate::gate::Gate;
 use crate::gauges::Gauges;
+use crate::last_commit::LastCommit;
 use crate::manager_presence::ManagerPresence;
 use crate::options::UnitOptions;
 use crate::pending_owner::PendingOwner;
@@ -211,6 +212,15 @@ impl Core {
     /// Removes a connection that can write no more bytes. `reason` is why it ended, if the provider
     /// has said it.
     pub(crate) fn forget(&self, id: ConnectionId, reason: Option<&CloseReason>) {
+        // While the connection is listed, each fence and withdrawal of its region waits here too.
+        let listed = self
+            .registry()
+            .connections
+            .get(&id)
+            .map(|live| live.last_commit.clone());
+        if let Some(last_commit) = listed.flatten() {
+            last_commit.record();
+        }
         let mut registry = self.registry();
         let Some(live) = registry.connections.remove(&id) else {
             return;
@@ -260,6 +270,19 @@ impl Core {
             .cache
             .clone()
             .map(|cache| ConnectionCache::new(cache, region.translation.len()));
+        // With a cache, an adapter's writes arrive by another way.
+        let last_commit = (ticket.writable && cache.is_none()).then(|| {
+            let (id, translation) = (
+                outlive_layout::RegionId(ticket.region.0),
+                Arc::clone(&region.translation),
+            );
+            Arc::new(LastCommit::new(
+                Arc::clone(&medium),
+                translation,
+                id,
+                ticket.generation,
+            ))
+        });
         let Ticket {
             region,
             identity,
@@ -274,6 +297,7 @@ impl Core {
             identity,
             writable,
             generation,
+            last_commit,
         };
         tracing::info!(
             connection = live.connection.id().0, peer = %live.connection.peer(), %region,
@@ -284,7 +308,7 @@ impl Core {
         let writers = (region, Arc::clone(&self.writers));
         let mut exposure =
             ConnectionExposure::new(table, medium, gauges, events, refused, pending_owner, writers);
-        exposure.cache = cache;
+        (exposure.cache, exposure.last_commit) = (cache, live.last_commit.clone());
         if writable
             && let (Some(flush), Some(known)) = (&self.background_flush, registry.regions.get(&region))
         {

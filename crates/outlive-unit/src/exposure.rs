@@ -20,6 +20,7 @@ use crate::counters::Counters;
 use crate::events::Events;
 use crate::gauges::Gauges;
 use crate::heartbeats::{Heartbeats, is_heartbeat};
+use crate::last_commit::LastCommit;
 use crate::pending_owner::PendingOwner;
 use crate::table::{Access, Table};
 use crate::translation::{Extent, Pieces};
@@ -48,6 +49,8 @@ pub(crate) struct ConnectionExposure {
     pub(crate) unflushed: Option<Arc<Unflushed>>,
     /// Set if the unit may pin memory for the region.
     pub(crate) cache: Option<ConnectionCache>,
+    /// Set for a writer without a cache.
+    pub(crate) last_commit: Option<Arc<LastCommit>>,
 }
 
 impl ConnectionExposure {
@@ -73,6 +76,13 @@ impl ConnectionExposure {
             heartbeats: Heartbeats::new(outlive_layout::RegionId(region.0)),
             unflushed: None,
             cache: None,
+            last_commit: None,
+        }
+    }
+
+    fn track(&self, note: impl FnOnce(&LastCommit)) {
+        if let Some(last_commit) = &self.last_commit {
+            note(last_commit);
         }
     }
 
@@ -199,6 +209,10 @@ impl ConnectionExposure {
     fn counted<T>(&self, outcome: Result<T, Refusal>, act: Act, offset: u64, len: u64) -> Result<T, Refusal> {
         outcome.inspect_err(|refusal| {
             Counters::add(&self.gauges.counters.refusals, 1);
+            // After a stop, no later operation can succeed.
+            if act != Act::Read && self.gauges.check_live().is_ok() {
+                self.track(LastCommit::give_up);
+            }
             self.refused.note(Attempt { act, offset, len }, refusal);
             tracing::debug!(%refusal, "an operation was refused");
         })
@@ -213,6 +227,7 @@ impl Exposure for ConnectionExposure {
             .and_then(|()| self.table.translate(key, offset, len, Access::Write));
         self.counted(checked, Act::Write, offset, len)?;
         Counters::add(&self.gauges.counters.writes, 1);
+        self.track(|it| it.note_write(offset..offset + len));
         Ok(())
     }
 
@@ -235,6 +250,7 @@ impl Exposure for ConnectionExposure {
             .and_then(|()| self.table.translate(key, offset, len, Access::Write));
         self.counted(checked, Act::Persist, offset, len)?;
         Counters::add(&self.gauges.counters.persists, 1);
+        self.track(|it| it.note_flush_request(&(offset..offset + len)));
         Ok(())
     }
 
@@ -332,6 +348,7 @@ impl Exposure for ConnectionExposure {
                 return Vec::new();
             }
         }
+        self.track(LastCommit::give_up);
         self.table.ranges()
     }
 
@@ -373,6 +390,7 @@ impl Exposure for ConnectionExposure {
         if wanted.allows_write() {
             ranges.iter().find(|range| range.rights.allows_write())?;
             self.await_may_change().ok()?;
+            self.track(LastCommit::give_up);
         }
         Some(LocalMemory { file, ranges })
     }
@@ -392,6 +410,7 @@ impl Exposure for ConnectionExposure {
             persisted.map_err(|error| self.media_refusal(&error))
         });
         self.counted(persisted, Act::Persist, offset, len)?;
+        self.track(|it| it.note_flush(&(offset..offset + len)));
         if let Some(unflushed) = &self.unflushed {
             unflushed.persisted(&(offset..offset + len));
             // A fence copies an adapter's last writes on its own thread, so this flush can miss
@@ -405,6 +424,6 @@ impl Exposure for ConnectionExposure {
 }
 
 /// A piece is never longer than the buffer it was cut for.
-fn in_memory(len: u64) -> usize {
+pub(crate) fn in_memory(len: u64) -> usize {
     usize::try_from(len).expect("a piece of a buffer in memory")
 }

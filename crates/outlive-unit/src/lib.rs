@@ -5,7 +5,7 @@
 //! Each connection has its own protection and translation table, filled from the single-use ticket
 //! with which it was admitted. A region is a list of extents that appears as one range. A manager
 //! programs all of this through the admin service ([`Unit::admin`], `proto/outlive/v1/unit.proto`).
-//! The unit never interprets a region's sets.
+//! The unit never interprets the payload of a set.
 //!
 //! Invariants:
 //!
@@ -43,6 +43,7 @@ mod flush_times;
 mod gate;
 mod gauges;
 mod heartbeats;
+mod last_commit;
 mod leaving;
 mod manager_presence;
 mod options;

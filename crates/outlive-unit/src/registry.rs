@@ -12,6 +12,7 @@ use outlive_proto::v1::{LiveConnection, TicketHolder};
 use crate::cache::RegionCache;
 use crate::flush_times::FlushTimes;
 use crate::gauges::Gauges;
+use crate::last_commit::LastCommit;
 use crate::tickets::{Ticket, Tickets};
 use crate::translation::{Extent, Translation};
 
@@ -125,6 +126,7 @@ pub(crate) struct Live {
     pub(crate) identity: String,
     pub(crate) writable: bool,
     pub(crate) generation: u64,
+    pub(crate) last_commit: Option<Arc<LastCommit>>,
 }
 
 impl Live {

@@ -11,6 +11,7 @@ mod a_full_journal_refuses;
 mod a_group_commits_as_one;
 mod a_history_has_one_identity;
 mod a_job_resumes_at_one_step;
+mod a_killed_owner_leaves_a_floor;
 mod a_large_save_lets_others_in;
 mod a_lent_save_waits_for_approval;
 mod a_long_flush_is_not_a_dead_primary;

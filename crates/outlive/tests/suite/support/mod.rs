@@ -58,7 +58,7 @@ pub(crate) fn find_in(path: &Path, needle: &[u8]) -> u64 {
 }
 
 /// Skips the blocks that lack the first byte, because an unoptimised search of a medium is slow.
-fn offsets_of(needle: &[u8], bytes: &[u8]) -> impl Iterator<Item = usize> {
+pub(crate) fn offsets_of(needle: &[u8], bytes: &[u8]) -> impl Iterator<Item = usize> {
     const BLOCK: usize = 4096;
     let blocks = bytes.chunks(BLOCK).enumerate();
     blocks
