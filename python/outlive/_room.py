@@ -29,9 +29,6 @@ _SILENT_SECONDS = 2
 _UNNAMED = re.compile(r"process \d+")
 # A run is reshaped for each pin, and has fewer pins than this.
 _READ_ATTEMPTS = 64
-# The manager limits how fast regions are opened, and many ranks open each other's at once.
-_TOO_FAST = "regions per second"
-_TURN_SECONDS = 30
 COPY = r"\+resized(?:-\d+)?"
 """Matches the end of the name of a region that a reshape fills."""
 
@@ -92,7 +89,7 @@ def read(session: outlive.Session, name: str, action: Callable[[outlive.Reader],
     generation = None
     for _ in range(_READ_ATTEMPTS):
         try:
-            return action(_reader(session, name))
+            return action(session.read(name))
         except outlive.NotFound:
             before = generation
             with contextlib.suppress(outlive.NotFound):
@@ -171,17 +168,6 @@ def set_copies(session: outlive.Session, region: outlive.RegionInfo, copies: int
     """Give a region so many copies, or raise. 0 leaves it as it is."""
     if copies not in (0, region.copies):
         session.mirror(region.name, copies)
-
-
-def _reader(session: outlive.Session, name: str) -> outlive.Reader:
-    deadline = time.monotonic() + _TURN_SECONDS
-    while True:
-        try:
-            return session.read(name)
-        except outlive.Error as error:
-            if _TOO_FAST not in str(error) or time.monotonic() > deadline:
-                raise
-        time.sleep(_POLL_SECONDS)
 
 
 def _stop_if_silent(session: outlive.Session, name: str) -> bool:

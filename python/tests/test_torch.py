@@ -254,19 +254,6 @@ def test_a_run_that_grows_during_a_read_is_found(session, name):
     assert bias == model.bias
 
 
-def test_a_read_waits_its_turn_when_regions_are_opened_too_fast(session, name):
-    refusals = [outlive.Error("limit reached: me opens more than 250 regions per second")]
-
-    class Busy:
-        def read(self, name):
-            if refusals:
-                raise refusals.pop()
-            return session.read(name)
-
-    outlive.torch.save(7, name, session=session)
-    assert outlive.torch.load(name, session=Busy()) == 7
-
-
 def test_a_save_waits_until_its_own_earlier_one_has_let_go(session, name):
     outlive.torch.save(1, name, session=session)
     earlier, looks = session.open(name), []

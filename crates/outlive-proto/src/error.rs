@@ -62,7 +62,9 @@ impl From<ControlError> for Status {
         let code = match error.code {
             ErrorCode::NoSuchRegion | ErrorCode::NoSuchPair => Code::NotFound,
             ErrorCode::RegionExists => Code::AlreadyExists,
-            ErrorCode::NoSpace | ErrorCode::Limit | ErrorCode::DiskFull => Code::ResourceExhausted,
+            ErrorCode::NoSpace | ErrorCode::Limit | ErrorCode::TooFast | ErrorCode::DiskFull => {
+                Code::ResourceExhausted
+            }
             ErrorCode::NoAccess | ErrorCode::TokenRefused => Code::PermissionDenied,
             ErrorCode::Invalid | ErrorCode::WrongAddress | ErrorCode::UnitInUse => Code::InvalidArgument,
             ErrorCode::UnitUnreachable | ErrorCode::EtcdUnreachable | ErrorCode::FenceUnconfirmed => {
@@ -79,6 +81,7 @@ impl From<ControlError> for Status {
             ErrorCode::DiskFull => (ErrorCode::MediaFailed, ErrorCode::DiskFull),
             ErrorCode::EtcdUnreachable => (ErrorCode::UnitUnreachable, ErrorCode::EtcdUnreachable),
             ErrorCode::TokenRefused => (ErrorCode::NoAccess, error.code),
+            ErrorCode::TooFast => (ErrorCode::Limit, error.code),
             ErrorCode::WrongAddress | ErrorCode::UnitInUse => (ErrorCode::Invalid, error.code),
             code => (code, code),
         };

@@ -381,7 +381,7 @@ impl Error {
             ErrorCode::Invalid | ErrorCode::WrongAddress | ErrorCode::UnitInUse => Self::Invalid { reason },
             ErrorCode::FenceUnconfirmed => Self::FenceUnconfirmed { region, reason },
             ErrorCode::MediaFailed => Self::MediaFailed { reason },
-            ErrorCode::Limit => Self::Limit { reason },
+            ErrorCode::Limit | ErrorCode::TooFast => Self::Limit { reason },
             ErrorCode::TimedOut => Self::TimedOut { reason },
             ErrorCode::UnitUnreachable
             | ErrorCode::EtcdUnreachable

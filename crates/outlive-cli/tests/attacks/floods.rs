@@ -66,9 +66,9 @@ fn a_tenant_that_floods_the_manager_keeps_no_other_from_taking_over() {
                         }
                         while let Some(answer) = calls.join_next().await {
                             if let Err(status) = answer.unwrap()
-                                && status
-                                    .control_error()
-                                    .is_some_and(|error| error.code == ErrorCode::Limit)
+                                && status.control_error().is_some_and(|error| {
+                                    matches!(error.code, ErrorCode::TooFast | ErrorCode::Limit)
+                                })
                             {
                                 refused.fetch_add(1, Ordering::Relaxed);
                             }
@@ -210,7 +210,10 @@ fn open_in_the_end(control: &mut Control, region: &str) -> Opened {
             Ok(opened) => return opened,
             Err(status) => {
                 let error = status.control_error().expect("a refusal of the manager's");
-                assert_eq!(error.code, ErrorCode::Limit, "{error}");
+                assert!(
+                    matches!(error.code, ErrorCode::TooFast | ErrorCode::Limit),
+                    "{error}"
+                );
                 assert!(begun.elapsed() < PATIENCE, "{error}");
             }
         }

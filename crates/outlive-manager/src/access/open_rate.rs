@@ -33,7 +33,7 @@ impl OpenRate {
     /// Limits the rate of opens. The caller's own limit is checked first, so that a caller above it
     /// uses nothing of the shared limit.
     pub(crate) fn check(&self, caller: &Caller) -> Result<(), ControlError> {
-        let refuse = |message| Err(ControlError::new(ErrorCode::Limit, message));
+        let refuse = |message| Err(ControlError::new(ErrorCode::TooFast, message));
         if self.each.pass(&caller.name) == Pass::Refused {
             let bound = self.each.per_second();
             return refuse(format!(

@@ -86,7 +86,7 @@ impl Observer {
     /// is recorded like that of any call.
     ///
     /// # Errors
-    /// `NO_ACCESS`; `LIMIT`.
+    /// `NO_ACCESS`; `TOO_FAST`.
     pub fn admit(&self, caller: &Caller) -> Result<(), ControlError> {
         let shared = &self.shared;
         let allowed = shared

@@ -31,7 +31,7 @@ async fn the_opens_of_one_identity_are_bounded_and_others_still_open() {
         }
     }
     let refused = refused.unwrap();
-    assert_eq!(refused.code, ErrorCode::Limit);
+    assert_eq!(refused.code, ErrorCode::TooFast);
     assert!(refused.message.contains("p opens more than 1"), "{refused}");
     for _ in 0..3 {
         q.backup("r").await.unwrap();

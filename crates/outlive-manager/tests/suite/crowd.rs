@@ -155,7 +155,7 @@ async fn opens_beyond_the_rate_are_refused_and_pass_later() {
     }
     assert!(outcomes[..3].iter().all(Result::is_ok));
     let refused = outcomes.into_iter().find_map(Result::err).unwrap();
-    assert_eq!(refused.code, ErrorCode::Limit, "{refused}");
+    assert_eq!(refused.code, ErrorCode::TooFast, "{refused}");
     assert!(refused.message.contains("2 opens per second"), "{refused}");
     while client.backup("r").await.is_err() {}
 }

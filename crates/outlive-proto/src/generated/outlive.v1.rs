@@ -760,6 +760,9 @@ pub enum ErrorCode {
     /// The unit cannot be removed until its mirrors have moved, or a creation has ended. Sent as
     /// `finer_code` of INVALID.
     UnitInUse = 32,
+    /// The caller has exceeded the rate of opens. Nothing was done, and the same call succeeds
+    /// after a pause. Sent as `finer_code` of LIMIT.
+    TooFast = 40,
 }
 impl ErrorCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -789,6 +792,7 @@ impl ErrorCode {
             Self::TokenRefused => "TOKEN_REFUSED",
             Self::WrongAddress => "WRONG_ADDRESS",
             Self::UnitInUse => "UNIT_IN_USE",
+            Self::TooFast => "TOO_FAST",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -815,6 +819,7 @@ impl ErrorCode {
             "TOKEN_REFUSED" => Some(Self::TokenRefused),
             "WRONG_ADDRESS" => Some(Self::WrongAddress),
             "UNIT_IN_USE" => Some(Self::UnitInUse),
+            "TOO_FAST" => Some(Self::TooFast),
             _ => None,
         }
     }

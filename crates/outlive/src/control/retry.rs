@@ -16,6 +16,9 @@ use crate::{Error, Result};
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between attempts. A restarted unit is found within this time.
 const LONGEST_PAUSE: Duration = timing::RETRY_PAUSE;
+/// How long a call waits for its turn under the manager's limit on opens. One identity gets 7,500
+/// turns in this time. The manager is reachable meanwhile, so `retry_for` does not apply.
+const TURN_WITHIN: Duration = Duration::from_secs(30);
 
 /// The result of a call.
 pub(crate) struct Answer<T> {
@@ -69,7 +72,12 @@ pub(crate) const UNIT_OF_MANAGER: &str = "a unit of the manager";
 /// Whether a failed attempt is final or can be retried.
 enum Failure {
     Final(Error),
-    Unreachable { what: &'static str, reason: String },
+    /// The manager has done nothing, because regions are opened too fast.
+    TooFast(Error),
+    Unreachable {
+        what: &'static str,
+        reason: String,
+    },
 }
 
 pub(super) async fn within<T, F, Fut>(
@@ -84,7 +92,7 @@ where
     F: FnOnce(Client) -> Fut + Clone,
     Fut: Future<Output = std::result::Result<Response<T>, Status>>,
 {
-    let mut backoff = Backoff::new(retry_for);
+    let (mut backoff, mut turn) = (Backoff::new(retry_for), None);
     let mut ambiguous = false;
     let mut previous = None;
     let result = loop {
@@ -99,6 +107,13 @@ where
         };
         let (what, reason) = match failure {
             Failure::Final(error) => break Err(error),
+            Failure::TooFast(error) => {
+                let Some(pause) = turn.get_or_insert_with(|| Backoff::new(TURN_WITHIN)).next() else {
+                    break Err(error);
+                };
+                tokio::time::sleep(pause).await;
+                continue;
+            }
             Failure::Unreachable { what, reason } => (what, reason),
         };
         ambiguous = true;
@@ -155,6 +170,7 @@ fn classify(status: &Status, address: &str, region: &str) -> Failure {
                 what: MANAGER,
                 reason: error.message,
             },
+            ErrorCode::TooFast => Failure::TooFast(Error::from_control(error, region)),
             _ => Failure::Final(Error::from_control(error, region)),
         };
     }

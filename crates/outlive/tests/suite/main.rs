@@ -38,6 +38,7 @@ mod failure_is_noticed;
 mod many_threads_append;
 mod members_report_and_obey;
 mod memory_is_shared_on_one_host;
+mod opens_wait_their_turn;
 mod order_of_writes;
 mod pins_outlive_their_owner;
 mod raw_regions_are_plain_memory;
