@@ -24,6 +24,10 @@ impl Restore {
     /// [`Error::Exists`], [`Error::Refused`], [`Error::File`], [`Error::Damaged`]; errors of the
     /// store. The folder is unchanged then.
     pub fn to_folder(&self, folder: &Path, progress: Progress<'_>) -> Result<Restored> {
+        self.outlasting_expiry(|moment| moment.create_folder(folder, progress))
+    }
+
+    fn create_folder(&self, folder: &Path, progress: Progress<'_>) -> Result<Restored> {
         if self.content != Content::Directory {
             return Err(Error::Refused(format!(
                 "the backup of {} holds no program's files: restore it as a region, with --as NAME",

@@ -22,7 +22,10 @@ use crate::format::{Content, Entry, Image, Part, Set, Span};
 use crate::places::{Chunk, Places};
 use crate::source::journal_bytes;
 use crate::store::{index, stripes};
-use crate::{Catalog, Error, Progress, Result, Store};
+use crate::{Catalog, Contents, Error, Progress, Result, Store};
+
+/// How often the newest moment may expire while it is restored.
+const MOST_EXPIRIES: usize = 4;
 
 /// One moment of a backup.
 pub struct Restore {
@@ -182,6 +185,21 @@ impl Restore {
             };
             Ok(chunks.chunk_by(follows).map(run).collect())
         })
+    }
+
+    /// A writer with a short retention may replace the newest moment, and delete it, while
+    /// `restore` is at work. Unless the user has chosen that moment, this goes on with the one that
+    /// is newest by then.
+    fn outlasting_expiry(&self, restore: impl Fn(&Self) -> Result<Restored>) -> Result<Restored> {
+        let mut restored = restore(self);
+        for _ in 0..MOST_EXPIRIES {
+            if self.chosen_ms().is_some() || !matches!(restored, Err(Error::NoSuchTime { .. })) {
+                break;
+            }
+            let catalog = Contents::read(&self.store)?.region(&self.name)?;
+            restored = restore(&Self::at(&catalog, None)?);
+        }
+        restored
     }
 
     /// Tells damage from the removal of a span that has expired during the restore.

@@ -54,6 +54,20 @@ impl Restore {
         finish: impl Fn(&str, &str) -> Result<()>,
         progress: Progress<'_>,
     ) -> Result<Restored> {
+        self.outlasting_expiry(|moment| {
+            moment.create_regions(session, name, sizing, &adjust, &finish, progress)
+        })
+    }
+
+    fn create_regions(
+        &self,
+        session: &Session,
+        name: &str,
+        sizing: Sizing<'_>,
+        adjust: impl Fn(&str, RegionSpec) -> RegionSpec,
+        finish: impl Fn(&str, &str) -> Result<()>,
+        progress: Progress<'_>,
+    ) -> Result<Restored> {
         let originals = self.names();
         let names = self
             .parts

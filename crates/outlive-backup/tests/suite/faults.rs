@@ -124,6 +124,39 @@ pub(crate) fn pause_at_each_request(mut site: Site) {
 }
 
 #[test]
+fn the_newest_moment_is_restored_while_a_writer_lets_it_expire() {
+    let (_server, site) = site();
+    expire_at_each_request(site);
+}
+
+pub(crate) fn expire_at_each_request(mut site: Site) {
+    let primary = Arc::new(prepare(&mut site).0);
+    site.back_up().unwrap();
+    let (old, mut overtaken) = (site.state(None).unwrap(), 0);
+    for paused in 0.. {
+        let (site, has_run) = (site.fork(), Arc::new(Mutex::new(false)));
+        let (writer, primary, note) = (site.clone(), primary.clone(), has_run.clone());
+        let expire = move |request| {
+            if request == paused {
+                let mut has_run = note.lock().unwrap();
+                for run in 0..3 {
+                    save(&primary, noise(run, 16 << 10));
+                    writer.back_up().unwrap();
+                }
+                *has_run = true;
+            }
+            true
+        };
+        let restored = site.hooked(Duration::ZERO, expire).state(None).unwrap();
+        if !*has_run.lock().unwrap() {
+            return assert!(restored == old && overtaken > 2, "{overtaken}");
+        }
+        assert!([&old, &site.read(NAME)].contains(&&restored), "request {paused}");
+        overtaken += usize::from(restored != old);
+    }
+}
+
+#[test]
 fn a_store_without_conditional_writes_is_refused() {
     let (_server, mut site) = site();
     save(&site.create(&small()), "state");

@@ -21,6 +21,11 @@ fn a_paused_writer_does_no_harm() {
 }
 
 #[test]
+fn a_restore_outlasts_an_expiry() {
+    in_format_1(faults::expire_at_each_request);
+}
+
+#[test]
 fn damage_is_found() {
     in_format_1(damage::damage_each_object);
 }
