@@ -5,7 +5,9 @@ mod room;
 mod shards;
 
 use outlive::group::Manifest;
-use outlive::{Backup, Content, Error, Growth, Lineage, Primary, SaveOptions, SetKind, SnapshotInfo};
+use outlive::{
+    Backup, Content, Error, Growth, Lineage, Primary, RegionId, SaveOptions, SetKind, SnapshotInfo,
+};
 use outlive_backup::Holdings;
 use serde_json::json;
 
@@ -25,6 +27,8 @@ const MOST_MISSED_STEPS: u32 = 16;
 /// The copy, and the progress of copying.
 pub(crate) struct Copier {
     region: String,
+    /// The region's id, until the copy has recorded it with its first sets.
+    unrecorded: Option<RegionId>,
     follower: Follower,
     output: Output,
     pub(crate) primary: Primary,
@@ -106,6 +110,7 @@ impl Copier {
         source.keep_state();
         Self {
             region: source.region().name,
+            unrecorded: Some(source.region().id),
             follower: Follower::new(),
             output,
             primary,
@@ -388,6 +393,9 @@ impl Copier {
     }
 
     fn store(&mut self, sets: &mut Stash<'_>, kept: &[SnapshotInfo]) -> outlive::Result<()> {
+        if let Some(original) = self.unrecorded.take() {
+            self.primary.begin_copy_of(original);
+        }
         let is_snapshot = |set: Item| set.kind == SetKind::Snapshot;
         if std::mem::take(&mut self.holds_other) && !self.summarise(sets)?.first.is_some_and(is_snapshot) {
             // A clear frees no space until a newer snapshot exists, so save an empty one first.

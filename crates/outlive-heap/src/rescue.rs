@@ -49,7 +49,7 @@ impl Rescue {
         match self.store_in(&aside, image) {
             Ok(()) => Ok(format!(
                 "{gone}, which is now in region {aside}: to continue from that one instead, stop the heap's \
-                 processes and run `outlive copy {aside} {name} --replace`; otherwise run `outlive region rm {aside}`"
+                 processes and run `outlive copy {aside} {name} --replace --accept-loss`; otherwise run `outlive region rm {aside}`"
             )),
             Err(error) => Err(format!(
                 "{gone}, which this process has and cannot store in region {aside} ({error}): a standby tries again \

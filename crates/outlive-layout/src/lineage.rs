@@ -8,7 +8,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-pub use records::{Original, RECORDS, Record, Records};
+pub use records::{Copier, Original, RECORDS, Record, Records};
 
 /// Most epochs in a lineage. Older ones are forgotten.
 pub const MAX_EPOCHS: usize = 40;

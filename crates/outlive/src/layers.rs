@@ -18,7 +18,7 @@ pub use outlive_layout::catalog::{Content, Duty};
 pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
 pub use outlive_layout::survey::{RawChunk, RawFormat};
 
-pub use crate::backup::DirectRead;
+pub use crate::backup::{DirectRead, Renewal};
 pub use crate::declaration::Declaration;
 pub use crate::forking::each_inherited_connection;
 pub use crate::primary::Setback;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::group::Group;
+use outlive::layers::Renewal;
 use outlive::{
     AccessRight, Backup, Content, Duty, Error, RegionKind, RegionSpec, RegionView, Relation, Reshape, Session,
 };
@@ -34,8 +35,7 @@ const WRITE_BACK_WITHIN: Duration = Duration::from_secs(10);
 ///
 /// Creates the copy, and stores in it every snapshot that is kept and the updates after the newest
 /// one, with their times. The original is only read: options such as --take-over, --wait and
-/// --accept-loss apply to the copy. If the original has lost commits that the copy has, the copy is
-/// replaced only with --accept-loss. Of a group, such as an MPI job, it copies the last step with
+/// --accept-loss apply to the copy. Of a group, such as an MPI job, it copies the last step with
 /// the shards of all ranks.
 ///
 /// With --follow it also copies later sets, so that the data survives the loss of the original's
@@ -59,7 +59,9 @@ pub(crate) struct Copy {
     /// With --follow: how often to poll for new commits
     #[arg(long, value_name = "TIME", default_value = "20ms", value_parser = parse_time)]
     every: Duration,
-    /// Replace what the copy holds already
+    /// Renew an earlier copy of this region. Anything else also needs --accept-loss: the copy of
+    /// another region of this name, what a service has written to the copy, or commits that the
+    /// original has lost
     #[arg(long)]
     replace: bool,
     /// With --replace: replace the copy's contents even if the original is empty
@@ -95,14 +97,7 @@ impl Copy {
         region.max_snapshot = backup.max_snapshot()?;
         let name = self.copy.as_ref().unwrap_or(&self.name);
         self.copies.warn_if_other(&there, name, invocation.output);
-        let relation = self.refuse_newer_copy(&mut backup, &there, name)?;
-        let mut copier = self.open(
-            &session,
-            &there,
-            (&region, relation),
-            &mut backup,
-            invocation.output,
-        )?;
+        let mut copier = self.open(&session, &there, &region, &mut backup, invocation.output)?;
         let spinner = progress::spinner("copying");
         let copied = copier.copy_new(&mut backup, &interrupt);
         spinner.finish_and_clear();
@@ -167,33 +162,43 @@ impl Copy {
         invocation.output.result(&value, text)
     }
 
-    /// Keeps --replace from overwriting the only copy of commits that the original has lost.
-    /// Returns what has become of the copy's state there, if that was asked.
-    fn refuse_newer_copy(
+    /// Keeps --replace from erasing commits that the original lacks. Returns what has become of the
+    /// copy's state there, if that was asked.
+    fn refuse_loss(
         &self,
         original: &mut Backup,
         there: &Session,
-        name: &str,
+        copy: &RegionView,
     ) -> Result<Option<Relation>, Failure> {
         if !self.replace || self.opening.accept_loss {
             return Ok(None);
         }
-        let mut copy = match there.backup(name) {
-            // Opening the copy creates it, or says what is wrong with it.
-            Err(Error::NoSuchRegion { .. } | Error::NotCheckpoint { .. }) => return Ok(None),
-            copy => copy.map_err(CopyError::Copy)?,
+        let mut reader = there.backup(&copy.name).map_err(CopyError::Copy)?;
+        let region = &self.name;
+        let holds = match original.renewal_of(&mut reader, copy.purpose.duty)? {
+            Renewal::OfCopy(relation) if relation.is_missing() => {
+                return Err(Failure::new(Exit::Corrupt, self.copy_is_newer()));
+            }
+            Renewal::OfCopy(relation) => return Ok(Some(relation)),
+            Renewal::OfOtherCopy => {
+                format!("is the copy of another region than the present {region}, such as a deleted one")
+            }
+            Renewal::OfOwnCommits => format!("has commits that were not copied from {region}"),
         };
-        match original.relate_copy(&mut copy)? {
-            relation if relation.is_missing() => Err(Failure::new(Exit::Corrupt, self.copy_is_newer())),
-            relation => Ok(Some(relation)),
-        }
+        Err(Failure::new(
+            Exit::NotConfirmed,
+            format!(
+                "the destination {} {holds}, so it stays as it is: copy to another name, or discard what it holds with --accept-loss",
+                copy.name
+            ),
+        ))
     }
 
     fn copy_is_newer(&self) -> String {
         format!(
             "region {} has gone back, and lacks commits that its copy has, so the copy stays as it is: to keep \
-             them, copy it back over the region with --replace; to discard them, run this command with \
-             --replace --accept-loss",
+             them, copy it back over the region with --replace --accept-loss; to discard them, run this \
+             command with those options",
             self.name
         )
     }
@@ -203,7 +208,7 @@ impl Copy {
         &self,
         here: &Session,
         there: &Session,
-        (region, relation): (&RegionView, Option<Relation>),
+        region: &RegionView,
         source: &mut Backup,
         output: Output,
     ) -> Result<Copier, Failure> {
@@ -232,11 +237,6 @@ impl Copy {
                         Some(Content::Group) => existing.purpose.duty == Some(Duty::Copy),
                         _ => false,
                     };
-                if renews && existing.purpose.duty.is_some_and(|duty| duty != Duty::Copy) {
-                    output.warn(&format!(
-                        "region {name} was last written by a program, not by a copy: --replace gives up what that has written"
-                    ));
-                }
                 if renews {
                     renewed = Some(name.clone());
                 } else {
@@ -257,10 +257,15 @@ impl Copy {
             }
             Err(error) => return Err(error.into()),
         };
+        let mut relation = self.refuse_loss(source, there, &existing)?;
         let primary = self
             .opening
             .of_copy(renewed)
             .open_copy(there, name, region.purpose.clone())?;
+        // Another owner may have committed since the check.
+        if existing.owner_alive || primary.generation() != existing.generation + 1 {
+            relation = self.refuse_loss(source, there, &existing)?;
+        }
         let shards = Shards::new(
             Group::new(here, &self.name),
             self.copies.of_group(Group::new(there, name)),

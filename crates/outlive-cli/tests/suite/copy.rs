@@ -68,7 +68,7 @@ fn a_pin_holds_against_the_command_and_in_a_copy() {
             world.ok_with_input(&["save", region], b"later");
         }
         // The second time it replaces a copy that has the pin already.
-        world.ok(&["copy", "orders", "spare", "--replace"]);
+        world.ok(&["copy", "orders", "spare", "--replace", "--accept-loss"]);
         let kept = session.backup("spare").unwrap().snapshots().unwrap();
         let pinned: Vec<_> = kept
             .iter()
@@ -176,7 +176,14 @@ fn a_region_that_holds_nothing_empties_its_copy_only_when_told_to() {
     let _serve = here.serve();
     let _other = there.serve();
     let to = there.path("context.json");
-    let copy = ["copy", "orders", "--to", to.to_str().unwrap(), "--replace"];
+    let copy = [
+        "copy",
+        "orders",
+        "--to",
+        to.to_str().unwrap(),
+        "--replace",
+        "--accept-loss",
+    ];
     here.create_small("orders");
     here.ok_with_input(&["save", "orders"], b"one");
     here.ok(&copy);
@@ -224,6 +231,7 @@ fn a_copy_may_have_larger_snapshots_and_replaces_only_what_it_is_told_to() {
     let update = noise(2, 300_000);
     world.ok_with_input(&["append", "orders"], &update);
     world.create_small("same");
+    world.ok(&["copy", "orders", "larger", "--replace", "--accept-loss"]);
     for copy in ["larger", "same", "same", "same", "same"] {
         world.ok(&["copy", "orders", copy, "--replace"]);
         assert_eq!(world.ok(&["load", copy, "--all"]), update);
@@ -260,7 +268,9 @@ fn an_original_that_has_gone_back_does_not_overwrite_its_copy() {
     here.fails(&replace, 11, "--accept-loss");
     assert_eq!(there.ok(&["load", "orders"]), b"new");
 
-    there.ok(&["copy", "orders", "--to", &to_here, "--replace"]);
+    let back = ["copy", "orders", "--to", &to_here, "--replace"];
+    there.fails(&back, 14, "has commits that were not copied");
+    there.ok(&[&back[..], &["--accept-loss"]].concat());
     here.ok_with_input(&["append", "orders"], b"er");
     here.ok(&replace);
     assert_eq!(there.ok(&["load", "orders", "--all"]), b"newer");

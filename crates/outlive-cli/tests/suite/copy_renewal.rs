@@ -6,6 +6,9 @@ use crate::support::site::eventually;
 use crate::support::{Process, World, noise};
 
 const NO_SPACE: i32 = 6;
+const NOT_CONFIRMED: i32 = 14;
+const RENEW: [&str; 4] = ["copy", "orders", "spare", "--replace"];
+const ACCEPT: &[&str] = &["--accept-loss"];
 
 fn session(world: &World) -> Session {
     Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap()
@@ -40,10 +43,10 @@ fn size(world: &World, name: &str) -> u64 {
 }
 
 /// The payloads of the sets that are stored in the copy by a renewal, in order.
-fn stored_by_renewal(world: &World) -> Vec<String> {
+fn stored_by_renewal(world: &World, options: &[&str]) -> Vec<String> {
     let mut copy = session(world).backup("spare").unwrap();
     let before = copy.log().unwrap().last().unwrap().sequence;
-    world.ok(&["copy", "orders", "spare", "--replace"]);
+    world.ok(&[&RENEW, options].concat());
     assert_eq!(
         world.ok(&["load", "spare", "--all"]),
         world.ok(&["load", "orders", "--all"])
@@ -64,15 +67,64 @@ fn a_renewal_stores_nothing_that_is_older_than_the_copy() {
     let _serve = world.serve();
     let primary = original(&world);
     world.ok(&["copy", "orders", "spare"]);
-    assert_eq!(stored_by_renewal(&world), [""; 0]);
+    assert_eq!(stored_by_renewal(&world, &[]), [""; 0]);
     append(&primary, " twice");
-    assert_eq!(stored_by_renewal(&world), [" twice"]);
+    assert_eq!(stored_by_renewal(&world, &[]), [" twice"]);
     primary.save("newer").unwrap().wait().unwrap();
     append(&primary, " still");
-    assert_eq!(stored_by_renewal(&world), ["newer", " still"]);
+    assert_eq!(stored_by_renewal(&world, &[]), ["newer", " still"]);
     // A copy that was used gets the whole state again.
     world.ok_with_input(&["append", "spare"], b" and more");
-    assert_eq!(stored_by_renewal(&world), ["newer", " still"]);
+    assert_eq!(stored_by_renewal(&world, ACCEPT), ["newer", " still"]);
+}
+
+#[test]
+fn a_renewal_keeps_the_copy_of_a_region_that_was_deleted_and_filled_again() {
+    // At level placed, a copy knows nothing of its original's lineage.
+    for level in ["persistent", "placed"] {
+        let world = World::new();
+        let _serve = world.serve();
+        let save = |state: &str| world.ok_with_input(&["save", "orders", "--level", level], state.as_bytes());
+        world.ok(&[
+            "region",
+            "create",
+            "orders",
+            "--size",
+            "4MiB",
+            "--max-snapshot",
+            "64KiB",
+        ]);
+        save("monday");
+        world.ok(&RENEW);
+        // The region gets another id, and keeps its state.
+        world.ok(&["region", "resize", "orders", "--size", "2MiB"]);
+        save("tuesday");
+        world.ok(&RENEW);
+
+        world.ok(&["region", "rm", "orders", "--yes"]);
+        world.create_small("orders");
+        world.fails(&[&RENEW, ACCEPT].concat(), 2, "--allow-empty");
+        save("no orders");
+        world.fails(&RENEW, NOT_CONFIRMED, "copy of another region");
+        assert_eq!(world.ok(&["load", "spare"]), b"tuesday");
+        world.ok(&[&RENEW, ACCEPT].concat());
+        assert_eq!(stored_by_renewal(&world, &[]), [""; 0]);
+    }
+}
+
+#[test]
+fn a_renewal_keeps_what_another_owner_has_written_to_the_copy() {
+    let world = World::new();
+    let _serve = world.serve();
+    let _primary = original(&world);
+    world.ok(&RENEW);
+    // An owner that writes nothing is no obstacle.
+    world.ok(&["takeover", "spare"]);
+    world.ok(&RENEW);
+
+    world.ok_with_input(&["append", "spare"], b" and sent");
+    world.fails(&RENEW, NOT_CONFIRMED, "has commits that were not copied");
+    assert_eq!(world.ok(&["load", "spare", "--all"]), b"order paid and sent");
 }
 
 #[test]
@@ -85,7 +137,7 @@ fn a_set_of_the_same_time_and_size_is_not_taken_for_the_same() {
         primary.append_dated(update, 1_000_000).unwrap().wait().unwrap();
         primary.close().unwrap();
     }
-    assert_eq!(stored_by_renewal(&world), ["paid"]);
+    assert_eq!(stored_by_renewal(&world, ACCEPT), ["paid"]);
 }
 
 #[test]

@@ -55,7 +55,15 @@ fn a_group_of_heaps_is_restored_copied_and_deleted_as_one() {
 
     world.ok(&["region", "rm", "copied.1", "--yes"]);
     world.fails(&["copy", "copied", "torn"], 3, "group copied needs it");
-    world.ok(&["copy", "restored", "copied", "--replace", "--overwrite", "copied"]);
+    world.ok(&[
+        "copy",
+        "restored",
+        "copied",
+        "--replace",
+        "--overwrite",
+        "copied",
+        "--accept-loss",
+    ]);
     run(&world, "copied", 9..10);
 }
 

@@ -102,11 +102,10 @@ fn a_pairs_region_is_changed_only_when_it_is_named_for_that() {
     let renewed = world.run(&["copy", "cache", "copied", "--replace"]);
     assert_eq!((renewed.code, &*renewed.stderr), (0, ""));
     let back = world.run(&["copy", "copied", "cache", "--replace"]);
-    assert_eq!(back.code, 0, "{}", back.stderr);
-    assert!(
-        back.stderr.contains("last written by a program"),
-        "{}",
-        back.stderr
+    assert_eq!(
+        (back.code, &*back.stderr),
+        (0, ""),
+        "the copy has all of its commits"
     );
 
     // The pair's state is unchanged.

@@ -21,6 +21,10 @@ const ORIGINAL: Format = Format {
     magic: *b"OutlvORG",
     ..RECORD
 };
+const COPIER: Format = Format {
+    magic: *b"OutlvCPY",
+    ..RECORD
+};
 /// Whole sectors are written, so that one write cannot tear another.
 const SECTOR_BYTES: usize = 512;
 const RECORD_BYTES: usize = 3 * SECTOR_BYTES;
@@ -60,6 +64,15 @@ pub struct Original {
     pub region: RegionId,
     /// The last epoch of that state.
     pub end: Epoch,
+}
+
+/// The last owner that has filled this region as the copy of another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Copier {
+    /// That other region.
+    pub original: RegionId,
+    /// The owner's generation. The sets of later generations are no copies.
+    pub generation: u64,
 }
 
 impl Records {
@@ -199,6 +212,28 @@ impl Original {
             Ok(Self {
                 region: RegionId(decoder.array("the region")?),
                 end: Epoch::decode(decoder)?,
+            })
+        })
+    }
+}
+
+impl Copier {
+    /// Where it is in the copy's data: behind the floor record, in the same sector.
+    pub(crate) const OFFSET: u64 = HEARTBEAT_OFFSET + SECTOR_BYTES as u64 / 2;
+
+    /// The write that stores it in the region `copy`.
+    pub fn write(&self, copy: RegionId) -> RegionWrite {
+        let bytes = COPIER.seal(copy, |encoder| {
+            encoder.bytes(&self.original.0).u64(self.generation);
+        });
+        (Self::OFFSET, bytes)
+    }
+
+    pub(crate) fn decode(copy: RegionId, bytes: &[u8]) -> Option<Self> {
+        COPIER.unseal(copy, bytes, |decoder| {
+            Ok(Self {
+                original: RegionId(decoder.array("the region")?),
+                generation: decoder.u64("a generation")?,
             })
         })
     }

@@ -3,7 +3,7 @@
 use super::Reader;
 use crate::head::at;
 use crate::heartbeat::FLOOR_OFFSET;
-use crate::lineage::{Lineage, Original, RECORDS, Records};
+use crate::lineage::{Copier, Lineage, Original, RECORDS, Records};
 use crate::{FloorRecord, ReadError, Source};
 
 impl Reader {
@@ -46,6 +46,11 @@ impl Reader {
     /// What the region is a copy of, at the last read of the head.
     pub fn original(&self) -> Option<Original> {
         Original::decode(self.region, at(&self.head_bytes, Original::OFFSET))
+    }
+
+    /// The last owner that has copied into the region, at the last read of the head.
+    pub fn copier(&self) -> Option<Copier> {
+        Copier::decode(self.region, at(&self.head_bytes, Copier::OFFSET))
     }
 
     /// The owner's generation and the last sequence that it knew to be committed, at the last read

@@ -4,7 +4,19 @@ use outlive_layout::lineage::Record;
 use outlive_layout::{Cursor, Reader};
 
 use super::Backup;
-use crate::{Error, Lineage, Relation, Result};
+use crate::{Duty, Error, Lineage, Relation, Result};
+
+/// What a new copy of a region would replace in another one.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Renewal {
+    /// Nothing, or an earlier copy, of which this has become in the original.
+    OfCopy(Relation),
+    /// A copy of another region, which may have had the same name.
+    OfOtherCopy,
+    /// Commits that no copy has made.
+    OfOwnCommits,
+}
 
 /// The history before a backup's cursor.
 #[derive(Default)]
@@ -93,16 +105,49 @@ impl Backup {
     /// # Errors
     /// [`Error::Unreachable`].
     pub fn relate_copy(&mut self, copy: &mut Self) -> Result<Relation> {
-        let returned = self.copied_from(copy)?;
-        let in_copy = copy.connection.with(|reader, link| reader.lineage(link))?;
-        match returned.relate(&in_copy) {
-            // All of the copy was copied back.
-            Relation::Contained => Ok(Relation::Contained),
-            _ => {
-                let copied = copy.copied_from(self)?;
-                self.relate(&copied)
-            }
+        if self.lacked_from(copy)?.is_none() {
+            return Ok(Relation::Contained);
         }
+        let copied = copy.copied_from(self)?;
+        self.relate(&copied)
+    }
+
+    /// What a new copy of this region would replace in that of `copy`. `duty` is that of its last
+    /// owner, which decides for a copy that does not name its copier.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    #[doc(hidden)]
+    pub fn renewal_of(&mut self, copy: &mut Self, duty: Option<Duty>) -> Result<Renewal> {
+        let Some(in_copy) = self.lacked_from(copy)? else {
+            return Ok(Renewal::OfCopy(Relation::Contained));
+        };
+        let (copier, noted) = copy
+            .connection
+            .with(|reader, link| reader.head(link).map(|_| (reader.copier(), reader.original())))?;
+        let is_copied = match copier.zip(in_copy.last()) {
+            Some((copier, last)) => last.generation <= copier.generation,
+            None => duty == Some(Duty::Copy),
+        };
+        if !is_copied {
+            return Ok(Renewal::OfOwnCommits);
+        }
+        // A region that has shrunk has another id.
+        let mut ids = vec![self.region().id.0];
+        ids.extend(self.predecessors()?.iter().map(|it| it.region.0));
+        let original = copier.map(|it| it.original).or(noted.map(|it| it.region));
+        if !original.is_some_and(|id| ids.contains(&id.0)) {
+            return Ok(Renewal::OfOtherCopy);
+        }
+        let copied = copy.copied_from(self)?;
+        self.relate(&copied).map(Renewal::OfCopy)
+    }
+
+    /// The lineage of the other region, unless it is empty, or was copied into this one whole.
+    fn lacked_from(&mut self, other: &mut Self) -> Result<Option<Lineage>> {
+        let copied = self.copied_from(other)?;
+        let held = other.connection.with(|reader, link| reader.lineage(link))?;
+        Ok((copied.relate(&held) != Relation::Contained).then_some(held))
     }
 
     /// The state of the other region that was last copied into this one.

@@ -19,6 +19,7 @@ mod takeover;
 pub use bookmark::Bookmark;
 pub use direct::DirectRead;
 pub use following::{Fresh, Overrun};
+pub use lineage::Renewal;
 pub(crate) use marks::Marks;
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
 pub use steps::{Restart, Snapshot, Step};

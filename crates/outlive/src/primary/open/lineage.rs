@@ -1,7 +1,7 @@
 //! The lineage of an owner's commits, and what the owner does if the region goes back.
 
 use outlive_layout::Source as _;
-use outlive_layout::lineage::{Original, RECORDS, Records};
+use outlive_layout::lineage::{Copier, Original, RECORDS, Records};
 
 use super::tenure::Setback;
 use crate::link::Link;
@@ -41,6 +41,19 @@ impl Primary {
     /// snapshot. That thread must not hold a lock that `rescue` needs.
     pub fn on_setback(&self, rescue: impl FnOnce(Setback) + Send + 'static) {
         self.shared.lock().tenure.rescue = Some(Box::new(rescue));
+    }
+
+    /// Records in this region that all sets of this owner are copies from the region `original`.
+    /// Call it before the first one; see [`Backup::renewal_of`].
+    #[doc(hidden)]
+    pub fn begin_copy_of(&self, original: crate::RegionId) {
+        let copier = Copier {
+            original: outlive_layout::RegionId(original.0),
+            generation: self.generation(),
+        };
+        let mut engine = self.shared.lock();
+        let write = copier.write(engine.writer.region());
+        engine.write_unflushed(&write);
     }
 
     /// Records in this region that it is a copy of what `original` has read; see
