@@ -26,6 +26,23 @@ pub enum Error {
     /// The store holds nothing to restore.
     #[error("there is no complete backup in {0}: check the name, or run `outlive backup NAME --to {0}`")]
     NoBackup(String),
+    /// A place that has held a backup is empty.
+    #[error(
+        "the backup in {place} has vanished: mount it again or, to begin a new one there, run `outlive backup forget {subject} --to '{place}'` and then start this command anew"
+    )]
+    Vanished {
+        /// The folder or URL.
+        place: String,
+        /// The region's name, or the option for the whole site.
+        subject: String,
+    },
+    /// A site has these raw regions, which the user has not excluded.
+    #[error(
+        "a backup cannot hold the bytes of a raw region, and so lacks {}: keep such bytes with `outlive region read`, and give `outlive backup --all` the option --skip-raw {}",
+        .0.join(", "),
+        .0.join(",")
+    )]
+    Raw(Vec<String>),
     /// A restore would replace this region or folder.
     #[error("{0}, and nothing was replaced: choose another name, or move it away first")]
     Exists(String),
@@ -137,6 +154,15 @@ pub enum KeyError {
 }
 
 impl Error {
+    pub(crate) fn if_any_raw(names: impl Iterator<Item = String>) -> Result<()> {
+        let names = Vec::from_iter(names);
+        if names.is_empty() {
+            Ok(())
+        } else {
+            Err(Self::Raw(names))
+        }
+    }
+
     pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self {
         |source| Self::File {
             path: path.to_owned(),

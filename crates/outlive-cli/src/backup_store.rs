@@ -4,18 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use outlive_backup::{Error, Key, KeyError, Plan, Scope, Store};
+use outlive_backup::{Error, Key, KeyError, Plan, Store};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::{Output, time};
+use crate::output::time;
 use crate::quantity::Retention;
 use crate::secret_file;
-
-/// Up to this number, the unit `m` may be meant as months, as in restic and borg.
-const MOST_MONTHS: f64 = 24.0;
 
 /// Ends the long help of these commands.
 pub(crate) const PLACES: &str = "\
@@ -39,49 +36,28 @@ pub(crate) struct KeyFile {
 pub(crate) struct Keep {
     /// How far back a restore must reach, such as 30d; older data is deleted, but never the newest
     /// state; default: keep everything
-    #[arg(long, value_name = "TIME", value_parser = KeepFor::parse)]
-    keep_for: Option<KeepFor>,
+    #[arg(long, value_name = "TIME", value_parser = parse_keep_for)]
+    keep_for: Option<Duration>,
     /// Let a new or shorter --keep-for delete most of the time that the backup covers
     #[arg(long, requires = "keep_for")]
     shorten: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct KeepFor {
-    time: Duration,
-    /// The number, if its unit is `m`.
-    ambiguous: Option<f64>,
-}
-
-impl KeepFor {
-    fn parse(text: &str) -> Result<Self, String> {
-        Ok(Self {
-            time: Retention::parse_with_unit(text)?,
-            ambiguous: text
-                .trim()
-                .strip_suffix('m')
-                .and_then(|number| number.trim().parse().ok()),
-        })
+impl Keep {
+    /// Gives a plan this retention.
+    pub(crate) fn apply(&self, plan: &mut Plan<'_>) {
+        (plan.keep_for, plan.shorten) = (self.keep_for, self.shorten);
     }
 }
 
-impl Keep {
-    /// Gives a plan this retention.
-    pub(crate) fn apply(&self, plan: &mut Plan<'_>, output: Output) -> Result<(), Failure> {
-        (plan.keep_for, plan.shorten) = (self.keep_for.map(|it| it.time), self.shorten);
-        let Some(number) = self.keep_for.and_then(|it| it.ambiguous) else {
-            return Ok(());
-        };
-        let days = number * 31.0;
-        let remark =
-            format!("--keep-for {number}m means minutes, and not months: write {number}min or {days}d");
-        plan.keep_for_is_ambiguous = number <= MOST_MONTHS;
-        // Release 0.1.0 accepts this unit for the backup of one region.
-        if plan.keep_for_is_ambiguous && matches!(plan.scope, Scope::Site(_)) {
-            return Err(Failure::usage(remark));
-        }
-        output.warn(&remark);
-        Ok(())
+/// Refuses the unit `m`, which means minutes in other options, and months in restic and borg.
+fn parse_keep_for(text: &str) -> Result<Duration, String> {
+    match text.trim().strip_suffix('m').map(|it| it.trim().parse::<f64>()) {
+        Some(Ok(number)) => Err(format!(
+            "the unit m could mean minutes or months: write {number}min or {}d",
+            number * 31.0
+        )),
+        _ => Retention::parse_with_unit(text),
     }
 }
 
@@ -125,7 +101,8 @@ impl From<Error> for Failure {
                 Error::Store(_) => Exit::Failure,
                 _ => Exit::Unreachable,
             },
-            Error::Refused(_) => Exit::Usage,
+            Error::Refused(_) | Error::Vanished { .. } => Exit::Usage,
+            Error::Raw(_) => Exit::Found,
             Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
             Error::Shortens { .. } => Exit::NotConfirmed,
             Error::Exists(_) => Exit::Exists,

@@ -28,7 +28,7 @@ pub use allocator::{Allocator, NoSpace};
 pub use deletions::Deletions;
 pub use encoding::snapshot::CatalogDecodeError;
 pub use error::{CatalogError, Violation};
-pub use followers::{BackupPlace, Followers};
+pub use followers::{BackupPlace, Followers, UsedPlaces};
 pub use identity::{CertificateSpan, IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
 pub use name_list::NameList;
 pub use placement::{CopyRule, Directory, MAX_UNITS, Members, Move, UnitEntry};

@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outlive_identity::Caller;
-use outlive_layout::catalog::{BackupPlace, Followers, MAX_NAME_BYTES, Record, WHOLE_SITE};
-use outlive_proto::v1::ArchiveStatus;
+use outlive_layout::catalog::{BackupPlace, Followers, MAX_NAME_BYTES, Purpose, Record, WHOLE_SITE};
+use outlive_proto::v1::{ArchiveStatus, ErrorCode};
 use outlive_proto::{ControlError, formats};
 use tokio::time::Instant;
 
-use crate::access::rights::MayStay;
+use crate::access::rights::{MayStay, Right, Want};
 use crate::catalog::Change;
 use crate::names::no_such_region;
 use crate::site::majority::every;
@@ -55,6 +55,72 @@ impl Archives {
         Self { units, reports }
     }
 
+    /// Keeps a mere reader from ending a watch that another identity has set. Returns the caller's
+    /// name if the age in the report is its own from now on.
+    ///
+    /// # Errors
+    /// `NO_ACCESS`.
+    pub(crate) fn admit<'a>(
+        &self,
+        caller: &'a Caller,
+        report: &ArchiveStatus,
+    ) -> Result<Option<&'a str>, ControlError> {
+        let (who, name) = (caller.name.as_str(), &report.region);
+        let is_in_charge = || {
+            self.units.is_administrator(caller) || self.units.authorise(caller, &Want::HandOver(name)).is_ok()
+        };
+        let refuse = |act: &str| {
+            let message = format!(
+                "{who} may only read region {name}, and so cannot {act}: ask an owner or an administrator to run `outlive backup forget {name}`"
+            );
+            Err(ControlError::new(ErrorCode::NoAccess, message).missing(Right::Owner.name()))
+        };
+        if is_withdrawal(report) && !self.known(name, &place_of(report)).is_only_of(who) && !is_in_charge() {
+            return refuse("forget the backup of another identity");
+        }
+        let Some(max_age_s) = report.max_age_s else {
+            return Ok(None);
+        };
+        let purpose = self.purpose(name);
+        if purpose.max_backup_age_s == 0 || purpose.backup_watcher == who || is_in_charge() {
+            Ok(Some(who))
+        } else if (1..=purpose.max_backup_age_s).contains(&max_age_s) {
+            Ok(None)
+        } else {
+            refuse("end or lengthen the --max-age that another identity has set")
+        }
+    }
+
+    /// Whether the place that a report asks about has held a backup. The reports know that also
+    /// after the region was created again.
+    pub(crate) fn has_held_backup(&self, question: &ArchiveStatus) -> bool {
+        let place = BackupPlace {
+            target: question.asked_target.clone(),
+            host: question.host.clone(),
+        };
+        let (name, has_state) = (&question.region, |it: &Heard| it.report.age_ms.is_some());
+        !place.target.is_empty()
+            && (self.purpose(name).backup_places.contains(&place)
+                || self.known(name, &place).last().is_some_and(has_state))
+    }
+
+    fn purpose(&self, name: &str) -> Purpose {
+        match name {
+            WHOLE_SITE => self.units.site_purpose(),
+            _ => self
+                .units
+                .named(name)
+                .map(|it| it.purpose.clone())
+                .unwrap_or_default(),
+        }
+    }
+
+    fn known(&self, name: &str, place: &BackupPlace) -> Known {
+        let reports = self.reports();
+        let known = reports.get(name).and_then(|places| places.get(place));
+        known.cloned().unwrap_or_default()
+    }
+
     /// Records a report.
     ///
     /// # Errors
@@ -81,10 +147,7 @@ impl Archives {
         } else if follows && self.units.named(&name).is_none() {
             return Err(no_such_region(&name));
         }
-        let mut place = BackupPlace {
-            target: report.target.clone(),
-            host: report.host.clone(),
-        };
+        let mut place = place_of(&report);
         let (identity, at) = (caller.name.as_str().to_owned(), Instant::now());
         if !self.keep(&place, Heard { report, identity, at }) {
             return Ok(());
@@ -211,7 +274,26 @@ impl Archives {
     }
 }
 
+pub(crate) fn place_of(report: &ArchiveStatus) -> BackupPlace {
+    BackupPlace {
+        target: report.target.clone(),
+        host: report.host.clone(),
+    }
+}
+
+/// Whether a report only names a place, as that of `outlive backup forget` does.
+pub(crate) fn is_withdrawal(report: &ArchiveStatus) -> bool {
+    let is_of_a_run = report.follows || report.is_single_run || report.process != 0;
+    !report.target.is_empty() && !is_of_a_run && report.age_ms.is_none() && report.failure.is_empty()
+}
+
 impl Known {
+    /// Whether this identity has reported, and no other.
+    fn is_only_of(&self, identity: &str) -> bool {
+        let mut all = self.single_run.iter().chain(&self.follower);
+        self.last().is_some() && all.all(|it| it.identity == identity)
+    }
+
     fn take(&mut self, mut heard: Heard) -> bool {
         // A process that has not read the place says nothing about the age of its backup.
         if heard.report.age_ms.is_none() && (heard.report.follows || !heard.is_empty()) {

@@ -16,7 +16,6 @@ pub struct Describer<'a> {
     session: &'a Session,
     identity: String,
     keeps_secrets: bool,
-    warn: &'a (dyn Fn(&str) + Sync),
     known: Mutex<Known>,
 }
 
@@ -29,18 +28,17 @@ struct Known {
 }
 
 impl<'a> Describer<'a> {
-    /// For a backup in `store`. `warn` is told once of each region that is not stored whole.
+    /// For a backup in `store`.
     ///
     /// # Errors
     /// Unless the session is an administrator's, and the site's upgrade is finished.
-    pub fn new(session: &'a Session, store: &Store, warn: &'a (dyn Fn(&str) + Sync)) -> Result<Self> {
+    pub fn new(session: &'a Session, store: &Store) -> Result<Self> {
         require_format_2(session, "a backup of the whole site")?;
         session.describe_site(&[])?;
         Ok(Self {
             session,
             identity: session.who_am_i()?.name,
             keeps_secrets: store.is_encrypted(),
-            warn,
             known: Mutex::default(),
         })
     }
@@ -93,10 +91,6 @@ impl<'a> Describer<'a> {
 
     fn layout(&self, region: &RegionView) -> outlive::Result<Layout> {
         if region.kind == RegionKind::Raw {
-            (self.warn)(&format!(
-                "region {} is raw, so the backup has only its settings: copy its bytes with `outlive region read`",
-                region.name
-            ));
             return Ok(Layout::default());
         }
         let once = BackupOptions {

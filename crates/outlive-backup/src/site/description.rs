@@ -122,6 +122,15 @@ impl Contents {
         Ok(beginnings.max().filter(|(first_ms, _)| *first_ms > at_ms))
     }
 
+    /// Checks that the site had no raw region when it was last described.
+    ///
+    /// # Errors
+    /// [`Error::Raw`], [`Error::Damaged`]; errors of the store.
+    pub fn verify_completeness(&self) -> Result<()> {
+        let regions = self.last_regions()?.into_iter();
+        Error::if_any_raw(regions.filter_map(|(name, is_raw)| is_raw.then_some(name)))
+    }
+
     /// The names of the regions that the site had last, each with whether it is raw.
     ///
     /// # Errors

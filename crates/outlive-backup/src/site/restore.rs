@@ -39,8 +39,6 @@ pub enum Outcome {
     Restored(Restored),
     /// The original held nothing.
     Empty,
-    /// It has only zeros, since the bytes of a raw region are not stored.
-    Raw,
     /// An earlier run of the same restore has made it.
     Done,
 }
@@ -158,9 +156,9 @@ impl<'a> Target<'a> {
             }
             let outcome = match (done.get(name), outcomes.get(parent_of(name, region))) {
                 (Some(found), _) => self.add_mirrors(found, region).map(|()| Outcome::Done),
-                _ if region.is_raw || self.contents.was_empty(name, at_ms) => {
-                    self.create(name, region, at_ms)
-                }
+                // A program would take a region full of zeros for its state.
+                _ if region.is_raw => Err(Error::Raw(vec![name.clone()])),
+                _ if self.contents.was_empty(name, at_ms) => self.create(name, region, at_ms),
                 // No complete step of its checkpoint has a part in it.
                 (_, Some(Ok(_))) if self.contents.region(name).is_err() => self.create(name, region, at_ms),
                 _ => self
@@ -302,16 +300,10 @@ impl<'a> Target<'a> {
     }
 
     fn create(&self, name: &str, region: &Settings, at_ms: Option<u64>) -> Result<Outcome> {
-        let (spec, outcome) = match region.is_raw {
-            true => (region.spec(), Outcome::Raw),
-            false => (
-                self.mirrored(name, Some(region), region.spec(), OR_REPEAT),
-                Outcome::Empty,
-            ),
-        };
+        let spec = self.mirrored(name, Some(region), region.spec(), OR_REPEAT);
         let mut staging = Staging::new(self.session, vec![name.to_owned()], None)?;
         self.finish(region, &staging.create_empty(0, &spec)?.name, at_ms)?;
-        staging.publish(Vec::new()).map(|()| outcome)
+        staging.publish(Vec::new()).map(|()| Outcome::Empty)
     }
 
     fn finish(&self, region: &Settings, staged: &str, at_ms: Option<u64>) -> Result<()> {
@@ -392,6 +384,7 @@ fn concerns_one_region(error: &Error) -> bool {
             error,
             Error::Refused(_)
                 | Error::Exists(_)
+                | Error::Raw(_)
                 | Error::NoSuchTime { .. }
                 | Error::Damaged(_)
                 | Error::Directory(_)

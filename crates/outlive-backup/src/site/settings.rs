@@ -32,9 +32,6 @@ impl Settings {
 
     /// An empty region like it.
     pub(super) fn spec(&self) -> RegionSpec {
-        if self.is_raw {
-            return RegionSpec::raw(self.size);
-        }
         RegionSpec::checkpoint(self.size)
             .slots(self.slots)
             .max_snapshot(self.layout.max_snapshot)

@@ -96,13 +96,6 @@ pub(crate) fn are_gone(store: &Store) -> Result<bool> {
     Ok(locate(store)?.is_none())
 }
 
-pub(crate) fn vanished(store: &Store) -> Error {
-    Error::Refused(format!(
-        "the backup in {} has vanished: mount it again, or begin a new one with a run without --follow",
-        store.name()
-    ))
-}
-
 /// Begins again if a writer has deleted a commit that `work` needs.
 fn with_newest<T>(store: &Store, work: impl Fn(Tip, Hint) -> Result<T>) -> Result<Option<T>> {
     let mut located = locate(store)?;

@@ -49,13 +49,18 @@ pub(crate) enum Occasion {
 
 impl Log {
     /// Becomes the store's only writer. `admit` may refuse or change the state that is found, which
-    /// has no heads in a new place.
-    pub(crate) fn claim(store: &Store, admit: impl Fn(&mut State) -> Result<()>) -> Result<Self> {
+    /// has no heads in a new place. `may_begin` may refuse such a place, and is told whether this
+    /// process has written there before.
+    pub(crate) fn claim(
+        store: &Store,
+        admit: impl Fn(&mut State) -> Result<()>,
+        may_begin: impl Fn(bool) -> Result<()>,
+    ) -> Result<Self> {
         for _ in 0..ATTEMPTS {
             let mut newest = heads::newest(store)?.unwrap_or_default();
             admit(&mut newest.state)?;
             if newest.number == 0 {
-                prepare(store)?;
+                prepare(store, &may_begin)?;
             }
             let writer = fastrand::u64(1..);
             (newest.state.root.writer, newest.state.root.is_closed) = (writer, false);
@@ -243,20 +248,23 @@ impl Log {
     }
 }
 
-fn prepare(store: &Store) -> Result<()> {
-    // A new backup might lie below a mount point, and would pass for the old one.
-    if store.inner.has_written.load(Ordering::Relaxed) {
-        return Err(heads::vanished(store));
-    }
+fn prepare(store: &Store, may_begin: impl Fn(bool) -> Result<()>) -> Result<()> {
     // Data without a head may be half of a copy, and the first sweep would delete it. Another
-    // writer may also have begun just now.
-    if let Some(example) = store.wait(store.objects().any_file())?
+    // writer may also have begun just now, which explains such data and a refusal alike.
+    let has_written = store.inner.has_written.load(Ordering::Relaxed);
+    if !has_written
+        && let Some(example) = store.wait(store.objects().any_file())?
         && heads::are_gone(store)?
     {
         return Err(Error::Refused(format!(
             "{} holds other files, such as {example}, and no backup's heads: name an empty or new place, or finish copying the backup there",
             store.name()
         )));
+    }
+    if let Err(refusal) = may_begin(has_written)
+        && heads::are_gone(store)?
+    {
+        return Err(refusal);
     }
     store
         .folder()

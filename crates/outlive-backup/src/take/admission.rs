@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use outlive::RegionKind;
 
-use super::{Plan, Scope, millis, retention, roster};
+use super::{Plan, Scope, millis, report, retention, roster};
 use crate::format::Head;
 use crate::format::commit::{Format, Root, State};
 use crate::store::folder;
@@ -79,7 +79,7 @@ impl Plan<'_> {
         match self.scope {
             Scope::Site(describe) => {
                 require_format_2(self.session, "a backup of the whole site")?;
-                describe(&roster::regions(self.session)?).map(drop)
+                describe(&roster::regions(self)?).map(drop)
             }
             Scope::Region(name) if self.session.describe(name)?.kind == RegionKind::Raw => {
                 Err(Error::Refused(format!(
@@ -147,6 +147,18 @@ impl Plan<'_> {
         units.truncate(MOST_UNITS);
         *keep_for_ms = self.keep_for.map(millis);
         Ok(())
+    }
+
+    /// Refuses an empty place that has held the backup. A new one might lie below a mount point,
+    /// and would pass for the old one.
+    pub(super) fn may_begin(&self, has_written: bool) -> Result<()> {
+        if !has_written && !report::has_held_backup(self.session, self.reported_name(), self.store)? {
+            return Ok(());
+        }
+        Err(Error::Vanished {
+            place: self.store.name().to_owned(),
+            subject: if self.is_site() { "--all" } else { self.name() }.to_owned(),
+        })
     }
 
     pub(super) fn other_site(&self) -> Error {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::admission::Origin;
 use super::ledger::Ledger;
-use super::report::{self, Report};
+use super::report::Report;
 use super::{Event, Plan, Summary, run};
 use crate::store::heads::{self, Tip};
 use crate::{Error, Result};
@@ -21,10 +21,6 @@ const OUTAGE: Duration = Duration::from_secs(3600);
 
 pub(super) fn run(plan: &Plan<'_>, report: &Report) -> Result<Option<Summary>> {
     let store = plan.store;
-    // A service manager restarts a follower also while its disk is not mounted.
-    if report::known(plan).is_some_and(|it| it.age.is_some()) && heads::are_gone(store)? {
-        return Err(heads::vanished(store));
-    }
     // A wrong address or key fails the start, and is not retried for an hour.
     let first = Ledger::claim(plan, report).or_else(|error| match run::make_room(plan, report, &error) {
         true => Ledger::claim(plan, report),

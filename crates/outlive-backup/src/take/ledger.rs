@@ -13,7 +13,7 @@ use super::clock::Clock;
 use super::report::Report;
 use super::sweep::{Drafts, Sweep, Swept};
 use super::{Event, Plan, Summary, common_time, millis};
-use crate::format::commit::{Heads, SITE};
+use crate::format::commit::{Heads, SITE, State};
 use crate::format::{Head, Id};
 use crate::store::heads;
 use crate::store::log::{Log, Occasion};
@@ -96,7 +96,7 @@ impl<'a> Ledger<'a> {
         Clock::checked(plan)?;
         report.learn_settings(plan);
         let is_first = !report.facts().has_claimed;
-        let log = Log::claim(plan.store, |state| {
+        let admit = |state: &mut State| {
             plan.admit(state, &origin, is_first)?;
             if plan.is_site() && is_first {
                 state.schedule.declared_ms = plan.max_age.map(millis).or(state.schedule.declared_ms);
@@ -105,7 +105,8 @@ impl<'a> Ledger<'a> {
                 }
             }
             Ok(())
-        })?;
+        };
+        let log = Log::claim(plan.store, admit, |has_written| plan.may_begin(has_written))?;
         let state = log.state();
         report.facts().max_age = state.schedule.max_age().filter(|_| !report.follows);
         report.committed(&state.heads);

@@ -63,8 +63,8 @@ pub struct Plan<'a> {
     pub keep_for: Option<Duration>,
     /// `keep_for` may remove most of what the backup has.
     pub shorten: bool,
-    /// The user may mean a longer `keep_for`, so a new one needs `shorten` to remove anything.
-    pub keep_for_is_ambiguous: bool,
+    /// The raw regions that the backup of a site does without. Any other raw region fails it.
+    pub skipped_raw: &'a [String],
     /// How old the status lets the backup get, from now on. Without it, that of a site learns the
     /// age from its single runs.
     pub max_age: Option<Duration>,
@@ -164,7 +164,7 @@ impl<'a> Plan<'a> {
             tell,
             keep_for: None,
             shorten: false,
-            keep_for_is_ambiguous: false,
+            skipped_raw: &[],
             interval: Duration::from_secs(1),
             max_age: None,
             takes_over: false,

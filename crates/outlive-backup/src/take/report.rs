@@ -14,7 +14,7 @@ use super::{Event, Plan, now_ms, spawn};
 use crate::format::commit::{Heads, SITE};
 use crate::format::purpose::{Copies, Purpose};
 use crate::format::{Head, layer};
-use crate::{Error, Result, lock};
+use crate::{Error, Result, Store, lock};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A failure that lasts is told again after this time.
@@ -61,9 +61,7 @@ pub fn forget_target(session: &Session, name: &str, target: &str) -> Result<Vec<
         .filter(|it| it.region == name);
     let (meant, others): (Vec<_>, Vec<_>) = known.partition(|it| spellings.contains(&it.target));
     if meant.is_empty() {
-        return Err(Error::Refused(
-            "the manager knows no such backup: name its target as `outlive status` shows it".to_owned(),
-        ));
+        return forget_unlisted(session, name, target);
     }
     // The site may have taken its allowed age from this backup.
     if meant.iter().any(|it| it.max_age.is_some()) {
@@ -71,6 +69,27 @@ pub fn forget_target(session: &Session, name: &str, target: &str) -> Result<Vec<
         session.expect_backups(name, allowed.unwrap_or_default())?;
     }
     withdraw(session, meant)
+}
+
+/// A new manager lists no target of single runs, but still knows which ones have held a backup.
+fn forget_unlisted(session: &Session, name: &str, target: &str) -> Result<Vec<String>> {
+    let store = Store::open(target, Duration::ZERO, Arc::default())?;
+    if !has_held_backup(session, name, &store)? {
+        return Err(Error::Refused(
+            "the manager knows no such backup: name its target as `outlive status` shows it".to_owned(),
+        ));
+    }
+    session.report_backup(naming(name, &store))?;
+    Ok(vec![store.name().to_owned()])
+}
+
+pub(super) fn has_held_backup(session: &Session, name: &str, store: &Store) -> Result<bool> {
+    Ok(session.has_held_backup(naming(name, store))?)
+}
+
+/// A report that only names a backup.
+fn naming(name: &str, store: &Store) -> ArchiveReport {
+    ArchiveReport::new(name, &distinct(store.name()), &distinct(store.host()))
 }
 
 fn withdraw(session: &Session, backups: Vec<ArchiveView>) -> Result<Vec<String>> {
@@ -290,11 +309,7 @@ impl Report {
         if !self.follows && failure.is_none() && facts.until_ms.is_none() {
             return;
         }
-        let mut report = ArchiveReport::new(
-            plan.reported_name(),
-            &distinct(plan.store.name()),
-            &distinct(plan.store.host()),
-        );
+        let mut report = naming(plan.reported_name(), plan.store);
         report.age = facts.age_ms().map(Duration::from_millis);
         report.max_age = facts.max_age;
         if let Some((name, before_ms)) = &facts.loss {
@@ -343,7 +358,7 @@ impl Facts {
 }
 
 /// What the status says about this plan's place.
-pub(super) fn known(plan: &Plan<'_>) -> Option<ArchiveView> {
+fn known(plan: &Plan<'_>) -> Option<ArchiveView> {
     let (target, host) = (distinct(plan.store.name()), distinct(plan.store.host()));
     let mut known = plan.session.status().ok()?.archives.into_iter();
     known.find(|it| it.region == plan.reported_name() && it.target == target && it.host == host)

@@ -6,8 +6,8 @@ use crate::format::commit::State;
 use crate::store::index;
 use crate::{Error, Result, Store, now_ms};
 
-/// Refuses a new or shorter retention that gives up more than half of the stored time, or any of it
-/// if it is ambiguous. A job that keeps its retention is never refused, even after a long pause.
+/// Refuses a new or shorter retention that gives up more than half of the stored time. A job that
+/// keeps its retention is never refused, even after a long pause.
 pub(super) fn check_consent(plan: &Plan<'_>, state: &State) -> Result<()> {
     let before_ms = state.root.keep_for_ms;
     let is_shorter = |keep_for_ms: &u64| before_ms.is_none_or(|before_ms| *keep_for_ms < before_ms);
@@ -20,7 +20,7 @@ pub(super) fn check_consent(plan: &Plan<'_>, state: &State) -> Result<()> {
         return Ok(());
     };
     let store = &plan.store.with_loose(state.loose.clone());
-    let (mut stored_ms, mut doomed_ms, mut is_strict) = (0, 0, plan.keep_for_is_ambiguous);
+    let (mut stored_ms, mut doomed_ms) = (0, 0);
     for head in state.heads.values() {
         let Some(current) = &head.current else { continue };
         let from_ms = head
@@ -31,7 +31,6 @@ pub(super) fn check_consent(plan: &Plan<'_>, state: &State) -> Result<()> {
         // Release 0.1.0 records neither retention nor units, and a run without a retention clears
         // it. This may then be the usual job, so only what expires at once counts.
         let is_unknown = before_ms.is_none() && (state.root.units.is_empty() || head.kept_from_ms > 0);
-        is_strict &= !is_unknown;
         let kept_ms = match is_unknown {
             true => kept_from_ms(store, head, limit_ms(head, keep_for_ms))?,
             false => now_ms().saturating_sub(keep_for_ms).min(current.until_ms),
@@ -39,8 +38,7 @@ pub(super) fn check_consent(plan: &Plan<'_>, state: &State) -> Result<()> {
         stored_ms += u128::from(current.until_ms.saturating_sub(from_ms));
         doomed_ms += u128::from(kept_ms.saturating_sub(from_ms));
     }
-    let allowed_ms = if is_strict { 0 } else { stored_ms / 2 };
-    match doomed_ms > allowed_ms {
+    match doomed_ms > stored_ms / 2 {
         true => Err(Error::Shortens {
             percent: (100 * doomed_ms)
                 .div_ceil(stored_ms.max(1))

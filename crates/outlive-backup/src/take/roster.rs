@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outlive::{Content, RegionKind, RegionView, Session};
+use outlive::{Content, RegionKind, RegionView};
 
+use super::Plan;
 use crate::format::commit::Heads;
-use crate::{Result, family};
+use crate::{Error, Result, family};
 
 #[derive(Default)]
 pub(super) struct Roster<'a> {
@@ -16,11 +17,18 @@ pub(super) struct Roster<'a> {
     pub(super) postponed: BTreeSet<&'a str>,
 }
 
-/// The site's regions, without those that are being filled to replace another.
-pub(super) fn regions(session: &Session) -> Result<Vec<RegionView>> {
-    let mut regions = session.regions()?;
-    regions.retain(|region| !family::is_temporary(&region.name));
+/// The site's regions, without the skipped ones and those that are being filled to replace another.
+pub(super) fn regions(plan: &Plan<'_>) -> Result<Vec<RegionView>> {
+    let is_skipped = |it: &RegionView| it.kind == RegionKind::Raw && plan.skipped_raw.contains(&it.name);
+    let mut regions = plan.session.regions()?;
+    regions.retain(|region| !family::is_temporary(&region.name) && !is_skipped(region));
     Ok(regions)
+}
+
+/// Fails if some of the regions are raw, so that the backup lacks their bytes.
+pub(super) fn check_storable(regions: &[RegionView]) -> Result<()> {
+    let raw = regions.iter().filter(|it| it.kind == RegionKind::Raw);
+    Error::if_any_raw(raw.map(|it| it.name.clone()))
 }
 
 impl<'a> Roster<'a> {

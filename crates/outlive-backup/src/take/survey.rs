@@ -82,7 +82,7 @@ impl<'a> Survey<'a> {
     fn once(mut self) -> Result<Vec<(String, Result<()>)>> {
         let (ledger, regions) = (self.ledger, self.look()?);
         let began_ms = self.head.presence.seen_ms;
-        let ended = self.read(&regions, |_| true)?;
+        let mut ended = self.read(&regions, |_| true)?;
         let failed: BTreeSet<_> = ended
             .iter()
             .filter(|(_, it)| it.is_err())
@@ -115,6 +115,7 @@ impl<'a> Survey<'a> {
                 }
             }
         }
+        ended.push((SITE.to_owned(), roster::check_storable(&regions)));
         Ok(ended)
     }
 
@@ -181,7 +182,7 @@ impl<'a> Survey<'a> {
                     if roster.postponed.is_empty() {
                         ledger.set_stage(SITE, Stage::Read);
                     }
-                    Ok(())
+                    roster::check_storable(&regions)
                 });
                 match surveyed {
                     _ if is_last => {
@@ -205,7 +206,7 @@ impl<'a> Survey<'a> {
         }
         // Each description needs a time of its own in the index.
         let at_ms = now_ms().max(self.head.presence.seen_ms + 1);
-        let regions = roster::regions(ledger.plan.session)?;
+        let regions = roster::regions(ledger.plan)?;
         let description = (self.describe)(&regions)?;
         self.clock.recheck(ledger.plan)?;
         self.publish(at_ms, description)

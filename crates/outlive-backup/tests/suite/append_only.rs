@@ -30,7 +30,7 @@ fn runs_that_may_not_delete_warn_once_and_a_run_that_may_removes_what_they_left(
     let (_server, site) = site();
     let primary = site.create(&small());
     save(&primary, "state");
-    for site in [site.fork().in_format_1(), site] {
+    for site in [site.fork(), site.in_format_1()] {
         let denying = bucket(&site, Deleting::Denied);
         for run in 0..40 {
             append(&primary, "update");

@@ -76,6 +76,7 @@ fn a_wrong_missing_or_needless_key_is_refused_and_changes_nothing() {
     save(&site.create(&small()), "state");
     let plain = site.fork();
     plain.back_up().unwrap();
+    plain.forget();
     keyed(&site, OLD).back_up().unwrap();
     for (site, error) in [
         (keyed(&site, NEW), KeyError::Wrong),
@@ -102,6 +103,7 @@ fn an_object_of_another_name_or_backup_is_damage() {
     let (plain, other) = (site.fork(), keyed(&site.fork(), OLD));
     let [head, plain_head, other_head] = [keyed(&site, OLD), plain, other].map(|it| {
         it.back_up().unwrap();
+        it.forget();
         objects(&it, "heads").pop().unwrap()
     });
     let largest = objects(&site, "data")
@@ -187,5 +189,6 @@ fn two_first_writers_agree_on_one_data_key() {
             "{turn}: {ended:?}"
         );
         assert_eq!(keyed(&site, OLD).times().len(), 1);
+        site.forget();
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outlive_backup::Error;
 
-use crate::support::{moment, save, site, small};
+use crate::support::{save, site, small};
 
 #[test]
 fn only_a_shorter_retention_that_removes_most_needs_consent() {
@@ -25,18 +25,4 @@ fn only_a_shorter_retention_that_removes_most_needs_consent() {
     run(0, true).unwrap();
     run(0, false).unwrap();
     assert!(matches!(site.state(first), Err(Error::NoSuchTime { .. })));
-}
-
-#[test]
-fn an_ambiguous_retention_removes_nothing_without_consent() {
-    let (_server, site) = site();
-    let first_ms = save(&site.create(&small()), "state");
-    // These runs make the backup much longer than the part that would expire.
-    (0..10).for_each(|_| drop(site.back_up().unwrap()));
-    let mut plan = site.plan();
-    (plan.shorten, plan.keep_for_is_ambiguous) = (false, true);
-    plan.keep_for = Some(Duration::from_millis(moment() - first_ms));
-    assert!(matches!(plan.once(), Err(Error::Shortens { .. })));
-    plan.keep_for = Some(Duration::from_secs(3600));
-    plan.once().unwrap();
 }

@@ -287,7 +287,7 @@ fn a_place_holds_one_region_or_one_site() {
 fn listings_step_over_few_deleted_commits_however_old_the_backup_is() {
     let (_server, site) = site();
     save(&site.create(&small()), "state");
-    for (format, mut site) in [(1, site.fork().in_format_1()), (2, site)] {
+    for (format, mut site) in [(2, site.fork()), (1, site.in_format_1())] {
         let bucket = Hooked {
             is_aged: true,
             ..site.bucket()

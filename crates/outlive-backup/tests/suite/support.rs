@@ -73,6 +73,11 @@ impl Site {
         }
     }
 
+    /// Lets a backup begin in another empty store: for the manager, they all have one name.
+    pub(crate) fn forget(&self) {
+        outlive_backup::forget(&self.session, NAME).unwrap();
+    }
+
     /// With a copy of the backup.
     pub(crate) fn fork(&self) -> Self {
         Self {

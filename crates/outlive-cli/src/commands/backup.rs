@@ -49,6 +49,10 @@ pub(crate) struct Backup {
     /// Needs an administrator, which becomes a reader of every region
     #[arg(long, conflicts_with = "name")]
     all: bool,
+    /// With --all: leave these raw regions out. No backup can hold their bytes, so any other raw
+    /// region makes the command end with code 13, after it has stored the rest
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with = "name")]
+    skip_raw: Vec<String>,
     /// The target: a folder, or s3://BUCKET/PATH, gs://… or az://…. It holds one region or one site
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
@@ -88,6 +92,10 @@ enum Action {
     #[command(after_long_help = PLACES)]
     Verify(Stored),
     /// Stop the warnings about stored backups that are no longer updated; deletes nothing
+    ///
+    /// A target that has held a backup is refused when it is empty, as with a disk that is not
+    /// mounted. After `forget --to`, a new backup may begin there. Needs an owner of the region, an
+    /// administrator, or the identity that has run the backup.
     Forget {
         /// The region
         #[arg(required_unless_present = "all")]
@@ -134,18 +142,18 @@ impl Backup {
             follows: self.follow,
             store,
         };
-        let warn = |text: &str| printer.warn(text);
         let tell = |region: &str, event| printer.event(region, event);
         let describe;
         let scope = if let Some(name) = name {
             Scope::Region(name)
         } else {
-            let describer = Describer::new(session, store, &warn)?;
+            let describer = Describer::new(session, store)?;
             describe = move |regions: &[RegionView]| describer.site(regions);
             Scope::Site(&describe)
         };
         let mut plan = Plan::new(session, scope, store, &tell);
-        self.keep.apply(&mut plan, invocation.output)?;
+        self.keep.apply(&mut plan);
+        plan.skipped_raw = &self.skip_raw;
         (plan.takes_over, plan.accepts_loss) = (self.take_over, self.accept_loss);
         plan.max_age = self.max_age;
         plan.interval = self.every.unwrap_or(plan.interval);
@@ -165,7 +173,8 @@ impl Backup {
             error => error.into(),
         });
         let Some(summary) = summary? else {
-            warn("this process has sent no last commits: `outlive backup ls` shows what the backup has");
+            printer
+                .warn("this process has sent no last commits: `outlive backup ls` shows what the backup has");
             return Ok(());
         };
         printer.summary(event, summary)

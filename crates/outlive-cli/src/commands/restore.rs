@@ -215,7 +215,6 @@ impl RestoreCommand {
         warn: impl Fn(&str),
     ) -> (&'static str, Option<u64>) {
         match (outcome, catalog) {
-            (Outcome::Raw, _) => warn("a backup has no bytes of a raw region, so it holds zeros"),
             (Outcome::Restored(_) | Outcome::Done, Some(catalog)) => self.warn_of_doubts(&catalog, warn),
             (Outcome::Empty, Some(catalog)) => warn(&format!(
                 "the region was empty at that time, but the backup has other states of that name, the last at {}",
@@ -225,7 +224,7 @@ impl RestoreCommand {
         }
         match outcome {
             Outcome::Restored(restored) => ("restored", Some(restored.at_ms)),
-            Outcome::Empty | Outcome::Raw => ("empty", None),
+            Outcome::Empty => ("empty", None),
             Outcome::Done => ("restored_earlier", None),
         }
     }

@@ -222,7 +222,7 @@ fn a_clock_that_jumps_while_a_backup_follows_gives_it_no_wrong_time() {
 }
 
 #[test]
-fn a_place_that_is_emptied_gets_a_new_backup_only_from_a_new_command() {
+fn a_place_that_is_emptied_gets_a_new_backup_only_once_it_is_forgotten() {
     let world = World::new();
     let _server = world.serve();
     let place = &shop(&world);
@@ -236,7 +236,33 @@ fn a_place_that_is_emptied_gets_a_new_backup_only_from_a_new_command() {
         let refused = world.run(&["backup", "shop", "--to", place, "--follow"]);
         assert!(refused.stderr.contains("has vanished"));
     }
+    world.fails(&["backup", "shop", "--to", place], 2, "backup forget shop --to");
+    world.ok(&["backup", "forget", "shop"]);
     world.ok(&["backup", "shop", "--to", place]);
+}
+
+#[test]
+fn a_job_whose_disk_is_not_mounted_is_refused_under_every_manager() {
+    let world = World::new();
+    let mut server = world.serve();
+    let (place, disk) = (&shop(&world), world.path("disk"));
+    for subject in ["shop", "--all"] {
+        let job = ["backup", subject, "--to", place];
+        world.ok(&job);
+        fs::rename(place, &disk).unwrap();
+        server = world.serve_again(&server.kill());
+        world.fails(&job, 2, "has vanished");
+        assert!(!fs::exists(place).unwrap());
+        assert!(status(&world)["problems"].to_string().contains("has vanished"));
+        fs::rename(&disk, place).unwrap();
+        world.ok(&job);
+
+        fs::remove_dir_all(place).unwrap();
+        server = world.serve_again(&server.kill());
+        world.ok(&["backup", "forget", subject, "--to", place]);
+        world.ok(&job);
+        fs::remove_dir_all(place).unwrap();
+    }
 }
 
 #[test]
@@ -293,21 +319,17 @@ fn what_was_given_up_before_it_was_copied_is_a_gap() {
 }
 
 #[test]
-fn a_job_with_a_doubtful_unit_and_folder_continues_its_backup_with_warnings() {
+fn a_job_with_a_doubtful_folder_continues_its_backup_with_a_warning() {
     let world = World::new();
     let _server = world.serve();
     shop(&world);
-    let run = |place: &str, time: &str| {
-        let mut command = world.command(["backup", "shop", "--to", place, "--keep-for", time]);
+    let run = |place: &str| {
+        let mut command = world.command(["backup", "shop", "--to", place]);
         crate::support::ends_well(command.current_dir(world.path("")), &[0]).stderr
     };
-    run("./nas:shop", "10min");
-    let said = run("nas:shop", "10m");
-    assert!(
-        said.contains("not months") && said.contains("on this host"),
-        "{said}"
-    );
-    assert!(run("new", "10m").contains("not months"));
+    run("./nas:shop");
+    let said = run("nas:shop");
+    assert!(said.contains("on this host"), "{said}");
 }
 
 #[test]
@@ -335,9 +357,9 @@ fn mistakes_are_refused_with_advice() {
             "needs a unit",
         ),
         (
-            &["backup", "--all", "--to", new, "--keep-for", "1m"],
+            &["backup", "shop", "--to", new, "--keep-for", "6m"],
             2,
-            "1min or 31d",
+            "6min or 186d",
         ),
         (
             &["backup", "shop", "--to", place, "--keep-for", "0s"],

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::UsedPlaces;
 use crate::RegionId;
 use crate::codec::{DecodeError, Decoder, Encoder};
 
@@ -16,6 +17,8 @@ const MEMBERS: u8 = 4;
 const PAUSE: u8 = 5;
 const MAX_BACKUP_AGE: u8 = 6;
 const BACKED_UP: u8 = 7;
+const BACKUP_WATCHER: u8 = 8;
+const BACKUP_PLACES: u8 = 9;
 const RESTORE_MARK: u8 = 20;
 const AWAITS_MIRRORS: u8 = 21;
 
@@ -39,6 +42,10 @@ pub struct Purpose {
     pub max_backup_age_s: u64,
     /// A time that a stored backup can restore, in milliseconds since 1970.
     pub backed_up_ms: u64,
+    /// The valid name of the identity that has declared `max_backup_age_s`.
+    pub backup_watcher: String,
+    /// Where it has had stored backups.
+    pub backup_places: UsedPlaces,
     /// Set by the restore of a whole site, which recognises its own regions by it.
     pub restore_mark: u64,
     /// It was created with the default number of copies, in a site with too few hosts for mirrors.
@@ -101,6 +108,8 @@ impl Purpose {
             (PAUSE, shortest(self.pause)),
             (MAX_BACKUP_AGE, shortest(self.max_backup_age_s)),
             (BACKED_UP, shortest(self.backed_up_ms)),
+            (BACKUP_WATCHER, self.backup_watcher.clone().into_bytes()),
+            (BACKUP_PLACES, self.backup_places.encode()),
             (RESTORE_MARK, shortest(self.restore_mark)),
             (AWAITS_MIRRORS, shortest(self.awaits_mirrors.into())),
         ]);
@@ -133,6 +142,8 @@ impl Purpose {
             pause: number(&take(PAUSE))?,
             max_backup_age_s: number(&take(MAX_BACKUP_AGE))?,
             backed_up_ms: number(&take(BACKED_UP))?,
+            backup_watcher: String::from_utf8(take(BACKUP_WATCHER)).map_err(|_| INVALID)?,
+            backup_places: UsedPlaces::decode(&take(BACKUP_PLACES)).ok_or(INVALID)?,
             restore_mark: number(&take(RESTORE_MARK))?,
             awaits_mirrors: match take(AWAITS_MIRRORS)[..] {
                 [] => false,

@@ -453,12 +453,16 @@ impl Archives for Service {
         request: Request<v1::ArchiveStatus>,
     ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
         self.run(request, |shared, caller, report| async move {
+            let archives = &shared.inspector.archives;
+            let watcher = archives.admit(&caller, &report)?;
             if !report.target.is_empty() {
-                shared.inspector.archives.record(&caller, report.clone()).await?;
+                archives.record(&caller, report.clone()).await?;
             }
-            shared.expectations.note_backup(&report).await?;
-            let unix_ms = crate::catalog::now_ms();
-            Ok(v1::ReportArchiveResponse { unix_ms })
+            shared.expectations.note_backup(&report, watcher).await?;
+            Ok(v1::ReportArchiveResponse {
+                unix_ms: crate::catalog::now_ms(),
+                has_held_backup: archives.has_held_backup(&report),
+            })
         })
         .await
     }

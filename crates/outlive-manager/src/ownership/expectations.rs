@@ -14,11 +14,11 @@ use tokio::sync::Semaphore;
 
 use crate::access::rights::Sight;
 use crate::catalog::now_ms;
-use crate::limits;
 use crate::mirrors::unused::UnusedRegions;
 use crate::ownership::absent_pairs::record_absence;
 use crate::pairs::Attendance;
 use crate::site::parts::KnownRegion;
+use crate::{archives, limits};
 
 /// Changes that reports may have under way. A member's next report repeats one that was left out.
 const UNDER_WAY: usize = 256;
@@ -148,17 +148,32 @@ impl Expectations {
         })
     }
 
-    /// Records how old a backup may be and, if that is declared, how old it is. A backup of the
-    /// whole site counts for each region, too.
+    /// Records where a backup is, how old it may be and, if that is declared, how old it is. A
+    /// backup of the whole site counts for each region, too. `watcher` is the identity to which the
+    /// age in the report belongs from now on.
     ///
     /// # Errors
     /// Those of the units.
-    pub(crate) async fn note_backup(&self, report: &ArchiveStatus) -> Result<(), ControlError> {
-        let units = &self.site.units;
+    pub(crate) async fn note_backup(
+        &self,
+        report: &ArchiveStatus,
+        watcher: Option<&str>,
+    ) -> Result<(), ControlError> {
+        let (units, place) = (&self.site.units, archives::place_of(report));
         let reached_ms = report.age_ms.map_or(0, |age| now_ms().saturating_sub(age));
         let credit = |purpose: &mut Purpose| credit_backup(purpose, reached_ms, report.follows);
         let declare = |purpose: &mut Purpose| {
             purpose.max_backup_age_s = report.max_age_s.unwrap_or(purpose.max_backup_age_s);
+            match watcher {
+                _ if purpose.max_backup_age_s == 0 => purpose.backup_watcher.clear(),
+                Some(watcher) => watcher.clone_into(&mut purpose.backup_watcher),
+                None => {}
+            }
+            if archives::is_withdrawal(report) {
+                purpose.backup_places.remove(&place);
+            } else if report.age_ms.is_some() && !report.target.is_empty() {
+                purpose.backup_places.insert(&place);
+            }
             credit(purpose);
         };
         if report.region != WHOLE_SITE {

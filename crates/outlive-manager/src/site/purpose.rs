@@ -171,7 +171,9 @@ impl KnownRegion {
             if replaced.max_backup_age_s > 0 {
                 purpose.max_backup_age_s = replaced.max_backup_age_s;
                 purpose.backed_up_ms = replaced.backed_up_ms;
+                purpose.backup_watcher.clone_from(&replaced.backup_watcher);
             }
+            purpose.backup_places.extend(&replaced.backup_places);
         })
     }
 

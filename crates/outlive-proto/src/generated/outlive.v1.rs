@@ -39,12 +39,18 @@ pub struct ArchiveStatus {
     /// In reports, also without a target: sets RegionPurpose.max_backup_age_s.
     #[prost(uint64, optional, tag = "10")]
     pub max_age_s: ::core::option::Option<u64>,
+    /// In a report without a target: asks whether this target, on `host`, has held a backup.
+    #[prost(string, tag = "22")]
+    pub asked_target: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportArchiveResponse {
     /// The manager's clock. A report without a target only asks for it, and is not recorded.
     #[prost(uint64, tag = "1")]
     pub unix_ms: u64,
+    /// The `asked_target` has held a backup of the region, which was not forgotten since.
+    #[prost(bool, tag = "2")]
+    pub has_held_backup: bool,
 }
 /// Generated client implementations.
 pub mod archives_client {

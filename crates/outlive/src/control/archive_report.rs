@@ -13,10 +13,13 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 
 impl Session {
     /// Declares how old a region's newest stored backup may be before the status reports it. Zero
-    /// withdraws that. Needs the right to read the region. Administrators may name [`WHOLE_SITE`].
+    /// withdraws that. Needs the right to read the region. Only an owner, an administrator or the
+    /// identity that has declared an age may lengthen or withdraw it. Administrators may name
+    /// [`WHOLE_SITE`].
     ///
     /// # Errors
-    /// [`Error::NoSuchRegion`]; [`Error::Invalid`] while the site's upgrade is not finished.
+    /// [`Error::NoSuchRegion`], [`Error::NoAccess`]; [`Error::Invalid`] while the site's upgrade is
+    /// not finished.
     pub fn expect_backups(&self, name: &str, max_age: Duration) -> Result<()> {
         if !max_age.is_zero() {
             if name != WHOLE_SITE {
@@ -34,9 +37,28 @@ impl Session {
             max_age_s: Some(crate::session::seconds(max_age).into()),
             ..v1::ArchiveStatus::default()
         };
-        let mut client = self.control().archives.clone();
-        let answer = self.call(name, |_| async move { client.report_archive(report).await });
-        answer.result.map(drop)
+        self.ask_archives(report).map(drop)
+    }
+
+    /// Whether the manager remembers a stored backup in the place that a report names.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchRegion`], [`Error::Unreachable`].
+    #[doc(hidden)]
+    pub fn has_held_backup(&self, place: ArchiveReport) -> Result<bool> {
+        let question = v1::ArchiveStatus {
+            region: place.region,
+            asked_target: place.target,
+            host: place.host,
+            ..v1::ArchiveStatus::default()
+        };
+        Ok(self.ask_archives(question)?.has_held_backup)
+    }
+
+    fn ask_archives(&self, report: ArchiveStatus) -> Result<v1::ReportArchiveResponse> {
+        let (mut client, name) = (self.control().archives.clone(), report.region.clone());
+        let answer = self.call(&name, |_| async move { client.report_archive(report).await });
+        answer.result
     }
 
     /// Replaces what the status says about a stored backup. Returns the manager's time, in

@@ -86,6 +86,7 @@ impl ArchiveReport {
             stands_by: self.stands_by,
             before_loss_unix_ms: self.before_loss_unix_ms,
             went_back: self.went_back,
+            asked_target: String::new(),
         }
     }
 }

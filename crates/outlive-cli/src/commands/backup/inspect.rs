@@ -61,7 +61,10 @@ impl Stored {
             .map(|it| outlive_backup::verify(it, &|bytes| bar.inc(bytes)))
             .collect();
         bar.finish_and_clear();
-        let (all, described) = (all.map_err(found)?, contents.verify_descriptions());
+        let (all, mut described) = (all.map_err(found)?, contents.verify_descriptions());
+        if is_site {
+            described = described.and_then(|()| contents.verify_completeness());
+        }
         let is_whole = all.iter().all(|it| it.damaged.is_empty());
         let (is_ok, bytes) = (
             is_whole && described.is_ok(),
@@ -145,7 +148,7 @@ fn list_site(contents: &Contents, store: &Store, output: Output) -> Result<(), F
     }
     for (name, is_raw) in others {
         let (content, remark) = match is_raw {
-            true => ("raw", "only its settings"),
+            true => ("raw", "NOT STORED"),
             false if contents.was_empty(&name, None) => ("empty", "only its settings"),
             false => ("unknown", "NO DATA YET"),
         };

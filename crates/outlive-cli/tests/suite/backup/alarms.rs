@@ -213,3 +213,33 @@ fn a_periodic_backup_that_is_refused_has_failed() {
     assert_ne!(world.run(&["backup", "shop", "--to", place]).code, 0);
     assert!(has_alarm(&world, "holds other files"));
 }
+
+#[test]
+fn a_reader_ends_only_the_watches_that_it_has_set() {
+    let world = World::new();
+    let server = world.serve();
+    let place = &shop(&world);
+    let [context, own] = &["viewer.json", "own"].map(|it| world.path(it).display().to_string());
+    world.ok(&["access", "issue", "viewer", "--output", context]);
+    world.ok(&["region", "grant", "shop", "--reader", "viewer"]);
+    let as_viewer = |line: &[&str]| {
+        world
+            .run(&[&["--context", context, "backup"], line].concat())
+            .code
+    };
+    let job = |age| as_viewer(&["shop", "--to", own, "--max-age", age]);
+    let watch = || crate::purposes::purpose(&world, "shop")["max_backup_age_s"].as_u64();
+    assert_eq!(job("1h"), 0);
+    let _server = world.serve_again(&server.kill());
+    assert_eq!((job("2h"), as_viewer(&["forget", "shop"]), watch()), (0, 0, None));
+
+    world.ok(&["backup", "shop", "--to", place, "--max-age", "2h"]);
+    assert_eq!([job("2h"), job("1h"), job("2h"), job("0s")], [0, 0, 9, 9]);
+    assert_eq!(as_viewer(&["forget", "shop"]), 9);
+    assert_eq!(as_viewer(&["forget", "shop", "--to", place]), 9);
+    assert_eq!(as_viewer(&["forget", "shop", "--to", own]), 0);
+    assert_eq!(status(&world)["backups"][0]["target"], **place);
+    assert_eq!(watch(), Some(3600));
+    world.ok(&["region", "grant", "shop", "--owner", "viewer"]);
+    assert_eq!((as_viewer(&["forget", "shop"]), watch()), (0, None));
+}

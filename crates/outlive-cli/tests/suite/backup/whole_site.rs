@@ -102,7 +102,6 @@ fn a_drill_has_everything_and_leaves_production_alone() {
         "region create shop --size 1MiB --owner shop --reader thief",
         "region create later --size 1MiB --slots 4 --keep-for 1d",
         "region create files --size 16MiB --directory",
-        "region create raw --size 64KiB --raw --owner shop",
         "--context ~/shop save shop -- echo first",
         BACK_UP,
     ] {
@@ -134,10 +133,9 @@ fn a_drill_has_everything_and_leaves_production_alone() {
     let restored = out.ok(drill, &format!("--json {RESTORE} {at}"));
     assert_eq!(
         results(&restored),
-        json!({"files": "empty", "later": "empty", "raw": "empty", "shop": "restored"})
+        json!({"files": "empty", "later": "empty", "shop": "restored"})
     );
-    assert!(restored.stderr.contains("holds zeros"), "{}", restored.stderr);
-    for name in ["files", "later", "raw", "shop"] {
+    for name in ["files", "later", "shop"] {
         assert_eq!(settings(drill, name), settings(production, name), "{name}");
     }
     assert_eq!(drill.ok(&["load", "shop"]), b"first\n");
@@ -155,6 +153,45 @@ fn a_drill_has_everything_and_leaves_production_alone() {
         "second\n"
     );
     await_ok(production);
+}
+
+#[test]
+fn a_raw_region_fails_the_backup_until_it_is_skipped_and_never_returns_as_zeros() {
+    let (out, lost, new) = (Outside::new(), &World::new(), &World::new());
+    let _servers = [lost.serve(), new.serve()];
+    out.ok(lost, "region create table --size 64KiB --raw");
+    lost.create_small("shop");
+    lost.ok_with_input(&["save", "shop"], b"paid");
+    let (back_up, verify, restore) = (
+        "backup --all --to ~/site",
+        "backup verify ~/site",
+        "restore ~/site --all",
+    );
+    for (site, line) in [(lost, back_up), (lost, verify), (new, restore)] {
+        let Outcome { code, stderr, .. } = out.run(site, line);
+        assert!(
+            code == 13 && stderr.contains("--skip-raw table"),
+            "{line}: {code} {stderr}"
+        );
+    }
+    await_problem(lost, Kind::BackupOld);
+    assert_eq!(new.ok(&["load", "shop"]), b"paid");
+    new.fails(&["region", "show", "table"], 3, "table");
+
+    out.ok(lost, &format!("{back_up} --skip-raw table,shop"));
+    await_ok(lost);
+    out.ok(lost, verify);
+    let restored = out.ok(new, &format!("--json {restore}"));
+    assert_eq!(results(&restored), json!({"shop": "restored_earlier"}));
+
+    let mut follow = lost.command(["backup", "--all", "--follow", "--to"]);
+    follow.arg(out.0.path("site"));
+    let _follower = Process::start(follow);
+    eventually(|| {
+        super::status(lost)["problems"]
+            .to_string()
+            .contains("--skip-raw table")
+    });
 }
 
 #[test]

@@ -96,7 +96,7 @@ impl StoredBackup {
 }
 
 fn follow(session: &Session, store: &Store) -> outlive_backup::Result<()> {
-    let describer = Describer::new(session, store, &|_| ())?;
+    let describer = Describer::new(session, store)?;
     let describe = |regions: &[RegionView]| describer.site(regions);
     let tell = |name: &str, event| machine::trace(|| format!("{name}: {event:?}"));
     Plan::new(session, Scope::Site(&describe), store, &tell)
