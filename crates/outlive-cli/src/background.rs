@@ -171,10 +171,13 @@ fn arguments(given: impl Iterator<Item = OsString>, waiting: u32) -> Vec<OsStrin
         .collect()
 }
 
-/// The failure of a process that ended before it was ready. A process that ended with an exit code
-/// has reported the reason itself.
+/// The failure of a process that ended before it was ready. A process that has failed has reported
+/// the reason itself. One that was told to stop has not.
 fn ended(status: ExitStatus) -> Failure {
-    let exit = status.code().and_then(Exit::of_code);
+    let exit = status
+        .code()
+        .and_then(Exit::of_code)
+        .filter(|exit| *exit != Exit::Success);
     match (exit, status.signal()) {
         (Some(exit), _) => Failure::reported(exit),
         (None, Some(signal)) => Failure::new(
@@ -182,5 +185,15 @@ fn ended(status: ExitStatus) -> Failure {
             format!("signal {signal} ended the process before it was ready"),
         ),
         (None, None) => Failure::new(Exit::Failure, "the process ended before it was ready"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_is_stopped_before_it_is_ready_has_not_succeeded() {
+        assert_eq!(ended(ExitStatus::from_raw(0)).exit, Exit::Failure);
     }
 }

@@ -209,7 +209,8 @@ impl Kv {
         }
     }
 
-    /// Prints each change of role until a signal arrives or the member ends.
+    /// Prints each change of role until a signal arrives or the member ends. With a `log`, it goes
+    /// into the background once it serves or follows, and fails if it can do neither.
     async fn follow(
         &self,
         server: &Server,
@@ -229,6 +230,10 @@ impl Kv {
             let view = changes.borrow_and_update().clone();
             let missing = server.member().missing().filter(|_| view.role == Role::Holding);
             let now = Some((view.role, view.generation, missing.clone()));
+            if let Some(missing) = missing.as_ref().filter(|_| log.is_some()) {
+                let message = format!("pair {} cannot serve: {missing}", self.pair);
+                return Err(Failure::new(Exit::Failure, message));
+            }
             if shown != now {
                 shown = now;
                 reminder.set(tokio::time::sleep(SLOW_START));
@@ -240,8 +245,10 @@ impl Kv {
             if view.role == Role::Stopped {
                 return Ok(view);
             }
-            if view.role != Role::Starting
-                && let Some(log) = log.take()
+            if matches!(
+                view.role,
+                Role::Primary | Role::HandingOver | Role::Backup | Role::Suspecting
+            ) && let Some(log) = log.take()
             {
                 log.take_over_output(output)?;
             }

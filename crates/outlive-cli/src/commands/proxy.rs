@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::{MemberKind, Session};
@@ -95,7 +95,11 @@ struct Announcer<'a> {
     output: Output,
     address: SocketAddr,
     metrics: Option<SocketAddr>,
+    /// Until the proxy has gone into the background.
     log: Option<Log>,
+    /// It does that when it has a primary, and waits for one as long as a client would.
+    patience: Duration,
+    began: Instant,
     figures: watch::Sender<Figures>,
     warnings: Vec<String>,
 }
@@ -150,6 +154,8 @@ impl Proxy {
             log: self
                 .background
                 .log(self.log_path(&invocation.context_path()?, address))?,
+            patience: self.patience,
+            began: Instant::now(),
             figures,
             warnings: Vec::new(),
         };
@@ -318,10 +324,27 @@ impl Announcer<'_> {
         let metrics = metrics.map(|url| format!(", metrics {url}")).unwrap_or_default();
         let text = format!("proxy for {}: listening on {}{metrics}", self.name, self.address);
         service::ready(&text);
-        self.output.result(&event, || text)?;
-        self.log
-            .take()
-            .map_or(Ok(()), |log| log.take_over_output(self.output))
+        self.output.result(&event, || text)
+    }
+
+    /// Goes into the background, if that is wanted and clients can be served.
+    fn detach(&mut self, has_primary: bool) -> Result<(), Failure> {
+        if let Some(log) = self.log.take_if(|_| has_primary) {
+            return log.take_over_output(self.output);
+        }
+        if self.log.is_none() || self.began.elapsed() < self.patience {
+            return Ok(());
+        }
+        let (name, patience) = (self.name, self.patience);
+        let why = self
+            .warnings
+            .last()
+            .map(|why| format!(" ({why})"))
+            .unwrap_or_default();
+        let message = format!(
+            "the proxy has reached no primary of {name} for {patience:?}{why}: see `outlive status {name}`, or raise --patience"
+        );
+        Err(Failure::new(Exit::TryAgain, message))
     }
 
     /// Prints each change of the primary, and each warning when it begins to apply.
@@ -331,6 +354,7 @@ impl Announcer<'_> {
         }
         self.warnings = warnings;
         let primary = figures.primary.clone();
+        self.detach(primary.is_some())?;
         if self.figures.send_replace(figures).primary == primary {
             return Ok(());
         }

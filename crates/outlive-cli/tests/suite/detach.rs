@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::child_process::await_gone;
+use crate::support::site::eventually;
 use crate::support::{Process, World, ends_well, serving};
 use outlive_chaos::lab::Lab;
 use rustix::process::{Pid, Signal, kill_process};
@@ -92,6 +93,61 @@ fn programs_are_told_of_a_detached_server_or_why_there_is_none() {
     let arguments = [&serving(&missing), &["--detach", "--json"][..]].concat();
     let said = other.fails(&arguments, 12, r#""code":"media_failed""#);
     assert!(said.contains("missing"), "{said}");
+}
+
+#[test]
+fn a_member_that_cannot_serve_does_not_go_into_the_background() {
+    let world = World::in_memory();
+    let _server = world.serve();
+    let start = [
+        "kv",
+        "--pair",
+        "cache",
+        "--listen",
+        "127.0.0.1:0",
+        "--size",
+        "8MiB",
+        "--detach",
+    ];
+    let background = Background::of(&String::from_utf8(world.ok(&start)).unwrap());
+    let remembered = world.path("context.json.pairs/cache.json");
+    eventually(|| remembered.exists());
+    background.end(Signal::TERM);
+    world.ok(&["region", "rm", "cache", "--yes"]);
+    let outcome = world.run(&start);
+    let _background = Background::of(&outcome.text());
+    assert_eq!(outcome.code, 1, "{}", outcome.text());
+    let error = outcome.stderr.lines().last().unwrap();
+    assert!(
+        error.contains("cannot serve") && error.contains("--discard-state"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_proxy_that_reaches_no_primary_does_not_go_into_the_background() {
+    let world = World::in_memory();
+    let _server = world.serve();
+    let mut member = world.member("8MiB");
+    member.args(["--advertise", &world.kept_address()]);
+    let member = Process::start(member);
+    member.await_role("primary");
+    let outcome = world.run(&[
+        "proxy",
+        "cache",
+        "--listen",
+        "127.0.0.1:0",
+        "--patience",
+        "100ms",
+        "--detach",
+    ]);
+    let _background = Background::of(&outcome.text());
+    assert_eq!(outcome.code, 75, "{}", outcome.text());
+    assert!(
+        outcome.stderr.contains("reached no primary"),
+        "{}",
+        outcome.stderr
+    );
 }
 
 /// The shell commands in the README.
