@@ -2,16 +2,24 @@
 //!
 //! Neither is part of the replicated state.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
-use self::early::{Early, Renewed};
+pub(crate) use self::history::{Cursor, Note};
+use self::history::{History, Planned};
 use crate::glob;
 
-mod early;
+mod history;
+
+/// The effect `publish CHANNEL NOTE` journals a [`Note`]. Every release since 0.2.0 passes over it.
+pub(crate) const NOTE: &str = "publish";
+/// The request that journals a [`Note::Tick`].
+pub(crate) const TICK: &str = "outlive.tick";
 
 /// Most bytes of messages that wait for one subscriber. Beyond it, the subscriber is disconnected,
 /// because a publisher must not wait for it. Redis's default.
@@ -27,13 +35,19 @@ pub(crate) struct Channels(Arc<Mutex<Table>>);
 struct Table {
     /// The subscribers of each name, for each [`Kind`].
     names: [HashMap<Bytes, Subscribers>; 3],
-    early: Early,
+    history: History,
+    /// The subscribers of proxies, who keep a cursor.
+    proxied: HashMap<u64, Arc<Mailbox>>,
+    renewals: u64,
+    /// Wakes the task that sends a [`TICK`].
+    tick: Arc<Notify>,
 }
 
 /// By the client's id. Copy-on-write, because a publication keeps them until its commit.
 type Subscribers = Arc<BTreeMap<u64, Arc<Mailbox>>>;
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// The journal holds its number in a [`Note`].
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Channel,
     Pattern,
@@ -54,6 +68,12 @@ pub(crate) struct Mailbox {
     room: Arc<Semaphore>,
     /// Ends the client's connection.
     kill: Arc<Notify>,
+    /// The messages in the queue.
+    messages: AtomicUsize,
+    /// The queue holds a [`Mail::Progress`].
+    has_progress: AtomicBool,
+    /// The last cursor of a proxy's subscriber, once it is dismissed.
+    end: OnceLock<Option<Cursor>>,
 }
 
 pub(crate) enum Mail {
@@ -65,6 +85,8 @@ pub(crate) enum Mail {
     },
     /// This member has stopped being primary, so the client may miss messages from here on.
     Dismissal,
+    /// The client's proxy needs a new cursor.
+    Progress,
 }
 
 #[derive(Debug)]
@@ -80,23 +102,107 @@ pub(crate) struct Message {
 /// A message with the subscribers that it had when it was published.
 pub(crate) struct Publication {
     message: Arc<Message>,
-    to: Vec<(Option<Bytes>, Subscribers)>,
+    to: Receivers,
     channels: Channels,
-    number: u64,
+    planned: Planned,
+    /// The table's count at that time.
+    renewals: u64,
 }
+
+/// The subscribers of a channel, and those of each pattern that matches it.
+type Receivers = Vec<(Option<Bytes>, Subscribers)>;
 
 impl Channels {
     pub(crate) fn add(&self, kind: Kind, name: Bytes, mailbox: &Arc<Mailbox>) {
         self.lock().add(kind, name, mailbox);
     }
 
-    /// Adds a subscription that began at an earlier primary. It also gets this primary's first
-    /// messages.
-    pub(crate) fn renew(&self, kind: Kind, name: Bytes, mailbox: &Arc<Mailbox>) {
+    /// Adds the subscriptions that a proxy has brought from another connection, and sends their
+    /// messages after its cursor. Returns false, and does neither, if one of those may be lost.
+    pub(crate) fn renew(&self, names: &[BTreeSet<Bytes>; 3], cursor: Cursor, mailbox: &Arc<Mailbox>) -> bool {
         let mut table = self.lock();
-        table.add(kind, name.clone(), mailbox);
-        let mailbox = mailbox.clone();
-        table.early.renew(Renewed { kind, name, mailbox });
+        let is_named = |kind: Kind, channel: &[u8]| names[kind as usize].contains(channel);
+        let patterns = |kind, channel: &[u8]| -> Vec<Bytes> {
+            let all = names[Kind::Pattern as usize].iter();
+            all.filter(|pattern| matches(pattern, kind, channel))
+                .cloned()
+                .collect()
+        };
+        let is_wanted = |kind, channel: &[u8]| is_named(kind, channel) || !patterns(kind, channel).is_empty();
+        let Some(missed) = table.history.after(cursor, is_wanted) else {
+            return false;
+        };
+        for message in missed {
+            if is_named(message.kind, &message.channel) {
+                mailbox.deliver(message, None);
+            }
+            for pattern in patterns(message.kind, &message.channel) {
+                mailbox.deliver(message, Some(pattern));
+            }
+        }
+        for kind in Kind::ALL {
+            names[kind as usize]
+                .iter()
+                .for_each(|name| table.add(kind, name.clone(), mailbox));
+        }
+        table.proxied.insert(mailbox.client, mailbox.clone());
+        table.renewals += 1;
+        mailbox.announce();
+        true
+    }
+
+    /// Keeps a new subscriber's cursor from getting old, until it [leaves](Self::remove_proxied).
+    pub(crate) fn add_proxied(&self, mailbox: &Arc<Mailbox>) {
+        self.lock().proxied.insert(mailbox.client, mailbox.clone());
+    }
+
+    pub(crate) fn remove_proxied(&self, mailbox: &Mailbox) {
+        self.lock().proxied.remove(&mailbox.client);
+    }
+
+    /// The cursor of a subscriber that has all messages which were taken from its mailbox. `None`
+    /// while others wait there.
+    pub(crate) fn cursor(&self, mailbox: &Mailbox) -> Option<Cursor> {
+        let table = self.lock();
+        let cursor = mailbox.end.get().copied().unwrap_or(table.history.cursor());
+        cursor.filter(|_| mailbox.messages.load(SeqCst) == 0 && !mailbox.room.is_closed())
+    }
+
+    /// Whether a new subscriber needs a [`TICK`], so that a successor knows its cursor.
+    pub(crate) fn needs_tick(&self) -> bool {
+        let history = &self.lock().history;
+        history.needs_tick() || history.cursor().is_none()
+    }
+
+    /// Waits until the present subscribers need one.
+    pub(crate) async fn await_tick(&self) {
+        let tick = self.lock().tick.clone();
+        tick.notified().await;
+    }
+
+    pub(crate) fn plan_tick(&self, is_full: bool) -> Option<Planned> {
+        self.lock().history.plan_tick(is_full)
+    }
+
+    pub(crate) fn commit_tick(&self, tick: Planned) {
+        self.lock().commit(tick, None);
+    }
+
+    pub(crate) fn note_snapshot(&self) {
+        let mut table = self.lock();
+        if table.history.note_snapshot() {
+            table.tick.notify_one();
+        }
+    }
+
+    /// Applies a note of the journal. One that this release cannot read counts as a gap.
+    pub(crate) fn follow(&self, note: Option<Note>, channel: &[u8]) {
+        self.lock().history.follow(note.unwrap_or(Note::Gap), channel);
+    }
+
+    /// Forgets all messages, because the state was replaced.
+    pub(crate) fn forget(&self) {
+        self.lock().history.clear();
     }
 
     pub(crate) fn remove(&self, kind: Kind, name: &[u8], mailbox: &Mailbox) {
@@ -110,26 +216,24 @@ impl Channels {
     }
 
     /// Finds the subscribers of a message, but sends nothing yet.
-    pub(crate) fn address(&self, message: Message) -> Publication {
-        let Table { names, early } = &mut *self.lock();
-        let direct = names[message.kind as usize].get(&message.channel);
-        let direct = direct.map(|all| (None, all.clone()));
-        let matching = names[Kind::Pattern as usize]
-            .iter()
-            .filter(|(pattern, _)| message.matches(pattern))
-            .map(|(pattern, all)| (Some(pattern.clone()), all.clone()));
+    pub(crate) fn address(&self, message: Message, is_full: bool) -> Publication {
+        let mut table = self.lock();
         Publication {
-            to: direct.into_iter().chain(matching).collect(),
+            to: table.receivers(&message),
+            planned: table.history.plan_message(message.kind, is_full),
             message: Arc::new(message),
             channels: self.clone(),
-            number: early.number(),
+            renewals: table.renewals,
         }
     }
 
     /// Tells each subscriber that this member is no longer primary.
     pub(crate) fn dismiss(&self) {
         let mut table = self.lock();
-        table.early.reset();
+        for mailbox in table.proxied.values() {
+            mailbox.end.get_or_init(|| table.history.cursor());
+        }
+        table.history.step_down();
         let subscribers = table.names.iter().flat_map(HashMap::values);
         let distinct: HashMap<_, _> = subscribers.flat_map(|all| all.iter()).collect();
         distinct
@@ -166,6 +270,22 @@ impl Table {
         let subscribers = self.names[kind as usize].entry(name).or_default();
         Arc::make_mut(subscribers).insert(mailbox.client, mailbox.clone());
     }
+
+    fn receivers(&self, message: &Message) -> Receivers {
+        let direct = self.names[message.kind as usize].get(&message.channel);
+        let direct = direct.map(|all| (None, all.clone()));
+        let matching = self.names[Kind::Pattern as usize]
+            .iter()
+            .filter(|(pattern, _)| matches(pattern, message.kind, &message.channel))
+            .map(|(pattern, all)| (Some(pattern.clone()), all.clone()));
+        direct.into_iter().chain(matching).collect()
+    }
+
+    fn commit(&mut self, planned: Planned, message: Option<Arc<Message>>) {
+        if self.history.commit(planned, message) {
+            self.proxied.values().for_each(|mailbox| mailbox.announce());
+        }
+    }
 }
 
 impl Publication {
@@ -179,21 +299,32 @@ impl Publication {
         self.message.bytes() + size_of_val(&self.to[..])
     }
 
+    /// What the journal must get with it.
+    pub(crate) fn note(&self) -> Option<Note> {
+        self.planned.note
+    }
+
     /// Queues the message for each subscriber, without waiting for any.
-    pub(crate) fn deliver(self) {
-        self.channels.lock().early.deliver(self.number, &self.message);
+    pub(crate) fn deliver(mut self) {
+        // No subscriber may get a cursor that is ahead of its mailbox, or behind it.
+        let mut table = self.channels.lock();
+        if self.renewals != table.renewals {
+            // A subscriber that was renewed meanwhile has been subscribed all along.
+            self.to = table.receivers(&self.message);
+        }
         for (pattern, all) in &self.to {
             all.values()
                 .for_each(|mailbox| mailbox.deliver(&self.message, pattern.clone()));
         }
+        table.commit(self.planned, Some(self.message));
     }
 }
 
-impl Message {
-    fn matches(&self, pattern: &[u8]) -> bool {
-        self.kind == Kind::Channel && glob::matches(pattern, &self.channel)
-    }
+fn matches(pattern: &[u8], kind: Kind, channel: &[u8]) -> bool {
+    kind == Kind::Channel && glob::matches(pattern, channel)
+}
 
+impl Message {
     fn bytes(&self) -> usize {
         self.channel.len() + self.text.len() + MESSAGE_BYTES
     }
@@ -208,15 +339,37 @@ impl Mailbox {
             queue,
             room,
             kill,
+            messages: AtomicUsize::new(0),
+            has_progress: AtomicBool::new(false),
+            end: OnceLock::new(),
         };
         (Arc::new(mailbox), receiver)
     }
 
+    /// Notes that the connection has taken this from the queue.
+    pub(crate) fn note_taken(&self, mail: &Mail) {
+        match mail {
+            Mail::Message { .. } => _ = self.messages.fetch_sub(1, SeqCst),
+            Mail::Progress => self.has_progress.store(false, SeqCst),
+            Mail::Dismissal => {}
+        }
+    }
+
+    fn announce(&self) {
+        if !self.has_progress.swap(true, SeqCst) {
+            self.send(Mail::Progress);
+        }
+    }
+
     fn deliver(&self, message: &Arc<Message>, pattern: Option<Bytes>) {
+        if self.end.get().is_some() && message.is_data {
+            return;
+        }
         let bytes = message.bytes() + pattern.as_ref().map_or(0, Bytes::len);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) {
             let message = message.clone();
+            self.messages.fetch_add(1, SeqCst);
             self.send(Mail::Message {
                 message,
                 pattern,
@@ -236,5 +389,41 @@ impl Mailbox {
     fn send(&self, mail: Mail) {
         // The receiver is gone only if the client has no subscription left.
         let _ = self.queue.send(mail);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewed_subscriber_gets_each_message_of_this_primary_once() {
+        let channels = Channels::default();
+        let address = |text: &'static str| {
+            let message = Message {
+                kind: Kind::Channel,
+                channel: "news".into(),
+                text: text.into(),
+                is_data: true,
+            };
+            channels.address(message, false)
+        };
+        let (mailbox, mut inbox) = Mailbox::open(1, Arc::default());
+        address("received").deliver();
+        let cursor = channels.cursor(&mailbox).expect("its mailbox is empty");
+        address("before").deliver();
+        let during = address("during");
+        let names = [BTreeSet::new(), BTreeSet::from(["n*".into()]), BTreeSet::new()];
+        assert!(channels.renew(&names, cursor, &mailbox));
+        let after = address("after");
+        during.deliver();
+        after.deliver();
+        assert_eq!(channels.cursor(&mailbox), None);
+        let mail = std::iter::from_fn(|| inbox.try_recv().ok());
+        let texts = mail.filter_map(|mail| match mail {
+            Mail::Message { message, .. } => Some(message.text.clone()),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(texts), ["before", "during", "after"]);
     }
 }

@@ -91,6 +91,10 @@ pub(crate) enum Manner {
     Usual,
     /// It moves an item from its first key to its second, so it adds next to nothing.
     Moves,
+    /// It takes items out of a collection, as a worker takes a job: see [`crate::credit`].
+    Takes,
+    /// It makes a copy of its first key, which shares its memory until a snapshot is loaded.
+    Copies,
     /// It deletes each key that it names.
     Deletes,
     /// It is a write of a stream's consumer. Unlike a pop, it leaves the entries in the store.

@@ -3,17 +3,19 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use outlive_pair::Weight;
+use outlive_pair::{Turn, Weight};
 
 use crate::changes::Changes;
+use crate::channels::Channels;
 use crate::commands::blocking::with_key;
 use crate::commands::{Call, DATABASES, Handler, Manner, Outcome};
 use crate::compat::stamps;
+use crate::credit::Credit;
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
-use crate::memory::in_slabs;
+use crate::memory::{self, Data, Meter, in_slabs};
 use crate::number::count;
-use crate::reply::{Reply, Room};
+use crate::reply::{LONG_BYTES, Reply, Room};
 use crate::sessions::{Sessions, Tag, pack, unpack};
 use crate::stats::Stats;
 use crate::store::{Entry, Store, View};
@@ -24,10 +26,16 @@ use crate::watches::{Basis, Name, RENEW, Renewal, Watches};
 pub(crate) struct Databases {
     pub stores: [Store; DATABASES],
     pub sessions: Sessions,
-    /// These two are told of each change, but are no part of the state.
+    /// These are told of changes, but are no part of the state.
     pub watches: Watches,
     pub changes: Changes,
+    pub channels: Channels,
+    pub credit: Credit,
     pub stats: Arc<Stats>,
+    /// Whether the current entry has run a write.
+    pub has_written: bool,
+    /// The memory that its writes have asked for.
+    asked_bytes: usize,
 }
 
 impl Databases {
@@ -35,6 +43,7 @@ impl Databases {
     pub(crate) fn advance(&mut self, now_ms: u64) {
         self.stores.iter_mut().for_each(|store| store.advance(now_ms));
         self.changes.begin_entry(now_ms);
+        (self.has_written, self.asked_bytes) = (false, 0);
     }
 
     /// Carries out a call at the stores' time. The watch of a guarded one must have passed.
@@ -46,7 +55,7 @@ impl Databases {
     }
 
     /// As [`apply`](Self::apply), for a whole journal entry, or for the command behind its tag.
-    /// Returns the encoded reply.
+    /// Returns the encoded reply, unless the call was refused memory.
     pub(crate) fn apply_entry(&mut self, tag: Option<Tag>, call: Call<'_>) -> Vec<u8> {
         let outcome = match call.command.handler {
             Handler::Once => self.apply_once(&call).map(Reply::Encoded),
@@ -54,6 +63,7 @@ impl Databases {
             _ => self.apply(call),
         };
         match tag {
+            _ if memory::has_refused() => Vec::new(),
             Some(tag) => self.keep(&tag, &call, outcome),
             None => outcome.unwrap_or_else(Reply::from).into_vec(),
         }
@@ -83,25 +93,31 @@ impl Databases {
         self.stats
             .expired_keys
             .add(self.stores.iter_mut().map(Store::take_expired).sum());
-        self.stats
-            .set_used(self.stores.iter().map(Store::heap_bytes).sum());
+        let bytes = self.heap_bytes();
+        self.credit.repay(self.counted_bytes().saturating_sub(bytes));
+        self.stats.set_used(bytes);
         self.stats.proxy_sessions.set(self.sessions.len() as u64);
         let deadline_ms = self.stores.iter().filter_map(Store::first_deadline_ms).min();
         self.stats.set_times(self.stores[0].now_ms(), deadline_ms);
     }
 
+    fn heap_bytes(&self) -> usize {
+        self.stores.iter().map(Store::heap_bytes).sum()
+    }
+
+    /// The same after the last request.
+    fn counted_bytes(&self) -> usize {
+        usize::try_from(self.stats.used_bytes.get()).unwrap_or(usize::MAX)
+    }
+
     fn change(&mut self, call: Call<'_>) -> Outcome {
-        let (name, args) = (call.command.name, call.args());
+        let args = call.args();
         match call.command.handler {
-            Handler::Write(write) | Handler::Shrink(write) => {
-                self.changes.note(&call);
-                let store = &mut self.stores[call.database];
-                self.stats.run(name, 1, || in_slabs(|| write(store, args)))
-            }
-            Handler::ShrinkAll(write) => {
-                self.changes.note(&call);
-                self.stats.run(name, 1, || write(&mut self.stores, args))
-            }
+            _ if memory::has_refused() => Err(CommandError::NoMemory),
+            Handler::Write(write) | Handler::Shrink(write) => self.write(&call, |stores| {
+                in_slabs(|| write(&mut stores[call.database], args))
+            }),
+            Handler::ShrinkAll(write) => self.write(&call, |stores| write(stores, args)),
             Handler::Transaction | Handler::Guarded | Handler::Replied => {
                 Ok(each(self.calls_of(&call, 0)?, |call| self.change(call)))
             }
@@ -110,8 +126,53 @@ impl Databases {
                 self.sessions.change(unpack(args[0])?);
                 Ok(Reply::OK)
             }
+            // No other step is journalled.
+            Handler::Step(_) if call.command.name == crate::channels::NOTE => {
+                self.channels.follow(unpack(args[1]).ok(), args[0]);
+                Ok(Reply::OK)
+            }
             Handler::Read(_) | Handler::Step(_) | Handler::Watch | Handler::Kept => self.read(call, 0),
         }
+    }
+
+    /// Carries out one write. If that is refused memory, it leaves no trace.
+    #[inline]
+    fn write(&mut self, call: &Call<'_>, write: impl FnOnce(&mut [Store]) -> Outcome) -> Outcome {
+        if matches!(call.command.handler, Handler::Write(_)) && memory::is_checked() {
+            self.afford(call)?;
+        }
+        let outcome = self.stats.run(call.command.name, 1, || write(&mut self.stores));
+        if !memory::has_refused() {
+            self.changes.note(call);
+            self.has_written = true;
+        }
+        if matches!(call.command.manner, Manner::Takes) {
+            self.credit.note_worker();
+        }
+        outcome
+    }
+
+    /// Asks for the memory of a write's arguments. One that builds more asks for that itself.
+    fn afford(&mut self, call: &Call<'_>) -> Result<(), CommandError> {
+        let mut bytes = memory::write_bytes(call.words.len(), call.words.iter().map(|word| word.len()).sum());
+        if matches!(call.command.manner, Manner::Copies) {
+            bytes += self.stores[call.database]
+                .view()
+                .usage(call.words[1])
+                .unwrap_or(0);
+        }
+        self.asked_bytes += bytes;
+        let before = self.counted_bytes();
+        let now = if self.has_written {
+            self.heap_bytes()
+        } else {
+            before
+        };
+        let data = Data {
+            bytes: now as u64,
+            ..Data::default()
+        };
+        memory::afford_write(bytes, self.asked_bytes + now.saturating_sub(before), data)
     }
 
     /// Answers a call that [weighs](Self::weigh) nothing.
@@ -214,6 +275,12 @@ impl Databases {
         }
     }
 
+    /// Whether the call would hand out a job that could not be stored again.
+    #[inline]
+    pub(crate) fn withholds(&self, call: &Call<'_>, turn: &Turn) -> bool {
+        self.credit.withholds(call, turn) && !self.finds_nothing(call)
+    }
+
     pub(crate) fn weigh(&self, call: Call<'_>) -> Weight {
         match call.command.handler {
             Handler::Read(_) | Handler::Watch | Handler::Kept => Weight::Nothing,
@@ -301,7 +368,7 @@ pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<
     let Some(calls) = calls else {
         return Reply::NilArray;
     };
-    let mut room = MAX_REPLY_BYTES;
+    let (mut room, mut meter, mut bytes) = (MAX_REPLY_BYTES, Meter::default(), 0);
     let mut reply_to = |call: Call<'_>| {
         let handler = call.command.handler;
         if room == 0 && matches!(handler, Handler::Read(_)) {
@@ -327,11 +394,16 @@ pub(crate) fn each(calls: Option<Vec<Call<'_>>>, mut carry_out: impl FnMut(Call<
             room = 0;
             return Err(CommandError::ReplyTooLarge);
         }
-        room = room.saturating_sub(size);
-        Ok(reply)
+        (room, bytes) = (room.saturating_sub(size), bytes + size);
+        meter.add(size).map(|()| reply)
     };
     let replies = calls
         .into_iter()
         .map(|call| reply_to(call).unwrap_or_else(Reply::from));
-    Reply::Array(replies.collect())
+    let replies = Reply::Array(replies.collect());
+    // They are copied when they are encoded, and again if a session keeps them.
+    match bytes > LONG_BYTES {
+        true => memory::afford(2 * bytes).map_or_else(Reply::from, |()| replies),
+        false => replies,
+    }
 }

@@ -201,6 +201,12 @@ pub enum CommandError {
         "TOOLARGE the reply would exceed {MAX_REPLY_BYTES} bytes; a write in a transaction was carried out without it"
     )]
     ReplyTooLarge,
+    /// The request would exceed a limit on the primary's memory.
+    #[error(
+        "OOM this member has too little memory for the request, which has changed nothing: delete \
+         something, work in smaller parts, or give both members more memory"
+    )]
+    NoMemory,
     /// A value in a hash is not a number.
     #[error("ERR hash value is not a float")]
     HashNotAFloat,

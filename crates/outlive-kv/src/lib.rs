@@ -11,7 +11,7 @@
 //!    keys. Nothing here reads a clock or depends on random hashing, so two members that apply the
 //!    same requests hold the same bytes. `cow/`: copy-on-write collections, which allow a snapshot
 //!    while requests continue. Without this requirement, plain maps would do. `memory/`: the
-//!    [`Allocator`] that returns the memory of deleted data.
+//!    [`Allocator`] that returns the memory of deleted data, and the checks against its limit.
 //! 2. `commands.rs`: a table from a command's name to its arity, whether it reads or writes, and
 //!    its function. The functions are in `commands/`, one file per data type. `transaction.rs`:
 //!    several commands in one request, and what watched keys must still hold.
@@ -106,6 +106,7 @@ pub mod client;
 mod commands;
 mod compat;
 mod cow;
+mod credit;
 mod databases;
 mod deadline;
 mod decimal;

@@ -1,7 +1,7 @@
 //! Limits that several commands share, and that error texts name.
 
 /// Most bytes of a reply that repeats what the store holds once: random members that may repeat, or
-/// the reads of a transaction. It also bounds the reads that a proxy repeats.
+/// the reads of a transaction.
 pub(crate) const MAX_REPLY_BYTES: usize = 64 << 20;
 /// Longest string that `SETRANGE` and `SETBIT` make: 32 million bits. A few bytes of a request can
 /// fill all of it with zeros, which then count for the size of the state. So this is less than

@@ -54,7 +54,7 @@ pub(crate) struct Attach {
     /// The client has watched keys over an earlier link, so its transaction must abort unless
     /// the restoring commands renew that watch.
     pub is_watching: bool,
-    /// The last link led to another primary.
+    /// The last link led to another primary. Only members of 0.3.0 and 0.4.0 need to know.
     pub has_moved: bool,
     /// The command that was waiting, and for how many milliseconds.
     pub wait: Option<(Wait, u64)>,
@@ -124,7 +124,7 @@ impl Mark {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Note {
-    /// These commands restore the connection's password, protocol, database, names and watch.
+    /// These commands restore the password, protocol, database, names, watch and cursor.
     Settings(Vec<u8>),
     /// The command that renews a subscription.
     Subscribed(Vec<u8>),

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::commands::subcommand::{self, Subcommands};
 use crate::commands::{Call, Command, NO_KEYS, Outcome, is_word, step};
 use crate::error::CommandError;
+use crate::memory;
 use crate::number::integer;
 use crate::reply::Reply;
 use crate::step::Step;
@@ -108,6 +109,11 @@ fn eval(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let (keys, arguments) = args[2..]
         .split_at_checked(keys)
         .ok_or(CommandError::TooManyKeys)?;
+    // Lua gets its arguments before the script's bounds begin.
+    memory::afford(memory::write_bytes(
+        args.len(),
+        args[2..].iter().map(|word| word.len()).sum(),
+    ))?;
     local.scripts.with(|cache, states| {
         let digest = match name.starts_with("evalsha") {
             true => Digest::parse(args[0]).ok_or(NO_SCRIPT)?,

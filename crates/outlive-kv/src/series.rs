@@ -5,8 +5,8 @@
 
 use crate::commands::{Args, Call, Outcome, strings};
 use crate::error::CommandError;
-use crate::limits::MAX_REPLY_BYTES;
-use crate::reply::{ITEM_BYTES, LONG_BYTES, Reply, Room, write_bulk};
+use crate::memory::afford;
+use crate::reply::{ITEM_BYTES, LONG_BYTES, Reply, write_bulk};
 use crate::request::first_words;
 use crate::stats::Stats;
 use crate::store::View;
@@ -17,27 +17,11 @@ pub(crate) const MAX_READS: u32 = 32;
 
 /// The first byte of a series. No client can send it, because each request begins with `*`.
 const MARK: u8 = b'R';
-/// The same for reads that a proxy repeats.
-const REPEATED: u8 = b'P';
-
-const NOT_REPEATED: CommandError = CommandError::text(
-    "REPLYFORGOTTEN The connection to the primary was lost during this read. It is not repeated, because \
-     its reply is so long that it may have ended that primary: send it again, or read in parts.",
-);
 
 /// A series of the reads `first` and `further`, which are encoded as requests.
 pub(crate) fn encode(database: usize, first: &[u8], further: &[u8]) -> Vec<u8> {
     let database = u8::try_from(database).expect("there are few databases");
     [&[MARK, database], first, further].concat()
-}
-
-/// Limits the replies of a read or a series that a proxy repeats. If they were more than the last
-/// primary had memory for, they would end this one too.
-pub(crate) fn repeated(request: &[u8]) -> Vec<u8> {
-    match request {
-        [MARK, rest @ ..] => [&[REPEATED], rest].concat(),
-        read => [&[REPEATED, 0], read].concat(),
-    }
 }
 
 /// The replies to all reads, one after the other. `None` if the request is not a series.
@@ -49,20 +33,17 @@ pub(crate) fn replies<'a>(
     view: impl FnOnce(usize) -> Option<View<'a>>,
     read: impl Fn(Call<'_>) -> Outcome,
 ) -> Option<Vec<u8>> {
-    let ([mark, database], mut rest) = request.split_first_chunk()?;
-    let most_bytes = match *mark {
-        MARK => usize::MAX,
-        REPEATED => MAX_REPLY_BYTES,
-        _ => return None,
+    let ([MARK, database], mut rest) = request.split_first_chunk()? else {
+        return None;
     };
-    let (database, bytes) = (usize::from(*database), Vec::new());
+    let database = usize::from(*database);
     let view = view(database)?.counted_in(stats);
     let get = |keys: Args<'_>, replies: &mut Replies| {
         if !keys.is_empty() {
             stats.run("get", keys.len(), || replies.add_values(view, keys));
         }
     };
-    let (mut words, mut replies) = (Vec::new(), Replies { bytes, most_bytes });
+    let (mut words, mut replies) = (Vec::new(), Replies::default());
     let mut keys = Vec::with_capacity(MAX_READS as usize);
     loop {
         rest = &rest[first_words(rest, &mut words)?..];
@@ -71,8 +52,7 @@ pub(crate) fn replies<'a>(
         } else {
             get(&keys, &mut replies);
             keys.clear();
-            let room = replies.room();
-            replies.add(Call::resolve_in(database, &words).and_then(|call| read(Call { room, ..call })));
+            replies.add(Call::resolve_in(database, &words).and_then(&read));
         }
         if rest.is_empty() {
             get(&keys, &mut replies);
@@ -89,45 +69,34 @@ pub(crate) fn key_of_get<'a>(words: &[&'a [u8]]) -> Option<&'a [u8]> {
     }
 }
 
+#[derive(Default)]
 struct Replies {
     bytes: Vec<u8>,
-    most_bytes: usize,
 }
 
 impl Replies {
-    fn room(&self) -> Room {
-        Room::Bytes(self.most_bytes.saturating_sub(self.bytes.len()))
-    }
-
     fn add(&mut self, outcome: Outcome) {
-        let error = match outcome.and_then(|reply| reply.append_to(&mut self.bytes)) {
-            Ok(()) => return,
-            Err(CommandError::ReplyTooLarge) if self.most_bytes < usize::MAX => NOT_REPEATED,
-            Err(error) => error,
-        };
-        Reply::from(error).write(&mut self.bytes);
+        if let Err(error) = outcome.and_then(|reply| reply.append_to(&mut self.bytes)) {
+            Reply::from(error).write(&mut self.bytes);
+        }
     }
 
     /// Adds the reply to a `GET` of each key. A value is copied straight from the store.
-    fn add_values(&mut self, mut view: View<'_>, keys: Args<'_>) {
+    fn add_values(&mut self, view: View<'_>, keys: Args<'_>) {
         let entries = view.entries(keys);
         let texts = entries
             .iter()
             .map(|entry| entry.map(|entry| Text::of(&entry.value)));
         let bytes: usize = texts.clone().flatten().flatten().map(Text::len).sum();
+        let is_short = bytes <= LONG_BYTES && afford(bytes).is_ok();
         self.bytes
-            .reserve(bytes.min(LONG_BYTES) + keys.len() * ITEM_BYTES);
+            .reserve(if is_short { bytes } else { 0 } + keys.len() * ITEM_BYTES);
         for text in texts {
             match text {
-                Some(Some(text)) if bytes <= LONG_BYTES => {
-                    write_bulk(&mut self.bytes, text.len(), text.parts())
-                }
+                Some(Some(text)) if is_short => write_bulk(&mut self.bytes, text.len(), text.parts()),
                 Some(None) => self.add(Err(CommandError::WrongType)),
                 None => Reply::Nil.write(&mut self.bytes),
-                Some(long) => {
-                    view.room = self.room();
-                    self.add(strings::whole(view, long));
-                }
+                Some(long) => self.add(strings::whole(view, long)),
             }
         }
     }

@@ -278,7 +278,7 @@ impl Server {
             let announce = |moved: &_| {
                 follower
                     .events
-                    .address(events::switch(&follower.pair, moved))
+                    .address(events::switch(&follower.pair, moved), false)
                     .deliver()
             };
             moves::follow(&follower.dismissals, changes, &follower.advertise, announce).await;
@@ -300,6 +300,7 @@ impl Server {
         doors.extend(sentinel.map(|(listener, address)| open(listener, address, Face::Sentinel)));
         following.spawn(door::watch(doors, shared.clone()));
         following.spawn(expiry::sweep(shared.member.clone(), shared.stats.clone()));
+        following.spawn(subscribe::tick_after_snapshots(shared.clone()));
         tracing::info!(%address, pair = shared.pair, "listening");
         Ok(Self {
             address,

@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
+use crate::commands::blocking::WAIT;
 use crate::commands::{Args, Call, Handler};
 use crate::compat::versions::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
-use crate::memory::in_slabs;
+use crate::memory::{self, in_slabs};
 use crate::reply::Reply;
 use crate::request::{encode, words};
 use crate::series;
@@ -24,10 +25,27 @@ use crate::transaction::{ABORTED, Encoded, Transaction};
 use crate::watches::Watches;
 
 /// The key-value service.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Kv {
     databases: Databases,
     local: Local,
+    /// The state has grown from the journal or a snapshot, which draws on no allowance of memory.
+    has_followed: bool,
+}
+
+impl Default for Kv {
+    fn default() -> Self {
+        let databases = Databases::default();
+        let local = Local {
+            channels: databases.channels.clone(),
+            ..Local::default()
+        };
+        Self {
+            databases,
+            local,
+            has_followed: false,
+        }
+    }
 }
 
 impl PartialEq for Kv {
@@ -55,13 +73,13 @@ impl Kv {
     fn carry_out(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
         let words = words(request).unwrap_or_default();
         let Ok(whole) = Call::resolve(&words) else {
-            return Some(Led::new(self.query(request, turn.at), Journalled::Read));
+            return Some(Led::new(self.read(request, turn.at), Journalled::Read));
         };
         let version = journal_version(&words, Some(&whole));
-        if let Err(refusal) = check_level(version, turn.format_level)
+        if let Err(error) = check_level(version, turn.format_level)
             && (turn.is_numbered || can_change(&whole))
         {
-            return Some(self.refuse(whole, refusal, turn));
+            return Some(self.refuse(whole, error, turn));
         }
         let (tag, call) = match whole.command.handler {
             Handler::Sessions => return Some(self.change_sessions(whole, turn)),
@@ -78,15 +96,22 @@ impl Kv {
         let is_remembered = tag.is_some() && !turn.is_full || turn.is_numbered && is_guarded;
         if !is_remembered && !can_change(&call) {
             let outcome = self.databases.read(call, turn.at.unix_ms);
-            return Some(Led::new(
-                outcome.unwrap_or_else(Reply::from).into_vec(),
-                Journalled::Read,
-            ));
+            // A backup would repeat a numbered read, and might get another reply.
+            return Some(match memory::take_refusal() {
+                true => refusal(CommandError::NoMemory),
+                false => Led::new(outcome.unwrap_or_else(Reply::from).into_vec(), Journalled::Read),
+            });
         }
         let is_step = self.local.needs_step(&call);
         if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
             return None;
         }
+        let bytes = memory::write_bytes(words.len(), request.len());
+        let is_short = !memory::has_room(bytes, self.databases.stats.data());
+        let has_credit = match self.admit(call, request.len(), is_short, &turn) {
+            Ok(has_credit) => has_credit,
+            Err(error) => return Some(refusal(error)),
+        };
         let head = &words[..words.len() - call.words.len()];
         let mut led = if is_guarded && !self.databases.passes_watch(&call, turn.at.unix_ms) {
             if !is_remembered {
@@ -95,7 +120,7 @@ impl Kv {
             self.lead_with(&[head, &ABORTED].concat(), turn)
         } else if is_step {
             let step = Step::new(&mut self.databases, &self.local, turn);
-            return Some(step.tagged(tag).lead(call));
+            return Some(step.tagged(tag).admitted(is_short, has_credit).lead(call));
         } else if is_guarded {
             self.lead_with(
                 &[head, &[b"outlive.exec", b"0"], &call.args()[1..]].concat(),
@@ -104,8 +129,74 @@ impl Kv {
         } else {
             Led::new(self.apply_entry(tag, Ok(call), turn.at), Journalled::Request)
         };
+        if memory::take_refusal() {
+            return Some(self.take_back(turn));
+        }
         led.journal_version = Some(version);
         Some(led)
+    }
+
+    /// Decides on a request of so many bytes before it runs. Returns whether it may add data
+    /// although the pair is full, or this member is short of memory.
+    #[inline]
+    fn admit(
+        &mut self,
+        call: Call<'_>,
+        bytes: usize,
+        is_short: bool,
+        turn: &Turn,
+    ) -> Result<bool, CommandError> {
+        let databases = &mut self.databases;
+        databases.credit.caller = turn.caller;
+        if call.command.name == WAIT {
+            databases.credit.note_worker();
+        }
+        let error = match (turn.is_full, call.command.handler) {
+            (true, _) => FULL,
+            // Such an entry without effects removes expired keys.
+            (false, Handler::Replied) => return Ok(false),
+            _ if is_short => CommandError::NoMemory,
+            _ => {
+                databases.credit.reset();
+                return Ok(false);
+            }
+        };
+        match databases.weigh(call) {
+            Weight::Adds => databases
+                .credit
+                .grant(&call, bytes, turn)
+                .then_some(true)
+                .ok_or(error),
+            _ if databases.withholds(&call, turn) => Err(error),
+            _ => Ok(false),
+        }
+    }
+
+    /// Ends a plain request that was refused memory while it ran. The stores' time has advanced,
+    /// so backups need an entry, unless the state is loaded again.
+    fn take_back(&self, turn: Turn) -> Led {
+        let mut led = refusal(CommandError::NoMemory);
+        led.rolls_back =
+            self.databases.has_written || check_level(VERSION_OF_STEPS, turn.format_level).is_err();
+        if !led.rolls_back {
+            let entry = Encoded::default().into_entry(Some(if turn.is_numbered { &led.reply } else { &[] }));
+            led.journalled = entry.map_or(Journalled::Nothing, Journalled::Instead);
+        }
+        led
+    }
+
+    /// Answers a request that changes nothing.
+    fn read(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        if request.is_empty() {
+            return refuse_until_upgraded().reply;
+        }
+        let view = |database: usize| Some(self.databases.stores.get(database)?.view_at(at.unix_ms));
+        let read = |call: Call<'_>| self.databases.read(call, at.unix_ms);
+        if let Some(replies) = series::replies(request, &self.databases.stats, view, read) {
+            return replies;
+        }
+        let reply = words(request).and_then(|words| self.databases.read(Call::resolve(&words)?, at.unix_ms));
+        reply.unwrap_or_else(Reply::from).into_vec()
     }
 
     /// Carries out and journals this entry in place of a request.
@@ -159,6 +250,11 @@ impl Kv {
     }
 }
 
+/// The result of a request that has not run. Its number, if it has one, stays free.
+fn refusal(error: CommandError) -> Led {
+    Led::new(Reply::from(error).to_vec(), Journalled::Nothing)
+}
+
 /// A numbered request is journalled all the same, in a set that is older than itself. There it uses
 /// up its number, and backups get an empty request in its place.
 fn refuse_until_upgraded() -> Led {
@@ -204,7 +300,10 @@ impl Service for Kv {
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
         self.local.format_level.store(turn.format_level, Relaxed);
-        let mut led = self.carry_out(request, turn)?;
+        if std::mem::take(&mut self.has_followed) {
+            memory::forget_allowance();
+        }
+        let mut led = memory::checked(|| self.carry_out(request, turn))?;
         if matches!(led.journalled, Journalled::Read | Journalled::Nothing) && !led.rolls_back {
             let unix_ms = self.databases.observed_ms();
             led.valid_since = Some(Moment { unix_ms });
@@ -213,6 +312,7 @@ impl Service for Kv {
     }
 
     fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
+        (self.has_followed, self.databases.credit.caller) = (true, None);
         Ok(self.apply_entry(None, Call::resolve(&words(request).unwrap_or_default()), at))
     }
 
@@ -239,6 +339,10 @@ impl Service for Kv {
         call.map_or(Weight::Nothing, |call| self.databases.weigh(call))
     }
 
+    fn grants_credit(&self) -> bool {
+        self.databases.credit.has_workers()
+    }
+
     fn tidy(&mut self, at: Moment) {
         self.databases
             .stores
@@ -261,16 +365,7 @@ impl Service for Kv {
     }
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
-        if request.is_empty() {
-            return refuse_until_upgraded().reply;
-        }
-        let view = |database: usize| Some(self.databases.stores.get(database)?.view_at(at.unix_ms));
-        let read = |call: Call<'_>| self.databases.read(call, at.unix_ms);
-        if let Some(replies) = series::replies(request, &self.databases.stats, view, read) {
-            return replies;
-        }
-        let reply = words(request).and_then(|words| self.databases.read(Call::resolve(&words)?, at.unix_ms));
-        reply.unwrap_or_else(Reply::from).into_vec()
+        memory::checked(|| self.read(request, at))
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -281,6 +376,7 @@ impl Service for Kv {
     }
 
     fn freeze(&self) -> Option<Frozen> {
+        self.local.channels.note_snapshot();
         let snapshot = Snapshot::of(&self.databases.stores, &self.databases.sessions);
         Some(Frozen::new(move |to| snapshot.write_to(to)))
     }
@@ -297,6 +393,8 @@ impl Service for Kv {
         (self.databases.stores, self.databases.sessions) = in_slabs(|| snapshot::read(snapshot, bytes))?;
         let times = self.databases.stores.iter().map(|store| store.now_ms());
         self.databases.changes.restart(times.fold(0, u64::max));
+        self.local.channels.forget();
+        self.has_followed = true;
         self.databases.update_stats();
         self.databases.watches.report(&self.databases.watches.all());
         Ok(())
@@ -305,6 +403,8 @@ impl Service for Kv {
 
 #[cfg(test)]
 mod discard_tests;
+#[cfg(test)]
+mod memory_tests;
 #[cfg(test)]
 mod read_tests;
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashTable;
 
 use crate::commands::name_hash;
+use crate::memory::Data;
 
 /// Most codes of errors, and most bytes of one. Scripts can invent more, which count as `ERR`.
 const MAX_CODES: usize = 128;
@@ -110,6 +111,13 @@ impl Stats {
     pub(crate) fn set_used(&self, bytes: usize) {
         self.peak_bytes.set(self.peak_bytes.get().max(bytes as u64));
         self.used_bytes.set(bytes as u64);
+    }
+
+    pub(crate) fn data(&self) -> Data {
+        Data {
+            bytes: self.used_bytes.get(),
+            peak_bytes: self.peak_bytes.get(),
+        }
     }
 
     pub(crate) fn set_times(&self, store_ms: u64, deadline_ms: Option<u64>) {

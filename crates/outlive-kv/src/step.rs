@@ -12,15 +12,16 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use bytes::Bytes;
 use outlive_pair::{Journalled, Led, Turn};
 
-use crate::channels::Channels;
+use crate::channels::{Channels, NOTE, Note};
 use crate::commands::{Args, Call, Handler, Manner, Outcome, address};
 use crate::compat::versions::{LEVEL_OF_RENEWALS, NEWEST, VERSION_OF_STEPS, check_level};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
+use crate::memory;
 use crate::reply::Reply;
 use crate::script::Scripts;
-use crate::sessions::{Holders, Tag};
+use crate::sessions::{Holders, Tag, pack};
 use crate::store::View;
 use crate::transaction::{Encoded, End, Transaction};
 use crate::waiters::Waiters;
@@ -99,6 +100,10 @@ pub(crate) struct Step<'a> {
     charged_bytes: usize,
     /// A write command was admitted, even if it has found nothing to change.
     has_written: bool,
+    /// The member has no memory for more data.
+    is_short: bool,
+    /// The stores' time has advanced, so the step needs an entry.
+    has_advanced: bool,
     /// The awaited keys that were written, in order and as a set.
     ready: (VecDeque<Name>, HashSet<Name>),
     after_commit: Vec<Box<dyn FnOnce() + Send>>,
@@ -130,6 +135,8 @@ impl<'a> Step<'a> {
             deletions: Default::default(),
             charged_bytes: 0,
             has_written: false,
+            is_short: false,
+            has_advanced: false,
             ready: Default::default(),
             after_commit: Vec::new(),
             tag: None,
@@ -149,6 +156,15 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// Says whether the member is short of memory, and whether the request may add data anyway.
+    pub(crate) fn admitted(self, is_short: bool, has_credit: bool) -> Self {
+        Self {
+            is_short,
+            has_written: has_credit,
+            ..self
+        }
+    }
+
     /// Carries out a request, and then serves the clients that have waited for its keys.
     pub(crate) fn lead(mut self, call: Call<'_>) -> Led {
         let mut reply = self.run(call).unwrap_or_else(Reply::from).into_vec();
@@ -157,7 +173,7 @@ impl<'a> Step<'a> {
             && (!is_numbered || self.charge(reply.len()).is_ok())
             && !self.ready.0.is_empty()
         {
-            self.phase = Phase::Serving;
+            (self.phase, self.databases.credit.caller) = (Phase::Serving, None);
             let local = self.local;
             local.waiters.serve(&mut self);
         }
@@ -165,7 +181,7 @@ impl<'a> Step<'a> {
             self.keep(&tag, &reply);
         }
         let has_changed = !self.effects.is_empty();
-        if is_numbered && !has_changed {
+        if is_numbered && !self.has_advanced {
             self.databases.advance(self.now_ms());
         }
         self.databases.update_stats();
@@ -176,7 +192,7 @@ impl<'a> Step<'a> {
         }
         let journalled_reply = match is_numbered {
             true => Some(&reply[..]),
-            false => self.has_session_effects.then_some(&[][..]),
+            false => (self.has_session_effects || self.has_advanced && !has_changed).then_some(&[][..]),
         };
         let entry = self.effects.into_entry(journalled_reply);
         let mut led = Led::new(reply, entry.map_or(Journalled::Nothing, Journalled::Instead));
@@ -188,6 +204,17 @@ impl<'a> Step<'a> {
     /// The time of the whole step, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.turn.at.unix_ms
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.turn.is_full
+    }
+
+    /// Tells the backups of a message in this channel, if there is a note.
+    pub(crate) fn note(&mut self, note: Option<Note>, channel: &[u8]) -> Result<(), CommandError> {
+        let Some(note) = note else { return Ok(()) };
+        let words = [NOTE.as_bytes(), channel, &pack(&note)];
+        self.record(&[], &words, VERSION_OF_STEPS).map(drop)
     }
 
     pub(crate) fn view(&self, database: usize) -> View<'_> {
@@ -232,6 +259,15 @@ impl<'a> Step<'a> {
         if let Phase::Aborted(error) = &self.phase {
             return Err(error.clone());
         }
+        let outcome = self.dispatch(call);
+        if memory::take_refusal() {
+            self.abort(CommandError::NoMemory);
+            return Err(CommandError::NoMemory);
+        }
+        outcome
+    }
+
+    fn dispatch(&mut self, call: Call<'_>) -> Outcome {
         match call.command.handler {
             Handler::Step(run) => self
                 .databases
@@ -262,8 +298,14 @@ impl<'a> Step<'a> {
             _ => (call.adds(), LEAST_ROOM_BYTES),
         };
         // As in Redis, a script that has begun to write may finish.
-        if self.turn.is_full && !self.has_written && (adds || self.turn.room_bytes < least_bytes) {
-            return Err(FULL);
+        if !self.has_written {
+            let is_withheld = self.databases.withholds(&call, &self.turn);
+            if self.turn.is_full && (adds || self.turn.room_bytes < least_bytes) || is_withheld {
+                return Err(FULL);
+            }
+            if self.is_short && adds {
+                return Err(CommandError::NoMemory);
+            }
         }
         self.has_written = true;
         if self.databases.finds_nothing(&call) {
@@ -279,45 +321,47 @@ impl<'a> Step<'a> {
         } else {
             call
         };
-        match self.waiter {
+        let waiter = self.waiter;
+        let before = match waiter {
             Some(tag) => {
                 let address = [&tag.words()[..], &address(call.database, call.seed)].concat();
-                self.record(&address, call.words, NEWEST)?;
-                self.has_session_effects = true;
+                Some(self.record(&address, call.words, NEWEST)?)
             }
-            None => {
-                if !self.pack_deletion(&call)? {
-                    self.record(
-                        &address(call.database, call.seed),
-                        call.words,
-                        call.command.version,
-                    )?;
-                }
-            }
+            None if self.pack_deletion(&call)? => None,
+            None => Some(self.record(
+                &address(call.database, call.seed),
+                call.words,
+                call.command.version,
+            )?),
+        };
+        let outcome = self.databases.apply(call);
+        if let Some(before) = before.filter(|_| memory::has_refused()) {
+            self.effects.truncate(before);
+            return outcome;
         }
         for name in self.local.awaited_among(&call) {
             if self.ready.1.insert(name.clone()) {
                 self.ready.0.push_back(name);
             }
         }
-        let outcome = self.databases.apply(call);
-        if let Some(tag) = self.waiter {
+        if let Some(tag) = waiter {
+            self.has_session_effects = true;
             self.databases.keep(&tag, &call, outcome.clone());
         }
         outcome
     }
 
-    /// Adds an effect of this version. The caller applies it next.
-    fn record(&mut self, address: &[Bytes], words: Args<'_>, version: u8) -> Result<(), CommandError> {
+    /// Adds an effect of this version, and returns where it begins. The caller applies it next.
+    fn record(&mut self, address: &[Bytes], words: Args<'_>, version: u8) -> Result<End, CommandError> {
         let before = self.effects.end();
         self.effects.push(address, words);
         self.check_room(0)
             .inspect_err(|_| self.effects.truncate(before))?;
         self.version = self.version.max(version);
-        if before == End::default() {
+        if !std::mem::replace(&mut self.has_advanced, true) {
             self.databases.advance(self.now_ms());
         }
-        Ok(())
+        Ok(before)
     }
 
     fn limit_bytes(&self) -> usize {

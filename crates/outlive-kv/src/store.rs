@@ -346,7 +346,7 @@ mod tests {
         let (mut seen, mut cursor, mut step) = (BTreeSet::new(), 0, 0);
         loop {
             let (found, next) = store.view().scan(cursor, 7);
-            seen.extend(found.into_iter().map(|(key, _)| key.to_vec()));
+            seen.extend(found.map(|(key, _)| key.to_vec()));
             // Odd keys are removed and new keys are added. Even keys stay, though some are
             // overwritten.
             store.put(&key(step * 2 % 1000), Entry::lasting(text("w")));

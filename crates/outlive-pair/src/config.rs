@@ -56,8 +56,8 @@ pub struct PairConfig {
     /// When a pair that keeps failing stops.
     pub crash_loop: CrashLoop,
     /// File in which this member records the region that it belongs to. After a restart it then
-    /// neither mistakes another region for its own nor creates a new one. Members on one host may
-    /// share the file. `None`: the member uses any region that has the pair's name.
+    /// neither mistakes another region for its own nor creates a new one. The pair's members on one
+    /// host may share the file. `None`: the member uses any region that has the pair's name.
     pub remember_in: Option<PathBuf>,
     /// Set by an operator: the member uses the region that has the pair's name now, or creates it,
     /// even if it or other members belong to another region.

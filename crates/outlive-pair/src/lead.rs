@@ -23,6 +23,12 @@ pub struct Turn {
     /// Size limit of [`Journalled::Instead`]: an eighth of the journal, or less if that is short of
     /// space. It is at least the size of the request.
     pub room_bytes: usize,
+    /// The same limit while the journal is not short of space.
+    #[doc(hidden)]
+    pub most_room_bytes: usize,
+    /// Tells the senders of requests apart, if they have given a number. Backups do not learn it.
+    #[doc(hidden)]
+    pub caller: Option<u64>,
     /// A snapshot would make more room, and the request may wait for it.
     pub may_wait: bool,
     /// The site's [format level](outlive::Session::format_level), as this member has last heard it.
@@ -37,6 +43,8 @@ impl Turn {
             is_numbered: false,
             is_full: false,
             room_bytes: usize::MAX,
+            most_room_bytes: usize::MAX,
+            caller: None,
             may_wait: false,
             format_level: NEWEST_LEVEL,
         }

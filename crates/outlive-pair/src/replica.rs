@@ -152,6 +152,7 @@ impl<S: Service> Replica<S> {
             false => self.service.weigh(body),
         });
         match weight.unwrap_or(Weight::Adds) {
+            Weight::Adds if self.service.grants_credit() => Admission::Frees,
             Weight::Adds => Admission::Refused,
             Weight::Frees => Admission::Frees,
             Weight::Nothing if is_numbered => Admission::Bounded,

@@ -207,6 +207,13 @@ pub trait Service: Send + 'static {
         Weight::Adds
     }
 
+    /// Whether a full pair also passes the requests that add to [`lead`](Self::lead), which then
+    /// refuses them itself or lets them use the journal's reserve.
+    #[doc(hidden)]
+    fn grants_credit(&self) -> bool {
+        false
+    }
+
     /// Drops what the state no longer needs at `at`, for example expired entries. Called now and
     /// then while the state is too large for a snapshot. The call is journalled, so it must be as
     /// deterministic as [`apply`](Self::apply).

@@ -3,6 +3,7 @@
 use super::{Args, Outcome, is_word, put_result};
 use crate::cow::{Item, Table};
 use crate::error::CommandError;
+use crate::memory;
 use crate::number::count;
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -11,7 +12,7 @@ use crate::value::Set;
 type Members = Table<()>;
 type Member<'a> = (Item<'a>, ());
 /// Combines sets; `None` stands for a key that does not exist.
-type Combine = fn(&[Option<&Members>]) -> Members;
+type Combine = fn(&[Option<&Members>]) -> Result<Members, CommandError>;
 
 pub(super) fn sinter(view: View<'_>, keys: Args<'_>) -> Outcome {
     members(view, keys, intersection)
@@ -61,12 +62,12 @@ pub(super) fn sintercard(view: View<'_>, args: Args<'_>) -> Outcome {
 }
 
 fn members(view: View<'_>, keys: Args<'_>, how: Combine) -> Outcome {
-    let found = how(&read(view, keys)?);
+    let found = how(&read(view, keys)?)?;
     view.room.bulks(found.iter().map(|(member, ())| member))
 }
 
 fn put(store: &mut Store, args: Args<'_>, how: Combine) -> Outcome {
-    let found = how(&read(store.view(), &args[1..])?);
+    let found = how(&read(store.view(), &args[1..])?)?;
     Ok(put_result(store, args[0], found.len(), Set(found)))
 }
 
@@ -75,8 +76,8 @@ fn read<'a>(view: View<'a>, keys: Args<'_>) -> Result<Vec<Option<&'a Members>>, 
     keys.iter().map(set).collect()
 }
 
-fn intersection(sets: &[Option<&Members>]) -> Members {
-    Members::of(common(sets))
+fn intersection(sets: &[Option<&Members>]) -> Result<Members, CommandError> {
+    collect(common(sets))
 }
 
 /// The members that all sets have.
@@ -88,14 +89,16 @@ fn common<'a>(sets: &[Option<&'a Members>]) -> impl Iterator<Item = Member<'a>> 
     candidates.filter(move |(member, ())| sets.iter().all(|set| set.contains_key(member)))
 }
 
-fn union(sets: &[Option<&Members>]) -> Members {
-    Members::of(sets.iter().flatten().flat_map(|set| set.iter()))
+fn union(sets: &[Option<&Members>]) -> Result<Members, CommandError> {
+    collect(sets.iter().flatten().flat_map(|set| set.iter()))
 }
 
-fn difference(sets: &[Option<&Members>]) -> Members {
+fn difference(sets: &[Option<&Members>]) -> Result<Members, CommandError> {
     let (first, others) = sets.split_first().unwrap_or((&None, &[]));
     let candidates = first.iter().flat_map(|set| set.iter());
-    Members::of(
-        candidates.filter(|(member, ())| !others.iter().flatten().any(|set| set.contains_key(member))),
-    )
+    collect(candidates.filter(|(member, ())| !others.iter().flatten().any(|set| set.contains_key(member))))
+}
+
+fn collect<'a>(members: impl Iterator<Item = Member<'a>>) -> Result<Members, CommandError> {
+    memory::build(members, |(member, ())| member.len(), |all| Members::of(all))
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::{Args, Command, ONE_KEY, Outcome, is_word, put_result, read, write};
 use crate::error::CommandError;
+use crate::memory::afford;
 use crate::number::integer;
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -144,8 +145,10 @@ fn combine(
 ) -> Result<Vec<u8>, CommandError> {
     let texts = keys.iter().map(|key| view.read::<Text>(key));
     let texts = texts.collect::<Result<Vec<_>, _>>()?;
-    let longest = texts.iter().flatten().map(|text| text.len()).max();
-    let mut result = vec![initial; longest.unwrap_or(0)];
+    let longest = texts.iter().flatten().map(|text| text.len()).fold(0, usize::max);
+    // The store gets a copy of the result.
+    afford(2 * longest)?;
+    let mut result = vec![initial; longest];
     for text in texts {
         let mut rest = &mut result[..];
         for part in text.into_iter().flat_map(Text::parts) {

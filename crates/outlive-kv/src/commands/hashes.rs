@@ -98,17 +98,15 @@ fn hincrbyfloat(store: &mut Store, args: Args<'_>) -> Outcome {
 }
 
 fn hget(view: View<'_>, args: Args<'_>) -> Outcome {
-    Ok(Reply::maybe(
-        read_fields(view, args)?.and_then(|hash| hash.get(args[1])),
-    ))
+    Reply::try_maybe(read_fields(view, args)?.and_then(|hash| hash.get(args[1])))
 }
 
 fn hmget(view: View<'_>, args: Args<'_>) -> Outcome {
     let hash = read_fields(view, args)?;
     let values = args[1..]
         .iter()
-        .map(|field| Reply::maybe(hash.and_then(|hash| hash.get(field))));
-    view.room.array(values)
+        .map(|field| Reply::try_maybe(hash.and_then(|hash| hash.get(field))));
+    view.room.try_array(values)
 }
 
 fn fields<'a, const N: usize>(

@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[Command] = &[
         rename(store, args).map(|_| Reply::OK)
     }),
     write("renamenx", 3, (1, 2, 1), renamenx),
-    write("copy", -3, (1, 2, 1), copy),
+    write("copy", -3, (1, 2, 1), copy).that(Manner::Copies),
     read("exists", -2, ALL_KEYS, exists),
     read("touch", -2, ALL_KEYS, exists),
     read("type", 2, ONE_KEY, type_of),

@@ -1,10 +1,13 @@
 //! Lists.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::{Args, Command, Manner, ONE_KEY, Outcome, is_word, read, shrink, write};
 use crate::cow::Strings;
 use crate::error::CommandError;
+use crate::memory::afford_reply;
 use crate::number::{count, index_range, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -21,10 +24,12 @@ pub(super) const COMMANDS: &[Command] = &[
     }),
     shrink("lpop", -2, ONE_KEY, |store, args| {
         pop(store, args, End::Left, "lpop")
-    }),
+    })
+    .that(Manner::Takes),
     shrink("rpop", -2, ONE_KEY, |store, args| {
         pop(store, args, End::Right, "rpop")
-    }),
+    })
+    .that(Manner::Takes),
     write("lset", 4, ONE_KEY, lset),
     shrink("lrem", 4, ONE_KEY, lrem),
     shrink("ltrim", 4, ONE_KEY, ltrim),
@@ -48,6 +53,9 @@ pub(super) const COMMANDS: &[Command] = &[
     read("lpos", -3, ONE_KEY, lpos),
 ];
 
+/// `LREM` holds the indices of so many elements at a time.
+const REMOVAL_BATCH: usize = if cfg!(test) { 100 } else { 1 << 18 };
+
 #[derive(Clone, Copy)]
 pub(super) enum End {
     Left,
@@ -63,13 +71,24 @@ impl End {
         }
     }
 
+    /// The indices of so many elements at this end.
+    fn range(self, list: &Strings, count: usize) -> Range<usize> {
+        let len = list.len();
+        match self {
+            Self::Left => 0..count.min(len),
+            Self::Right => len.saturating_sub(count)..len,
+        }
+    }
+
+    /// Asks for the memory of a reply with so many elements of this end.
+    fn afford(self, list: &Strings, count: usize) -> Result<(), CommandError> {
+        afford_reply(list.range(self.range(list, count)).map(|element| element.len()))
+    }
+
     fn take(self, list: &mut Strings) -> Option<Bytes> {
-        let index = match self {
-            Self::Left => 0,
-            Self::Right => list.len().checked_sub(1)?,
-        };
-        let element = Bytes::copy_from_slice(&list.get(index)?);
-        list.remove(index..index + 1);
+        let range = self.range(list, 1);
+        let element = Bytes::copy_from_slice(&list.get(range.start)?);
+        list.remove(range);
         Some(element)
     }
 
@@ -105,6 +124,7 @@ pub(super) fn pop(store: &mut Store, args: Args<'_>, end: End, command: &'static
     let Some(List(list)) = store.change(args[0])? else {
         return Ok(wanted.map_or(Reply::Nil, |_| Reply::NilArray));
     };
+    wanted.map_or(Ok(()), |wanted| end.afford(list, wanted))?;
     let mut taken = std::iter::from_fn(|| end.take(list)).map(Reply::Bulk);
     let reply = match wanted {
         None => taken.next().unwrap_or(Reply::Nil),
@@ -116,10 +136,11 @@ pub(super) fn pop(store: &mut Store, args: Args<'_>, end: End, command: &'static
 
 /// Moves an element to another list, or within one.
 fn move_one(store: &mut Store, args: Args<'_>, from: End, to: End) -> Outcome {
-    if store.view().read::<List>(args[0])?.is_none() {
+    let Some(List(source)) = store.view().read(args[0])? else {
         return Ok(Reply::Nil);
-    }
+    };
     store.view().read::<List>(args[1])?;
+    from.afford(source, 1)?;
     let taken = store.change(args[0])?.and_then(|List(list)| from.take(list));
     let Some(element) = taken else {
         return Ok(Reply::Nil);
@@ -147,14 +168,21 @@ fn lrem(store: &mut Store, args: Args<'_>) -> Outcome {
     let most = usize::try_from(number.unsigned_abs())
         .ok()
         .filter(|most| *most > 0);
-    let most = most.unwrap_or(usize::MAX);
-    let mut going: Vec<usize> = list.find(args[2], number < 0, usize::MAX).take(most).collect();
-    going.sort_unstable();
-    for adjacent in going.chunk_by(|one, next| one + 1 == *next).rev() {
-        list.remove(adjacent[0]..adjacent[0] + adjacent.len());
+    let (most, mut removed) = (most.unwrap_or(usize::MAX), 0);
+    loop {
+        let found = list.find(args[2], number < 0, usize::MAX);
+        let mut going: Vec<usize> = found.take(REMOVAL_BATCH.min(most - removed)).collect();
+        going.sort_unstable();
+        for adjacent in going.chunk_by(|one, next| one + 1 == *next).rev() {
+            list.remove(adjacent[0]..adjacent[0] + adjacent.len());
+        }
+        removed += going.len();
+        if going.len() < REMOVAL_BATCH {
+            break;
+        }
     }
     store.remove_if_empty(args[0]);
-    Ok(Reply::count(going.len()))
+    Ok(Reply::count(removed))
 }
 
 fn ltrim(store: &mut Store, args: Args<'_>) -> Outcome {
@@ -197,7 +225,7 @@ fn lindex(view: View<'_>, args: Args<'_>) -> Outcome {
         return Ok(Reply::Nil);
     };
     let place = place(integer(args[1])?, list.len());
-    Ok(Reply::maybe(place.and_then(|place| list.get(place))))
+    Reply::try_maybe(place.and_then(|place| list.get(place)))
 }
 
 /// `LPOS key element [RANK first] [COUNT most] [MAXLEN compared]`. A limit of 0 is none.
@@ -222,10 +250,10 @@ fn lpos(view: View<'_>, args: Args<'_>) -> Outcome {
     let List(list) = view.read(args[0])?.unwrap_or(&empty);
     let places = list.find(args[1], rank < 0, compared).map(Reply::count);
     let mut places = places.skip(usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX));
-    Ok(match most {
-        Some(most) => Reply::Array(places.take(most).collect()),
-        None => places.next().unwrap_or(Reply::Nil),
-    })
+    match most {
+        Some(most) => view.room.array(places.take(most)),
+        None => Ok(places.next().unwrap_or(Reply::Nil)),
+    }
 }
 
 /// Converts an index, which is negative from the end, to a position.

@@ -1,15 +1,19 @@
 //! `LMPOP` and `ZMPOP`, which pop from the first of several keys that exists.
 
 use super::lists::{self, End};
-use super::{Args, Command, NO_KEYS, Outcome, counted_keys, is_word, shrink, zsets};
+use super::{Args, Command, Manner, NO_KEYS, Outcome, counted_keys, is_word, shrink, zsets};
 use crate::error::CommandError;
 use crate::number::count;
 use crate::reply::Reply;
 use crate::store::Store;
 
 pub(super) const COMMANDS: &[Command] = &[
-    shrink("lmpop", -4, NO_KEYS, lmpop).keys_by(counted_keys),
-    shrink("zmpop", -4, NO_KEYS, zmpop).keys_by(counted_keys),
+    shrink("lmpop", -4, NO_KEYS, lmpop)
+        .keys_by(counted_keys)
+        .that(Manner::Takes),
+    shrink("zmpop", -4, NO_KEYS, zmpop)
+        .keys_by(counted_keys)
+        .that(Manner::Takes),
 ];
 
 fn lmpop(store: &mut Store, args: Args<'_>) -> Outcome {

@@ -5,7 +5,8 @@ use bytes::Bytes;
 
 use super::subcommand::{self, Subcommands};
 use super::{Call, Command, Manner, NO_KEYS, Outcome, step};
-use crate::channels::{Kind, Message};
+use crate::channels::{Kind, Message, TICK};
+use crate::memory::afford;
 use crate::reply::Reply;
 use crate::step::Step;
 
@@ -17,6 +18,7 @@ pub(super) const COMMANDS: &[Command] = &[
         publish(step, call, Kind::Shard)
     }),
     step("pubsub", -2, NO_KEYS, pubsub).that(Manner::Inspects),
+    step(TICK, 1, NO_KEYS, tick).internal(),
 ];
 
 const SUBCOMMANDS: Subcommands = &[
@@ -29,16 +31,29 @@ const SUBCOMMANDS: Subcommands = &[
 ];
 
 fn publish(step: &mut Step<'_>, call: Call<'_>, kind: Kind) -> Outcome {
-    let publication = step.local.channels.address(Message {
+    let message = Message {
         kind,
         channel: Bytes::copy_from_slice(call.args()[0]),
         text: Bytes::copy_from_slice(call.args()[1]),
         is_data: true,
-    });
-    step.charge(publication.bytes())?;
+    };
+    let publication = step.local.channels.address(message, step.is_full());
     let receivers = publication.receivers();
+    // The connection of each subscriber makes a copy.
+    afford(receivers * call.args().iter().map(|word| word.len()).sum::<usize>())?;
+    step.charge(publication.bytes())?;
+    step.note(publication.note(), call.args()[0])?;
     step.after_commit(|| publication.deliver());
     Ok(Reply::count(receivers))
+}
+
+fn tick(step: &mut Step<'_>, _: Call<'_>) -> Outcome {
+    let channels = step.local.channels.clone();
+    if let Some(tick) = channels.plan_tick(step.is_full()) {
+        step.note(tick.note, b"")?;
+        step.after_commit(move || channels.commit_tick(tick));
+    }
+    Ok(Reply::OK)
 }
 
 fn pubsub(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
@@ -46,8 +61,8 @@ fn pubsub(step: &mut Step<'_>, call: Call<'_>) -> Outcome {
     let name = subcommand::find("PUBSUB", SUBCOMMANDS, call.args())?;
     let (kind, name) = (name.strip_prefix("shard")).map_or((Kind::Channel, name), |rest| (Kind::Shard, rest));
     match (name, &call.args()[1..]) {
-        ("channels", []) => Ok(Reply::bulks(channels.matching(kind, b"*"))),
-        ("channels", [pattern]) => Ok(Reply::bulks(channels.matching(kind, pattern))),
+        ("channels", []) => call.room.bulks(channels.matching(kind, b"*")),
+        ("channels", [pattern]) => call.room.bulks(channels.matching(kind, pattern)),
         ("channels", _) => Err(subcommand::syntax("PUBSUB", call.args())),
         ("numsub", names) => {
             let counted = |name: &&[u8]| [Reply::bulk(name), Reply::count(channels.subscribers(kind, name))];

@@ -3,6 +3,7 @@
 use super::{Args, Command, ONE_KEY, Outcome, is_word, read};
 use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
+use crate::memory::afford;
 use crate::number::{float_text, integer};
 use crate::random::Random;
 use crate::reply::Reply;
@@ -18,6 +19,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// Most members that one call repeats.
 const MAX_REPEATED: u64 = 1 << 20;
+/// The memory that the choice of different members takes for each.
+const CHOICE_BYTES: usize = 32;
 
 fn srandmember(view: View<'_>, args: Args<'_>) -> Outcome {
     let wanted = match args {
@@ -77,8 +80,10 @@ fn sample(
         return Ok(items_at(random.below(len)).next().unwrap_or(Reply::Nil));
     };
     if wanted >= 0 || len == 0 {
-        let places = random.different_below(len, usize::try_from(wanted).unwrap_or(len));
-        return Ok(Reply::Array(places.into_iter().flat_map(items_at).collect()));
+        let count = usize::try_from(wanted).unwrap_or(len).min(len);
+        afford(count * CHOICE_BYTES)?;
+        let places = random.different_below(len, count);
+        return view.room.array(places.into_iter().flat_map(items_at));
     }
     if wanted.unsigned_abs() > MAX_REPEATED {
         return Err(CommandError::OutOfRange);
@@ -88,5 +93,5 @@ fn sample(
         room = room.checked_sub(item.size()).ok_or(CommandError::ReplyTooLarge)?;
         Ok(item)
     });
-    items.collect::<Result<_, _>>().map(Reply::Array)
+    view.room.try_array(items)
 }

@@ -68,7 +68,7 @@ pub(super) fn scan(view: View<'_>, args: Args<'_>) -> Outcome {
     let cursor = cursor(args[0])?;
     let options = Options::parse(&args[1..])?;
     let (found, next) = view.scan(cursor, options.count);
-    let found = found.into_iter().filter(|(key, entry)| {
+    let found = found.filter(|(key, entry)| {
         let has_type = |name| is_word(name, entry.value.type_name());
         options.matches(key) && options.type_name.is_none_or(has_type)
     });

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::cow::Table;
 use crate::error::CommandError;
+use crate::memory::afford_reply;
 use crate::number::count;
 use crate::random::mix;
 use crate::reply::Reply;
@@ -15,7 +16,7 @@ use crate::value::Set;
 pub(super) const COMMANDS: &[Command] = &[
     write("sadd", -3, ONE_KEY, sadd),
     shrink("srem", -3, ONE_KEY, srem),
-    shrink("spop", -2, ONE_KEY, spop),
+    shrink("spop", -2, ONE_KEY, spop).that(Manner::Takes),
     read("smembers", 2, ONE_KEY, smembers),
     read("scard", 2, ONE_KEY, |view, args| {
         Ok(Reply::count(read_members(view, args)?.map_or(0, Table::len)))
@@ -64,6 +65,10 @@ fn spop(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(Set(set)) = store.change(args[0])? else {
         return Ok(wanted.map_or(Reply::Nil, |_| Reply::Array(vec![])));
     };
+    if let Some(wanted) = wanted {
+        let mean_bytes = set.heap_bytes() / set.len().max(1);
+        afford_reply(std::iter::repeat_n(mean_bytes, wanted.min(set.len())))?;
+    }
     let take = || match set.len() as u64 {
         0 => None,
         len => set.swap_remove_index(usize::try_from(mix(now_ms ^ (len << 42)) % len).unwrap_or(0)),

@@ -2,18 +2,19 @@
 
 use bytes::Bytes;
 
-use super::{Args, Command, ONE_KEY, Outcome, put_result, read, write};
+use super::{Args, Command, ONE_KEY, Outcome, put_result, read, strings, write};
 use crate::cow::Item;
 use crate::error::CommandError;
+use crate::memory::{self, Meter, afford, afford_reply};
 use crate::number::{float, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
-use crate::value::{Hash, List, Text, Value};
+use crate::value::{Hash, List, Value};
 
 pub(super) const COMMANDS: &[Command] = &[
     write("sort", -2, ONE_KEY, sort).keys_by(destination),
     read("sort_ro", -2, ONE_KEY, |view, args| {
-        Sort::parse(args, false)?.run(view, args[0]).map(show)
+        Sort::parse(args, false)?.run(view, args[0]).and_then(show)
     }),
 ];
 
@@ -34,17 +35,19 @@ fn sort(store: &mut Store, args: Args<'_>) -> Outcome {
     let sort = Sort::parse(args, true)?;
     let found = sort.run(store.view(), args[0])?;
     let Some(key) = sort.destination else {
-        return Ok(show(found));
+        return show(found);
     };
-    let list = List(found.into_iter().map(Option::unwrap_or_default).collect());
+    let values = found.into_iter().map(Option::unwrap_or_default);
+    let list = List(memory::build(values, Bytes::len, |all| all.collect())?);
     Ok(put_result(store, key, list.0.len(), list))
 }
 
-fn show(found: Vec<Option<Bytes>>) -> Reply {
+fn show(found: Vec<Option<Bytes>>) -> Outcome {
+    afford_reply(found.iter().map(|value| value.as_ref().map_or(0, Bytes::len)))?;
     let values = found
         .into_iter()
         .map(|value| value.map_or(Reply::Nil, Reply::Bulk));
-    Reply::Array(values.collect())
+    Ok(Reply::Array(values.collect()))
 }
 
 /// The options of `SORT`.
@@ -87,23 +90,27 @@ impl<'a> Sort<'a> {
         let mut room = MAX_FETCHED_BYTES;
         let mut fetch = |pattern: Option<&[u8]>, element: &[u8]| {
             let Some(pattern) = pattern else {
-                return Ok(Some(Bytes::copy_from_slice(element)));
+                return afford(element.len()).map(|()| Some(Bytes::copy_from_slice(element)));
             };
-            let value = look_up(view, pattern, element);
+            let value = look_up(view, pattern, element).transpose()?;
             let bytes = LOOKUP_BYTES + pattern.len() + value.as_ref().map_or(0, Bytes::len);
             room = room.checked_sub(bytes).ok_or(TOO_LARGE)?;
             Ok::<_, CommandError>(value)
         };
-        let mut elements = elements(view, key)?;
+        let (mut elements, mut meter) = (elements(view, key)?, Meter::default());
+        let bytes = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
         if !self.is_unsorted {
-            let mut weighed = Vec::with_capacity(elements.len());
+            let mut weighed = Vec::new();
             for element in elements {
-                weighed.push(match fetch(self.by, &element)? {
+                let one = match fetch(self.by, &element)? {
                     text if self.is_alphabetic => (0.0, text, element),
                     Some(text) if !text.is_empty() => (float(&text).or(Err(NOT_A_NUMBER))?, None, element),
                     _ => (0.0, None, element),
-                });
+                };
+                meter.push(&mut weighed, bytes(&one.1), one)?;
             }
+            // Sorting takes a buffer of at most the same size.
+            afford(size_of_val(&weighed[..]))?;
             weighed.sort_by(|one, other| one.partial_cmp(other).expect("no weight is NaN"));
             elements = weighed.into_iter().map(|(.., element)| element).collect();
         }
@@ -115,7 +122,8 @@ impl<'a> Sort<'a> {
         let mut found = Vec::new();
         for element in chosen.take(usize::try_from(take).unwrap_or(usize::MAX)) {
             for at in 0..self.gets.len().max(1) {
-                found.push(fetch(self.gets.get(at).copied(), element)?);
+                let value = fetch(self.gets.get(at).copied(), element)?;
+                meter.push(&mut found, bytes(&value), value)?;
             }
         }
         Ok(found)
@@ -124,23 +132,25 @@ impl<'a> Sort<'a> {
 
 /// The elements of a key in their own order, which for a set is that of their bytes.
 fn elements<'a>(view: View<'a>, key: &[u8]) -> Result<Vec<Item<'a>>, CommandError> {
-    Ok(match view.entry(key).map(|entry| &entry.value) {
-        None => Vec::new(),
-        Some(Value::List(list)) => list.0.iter().collect(),
-        Some(Value::ZSet(zset)) => zset.iter().map(|(member, _)| member).collect(),
+    let (mut all, mut meter) = (Vec::new(), Meter::default());
+    let mut push = |element| meter.push(&mut all, 0, element);
+    match view.entry(key).map(|entry| &entry.value) {
+        None => {}
+        Some(Value::List(list)) => list.0.iter().try_for_each(push)?,
+        Some(Value::ZSet(zset)) => zset.iter().try_for_each(|(member, _)| push(member))?,
         Some(Value::Set(set)) => {
-            let mut members: Vec<_> = set.0.iter().map(|(member, ())| member).collect();
-            members.sort_unstable();
-            members
+            set.0.iter().try_for_each(|(member, ())| push(member))?;
+            all.sort_unstable();
         }
         Some(_) => return Err(CommandError::WrongType),
-    })
+    }
+    Ok(all)
 }
 
 /// The string that `a*b` names, or the field that `a*b->field` names, with the element for `*`.
-fn look_up(view: View<'_>, pattern: &[u8], element: &[u8]) -> Option<Bytes> {
+fn look_up(view: View<'_>, pattern: &[u8], element: &[u8]) -> Option<Result<Bytes, CommandError>> {
     if pattern == b"#" {
-        return Some(Bytes::copy_from_slice(element));
+        return Some(Ok(Bytes::copy_from_slice(element)));
     }
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let (before, after) = (&pattern[..star], &pattern[star + 1..]);
@@ -148,8 +158,8 @@ fn look_up(view: View<'_>, pattern: &[u8], element: &[u8]) -> Option<Bytes> {
         return view
             .read(&[before, element, after].concat())
             .ok()?
-            .map(Text::bytes);
+            .map(strings::copy);
     };
     let Hash(hash) = view.read(&[before, element, &after[..arrow]].concat()).ok()??;
-    Some(Bytes::copy_from_slice(&hash.get(&after[arrow + 2..])?))
+    Some(Ok(Bytes::copy_from_slice(&hash.get(&after[arrow + 2..])?)))
 }

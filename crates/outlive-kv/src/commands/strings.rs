@@ -6,6 +6,7 @@ use super::{ALL_KEYS, Args, Command, EVERY_SECOND, ONE_KEY, Outcome, is_word, re
 use crate::deadline::Timeout;
 use crate::decimal::Decimal;
 use crate::error::CommandError;
+use crate::memory::{afford, afford_reply};
 use crate::number::{index_range, integer};
 use crate::reply::Reply;
 use crate::store::{Entry, Store, View};
@@ -13,6 +14,8 @@ use crate::value::{Kind, Text};
 
 /// Redis's limit for a string.
 const MAX_STRING_BYTES: usize = 512 << 20;
+/// No integer has as many bytes, so a longer string need not be read to its end.
+const NO_INTEGER_BYTES: usize = 32;
 
 pub(super) const COMMANDS: &[Command] = &[
     write("set", -3, ONE_KEY, set),
@@ -98,7 +101,7 @@ fn set(store: &mut Store, args: Args<'_>) -> Outcome {
     let entry = needs_entry.then(|| store.view().entry(key)).flatten();
     let (exists, old_deadline_ms) = (entry.is_some(), entry.and_then(|entry| entry.deadline_ms));
     let old = if options.reply_old {
-        Some(text(store.view().read::<Text>(key)?))
+        Some(text(store.view().read::<Text>(key)?)?)
     } else {
         None
     };
@@ -146,13 +149,13 @@ fn set_for(store: &mut Store, args: Args<'_>, unit: Timeout, command: &'static s
 }
 
 fn getset(store: &mut Store, args: Args<'_>) -> Outcome {
-    let old = text(store.view().read::<Text>(args[0])?);
+    let old = text(store.view().read::<Text>(args[0])?)?;
     store.put(args[0], Entry::lasting(Text::from(args[1])));
     Ok(old)
 }
 
 fn getdel(store: &mut Store, args: Args<'_>) -> Outcome {
-    let old = text(store.view().read::<Text>(args[0])?);
+    let old = text(store.view().read::<Text>(args[0])?)?;
     store.remove(args[0]);
     Ok(old)
 }
@@ -167,7 +170,7 @@ fn getex(store: &mut Store, args: Args<'_>) -> Outcome {
     let Some(value) = store.view().read::<Text>(args[0])? else {
         return Ok(Reply::Nil);
     };
-    let value = Reply::Bulk(value.bytes());
+    let value = Reply::Bulk(copy(value)?);
     if let Some(timeout) = timeout {
         let now_ms = store.now_ms();
         let deadline_ms = timeout.map(|(unit, number)| unit.deadline_ms(number, now_ms, "getex"));
@@ -187,10 +190,9 @@ fn append(store: &mut Store, args: Args<'_>) -> Outcome {
 }
 
 fn add(store: &mut Store, key: &[u8], by: i64) -> Outcome {
-    let old = store
-        .view()
-        .read::<Text>(key)?
-        .map_or(Ok(0), |text| integer(&text.bytes()))?;
+    let old = store.view().read::<Text>(key)?.map_or(Ok(0), |text| {
+        integer(&text.slice(0..text.len().min(NO_INTEGER_BYTES)))
+    })?;
     let new = old.checked_add(by).ok_or(CommandError::Overflow)?;
     *store.change_or_make::<Text>(key)? = Text::from(new.to_string().as_bytes());
     Ok(Reply::Int(new))
@@ -204,7 +206,7 @@ fn decrby(store: &mut Store, args: Args<'_>) -> Outcome {
 }
 
 fn incrbyfloat(store: &mut Store, args: Args<'_>) -> Outcome {
-    let old = store.view().read::<Text>(args[0])?.map(Text::bytes);
+    let old = store.view().read::<Text>(args[0])?.map(copy).transpose()?;
     let old = Decimal::parse(old.as_deref().unwrap_or(b"0")).ok_or(CommandError::NotAFloat)?;
     let by = Decimal::parse(args[1]).ok_or(CommandError::NotAFloat)?;
     let new = old
@@ -242,14 +244,20 @@ fn put_pairs(store: &mut Store, args: Args<'_>, command: &str) -> Result<(), Com
     Ok(())
 }
 
-fn text(text: Option<&Text>) -> Reply {
-    text.map_or(Reply::Nil, |text| Reply::Bulk(text.bytes()))
+fn text(text: Option<&Text>) -> Outcome {
+    text.map_or(Ok(Reply::Nil), |text| copy(text).map(Reply::Bulk))
+}
+
+/// A string in one piece, if there is memory for a reply with it.
+#[inline]
+pub(super) fn copy(text: &Text) -> Result<Bytes, CommandError> {
+    afford_reply([text.len()]).map(|()| text.bytes())
 }
 
 /// As [`text`], for a read.
 pub(crate) fn whole(view: View<'_>, value: Option<&Text>) -> Outcome {
     let long = value.map_or(Ok(None), |it| view.room.long_bulk(it.len(), it.parts()))?;
-    Ok(long.unwrap_or_else(|| text(value)))
+    long.map_or_else(|| text(value), Ok)
 }
 
 /// A key of another type counts as missing, unlike in `GET`.
@@ -276,6 +284,8 @@ fn getrange(view: View<'_>, args: Args<'_>) -> Outcome {
         at += part.len();
         &part[start..end]
     });
-    let long = view.room.long_bulk(range.len(), within)?;
-    Ok(long.unwrap_or_else(|| Reply::Bulk(text.slice(range))))
+    match view.room.long_bulk(range.len(), within)? {
+        Some(long) => Ok(long),
+        None => afford(2 * range.len()).map(|()| Reply::Bulk(text.slice(range))),
+    }
 }

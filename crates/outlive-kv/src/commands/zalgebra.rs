@@ -4,6 +4,7 @@ use super::{
     Args, Command, NO_KEYS, ONE_KEY, Outcome, counted_keys, is_word, put_result, read, write, zrange,
 };
 use crate::error::CommandError;
+use crate::memory;
 use crate::number::{count, float, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -21,10 +22,10 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 /// The name of a command, and how it combines its inputs.
-type Operation = (&'static str, fn(&Query<'_>) -> ZSet);
+type Operation = (&'static str, fn(&Query<'_>) -> Result<ZSet, CommandError>);
 
 const UNION: Operation = ("zunion", union);
-const INTER: Operation = ("zinter", |query| common(query).collect());
+const INTER: Operation = ("zinter", |query| zrange::collect(common(query)));
 const DIFF: Operation = ("zdiff", difference);
 
 fn sources(args: Args<'_>) -> Vec<&[u8]> {
@@ -33,11 +34,11 @@ fn sources(args: Args<'_>) -> Vec<&[u8]> {
 
 fn show(view: View<'_>, args: Args<'_>, (name, combine): Operation) -> Outcome {
     let query = Query::parse(view, args, name, "")?;
-    zrange::show(view, combine(&query).iter(), query.with_scores)
+    zrange::show(view, combine(&query)?.iter(), query.with_scores)
 }
 
 fn put(store: &mut Store, args: Args<'_>, (name, combine): Operation) -> Outcome {
-    let found = combine(&Query::parse(store.view(), &args[1..], name, "store")?);
+    let found = combine(&Query::parse(store.view(), &args[1..], name, "store")?)?;
     Ok(put_result(store, args[0], found.len(), found))
 }
 
@@ -47,13 +48,18 @@ fn zintercard(view: View<'_>, args: Args<'_>) -> Outcome {
     Ok(Reply::count(common(&query).take(most).count()))
 }
 
-fn union(query: &Query<'_>) -> ZSet {
-    let mut all = ZSet::default();
-    for (member, score) in query.inputs.iter().flat_map(|input| input.iter()) {
+fn union(query: &Query<'_>) -> Result<ZSet, CommandError> {
+    let members = query.inputs.iter().flat_map(|input| input.iter());
+    let add = |mut all: ZSet, (member, score): Scored<'_>| {
         let old = all.score(&member);
         all.insert(&member, old.map_or(score, |old| (query.aggregate)(old, score)));
-    }
-    all
+        all
+    };
+    memory::build(
+        members,
+        |(member, _)| member.len(),
+        |all| all.fold(ZSet::default(), add),
+    )
 }
 
 /// The members that all inputs have.
@@ -64,10 +70,10 @@ fn common<'a>(query: &Query<'a>) -> impl Iterator<Item = Scored<'a>> {
     })
 }
 
-fn difference(query: &Query<'_>) -> ZSet {
+fn difference(query: &Query<'_>) -> Result<ZSet, CommandError> {
     let (first, others) = (query.inputs[0], &query.inputs[1..]);
     let is_left = |member: &[u8]| others.iter().all(|input| input.score(member).is_none());
-    first.iter().filter(|(member, _)| is_left(member)).collect()
+    zrange::collect(first.iter().filter(|(member, _)| is_left(member)))
 }
 
 /// The arguments of a command, with the values of its keys.

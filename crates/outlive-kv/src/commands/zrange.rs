@@ -5,10 +5,14 @@ use std::ops::Range;
 use super::{Args, Outcome, is_word, put_result};
 use crate::cow::Blob;
 use crate::error::CommandError;
+use crate::memory;
 use crate::number::{float, float_text, index_range, integer};
 use crate::reply::Reply;
 use crate::store::{Store, View};
 use crate::zset::{Scored, ZSet};
+
+/// A removal holds the names of so many members at a time.
+const REMOVAL_BATCH: usize = 256;
 
 type Selection<'a> = Box<dyn Iterator<Item = Scored<'a>> + 'a>;
 
@@ -34,7 +38,7 @@ pub(super) fn zrange(view: View<'_>, args: Args<'_>) -> Outcome {
 
 pub(super) fn zrangestore(store: &mut Store, args: Args<'_>) -> Outcome {
     let options = RangeOptions::parse(&args[4..], None, false)?;
-    let found: ZSet = select(store.view(), &args[1..], &options)?.collect();
+    let found = collect(select(store.view(), &args[1..], &options)?)?;
     Ok(put_result(store, args[0], found.len(), found))
 }
 
@@ -76,37 +80,54 @@ pub(super) fn zlexcount(view: View<'_>, args: Args<'_>) -> Outcome {
 
 pub(super) fn zremrangebyrank(store: &mut Store, args: Args<'_>) -> Outcome {
     let (start, stop) = (integer(args[1])?, integer(args[2])?);
-    remove(store, args[0], |zset| {
-        members(zset.range(index_range(start, stop, zset.len())))
-    })
+    remove(
+        store,
+        args[0],
+        |zset| index_range(start, stop, zset.len()),
+        |_| true,
+    )
 }
 
 pub(super) fn zremrangebyscore(store: &mut Store, args: Args<'_>) -> Outcome {
     let (min, max) = (score_border(args[1])?, score_border(args[2])?);
-    remove(store, args[0], |zset| {
-        members(zset.range(ranks_between(zset, min, max)))
-    })
+    remove(store, args[0], |zset| ranks_between(zset, min, max), |_| true)
 }
 
 pub(super) fn zremrangebylex(store: &mut Store, args: Args<'_>) -> Outcome {
     let (min, max) = (bytes_border(args[1])?, bytes_border(args[2])?);
-    remove(store, args[0], |zset| members(bytes_between(zset, min, max)))
+    let is_between = |member: &[u8]| min.is_at_or_below(member) && max.is_at_or_above(member);
+    remove(store, args[0], |zset| ranks_around(zset, min, max), is_between)
 }
 
-fn members<'a>(found: impl Iterator<Item = Scored<'a>>) -> Vec<Blob> {
-    found.map(|(member, _)| member.into()).collect()
-}
-
-fn remove(store: &mut Store, key: &[u8], choose: impl Fn(&ZSet) -> Vec<Blob>) -> Outcome {
+/// Removes the chosen members among some ranks, from the lowest on.
+fn remove(
+    store: &mut Store,
+    key: &[u8],
+    ranks: impl FnOnce(&ZSet) -> Range<usize>,
+    is_chosen: impl Fn(&[u8]) -> bool,
+) -> Outcome {
     let Some(zset) = store.change::<ZSet>(key)? else {
         return Ok(Reply::Int(0));
     };
-    let chosen = choose(zset);
-    chosen.iter().for_each(|member| {
-        zset.remove(member);
-    });
+    let (mut ranks, before) = (ranks(zset), zset.len());
+    while !ranks.is_empty() {
+        let end = ranks.end.min(ranks.start + REMOVAL_BATCH);
+        let members = zset.range(ranks.start..end).map(|(member, _)| member);
+        let chosen: Vec<Blob> = members
+            .filter(|member| is_chosen(member))
+            .map(Blob::from)
+            .collect();
+        chosen.iter().for_each(|member| _ = zset.remove(member));
+        ranks = end - chosen.len()..ranks.end - chosen.len();
+    }
+    let removed = before - zset.len();
     store.remove_if_empty(key);
-    Ok(Reply::count(chosen.len()))
+    Ok(Reply::count(removed))
+}
+
+/// A sorted set of these members, if there is memory for it.
+pub(super) fn collect<'a>(members: impl Iterator<Item = Scored<'a>>) -> Result<ZSet, CommandError> {
+    memory::build(members, |(member, _)| member.len(), |all| all.collect())
 }
 
 impl RangeOptions {
@@ -211,16 +232,19 @@ fn bytes_between<'a>(
     min: Border<&'a [u8]>,
     max: Border<&'a [u8]>,
 ) -> impl DoubleEndedIterator<Item = Scored<'a>> {
+    zset.range(ranks_around(zset, min, max))
+        .filter(move |(member, _)| min.is_at_or_below(member) && max.is_at_or_above(member))
+}
+
+/// Ranks that include the members between two strings.
+fn ranks_around(zset: &ZSet, min: Border<&[u8]>, max: Border<&[u8]>) -> Range<usize> {
     let (len, lowest) = (zset.len(), zset.range(0..1).next().map(|(_, score)| score));
     // Members are in the order of their bytes only if all have one score.
-    let ranks = if zset.count_before(|(score, _)| Some(score) == lowest) == len {
-        zset.count_before(|(_, member)| !min.is_at_or_below(member))
-            ..zset.count_before(|(_, member)| max.is_at_or_above(member))
-    } else {
-        0..len
-    };
-    zset.range(ranks)
-        .filter(move |(member, _)| min.is_at_or_below(member) && max.is_at_or_above(member))
+    if zset.count_before(|(score, _)| Some(score) == lowest) < len {
+        return 0..len;
+    }
+    zset.count_before(|(_, member)| !min.is_at_or_below(member))
+        ..zset.count_before(|(_, member)| max.is_at_or_above(member))
 }
 
 /// An end of a range of scores or of bytes.

@@ -1,7 +1,8 @@
 //! Sorted sets: members and scores. See `zrange` for the range commands.
 
-use super::{Args, Command, ONE_KEY, Outcome, is_word, read, scan, shrink, write, zrange};
+use super::{Args, Command, Manner, ONE_KEY, Outcome, is_word, read, scan, shrink, write, zrange};
 use crate::error::CommandError;
+use crate::memory::afford_reply;
 use crate::number::{count, float, float_text};
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -10,9 +11,9 @@ use crate::zset::ZSet;
 pub(super) const COMMANDS: &[Command] = &[
     write("zadd", -4, ONE_KEY, zadd),
     write("zincrby", 4, ONE_KEY, zincrby),
-    shrink("zrem", -3, ONE_KEY, zrem),
-    shrink("zpopmin", -2, ONE_KEY, |store, args| pop(store, args, false)),
-    shrink("zpopmax", -2, ONE_KEY, |store, args| pop(store, args, true)),
+    shrink("zrem", -3, ONE_KEY, zrem).that(Manner::Takes),
+    shrink("zpopmin", -2, ONE_KEY, |store, args| pop(store, args, false)).that(Manner::Takes),
+    shrink("zpopmax", -2, ONE_KEY, |store, args| pop(store, args, true)).that(Manner::Takes),
     read("zscore", 3, ONE_KEY, |view, args| {
         Ok(score(view.read(args[0])?, args[1]))
     }),
@@ -158,6 +159,11 @@ pub(super) fn pop(store: &mut Store, args: Args<'_>, highest: bool) -> Outcome {
     let Some(zset) = store.change::<ZSet>(args[0])? else {
         return Ok(Reply::Array(vec![]));
     };
+    if wanted > 1 {
+        let (len, taken) = (zset.len(), wanted.min(zset.len()));
+        let members = zset.range(if highest { len - taken..len } else { 0..taken });
+        afford_reply(members.flat_map(|(member, _)| [member.len(), size_of::<f64>()]))?;
+    }
     let popped = std::iter::from_fn(|| zset.pop(highest)).take(wanted);
     let reply = popped
         .flat_map(|(member, score)| [Reply::bulk(member), Reply::bulk(float_text(score))])

@@ -67,7 +67,8 @@ pub(super) fn release_slab(number: usize) -> Option<usize> {
         let released = unsafe { madvise(space.at(pages.start).cast(), pages.len(), Advice::LinuxDontNeed) };
         bytes += released.map_or(0, |()| pages.len());
     };
-    space.locked(|slabs| (number < slabs.len()).then(|| slabs.release(number, release)))?;
+    let withdraw = |slab| space.withdraw(slab);
+    space.locked(|slabs| (number < slabs.len()).then(|| slabs.release(number, release, withdraw)))?;
     Some(bytes)
 }
 
@@ -183,7 +184,7 @@ impl Space {
         })
     }
 
-    /// Makes a new slab writable. Only then does it count as memory that the process has committed.
+    /// Makes a slab writable. Only then does it count as memory that the process has committed.
     fn provide(&self, slab: Range<usize>) -> bool {
         if slab.end > self.bytes {
             return false;
@@ -191,6 +192,15 @@ impl Space {
         let access = MprotectFlags::READ | MprotectFlags::WRITE;
         // SAFETY: these are whole pages of the mapping, and nothing uses them yet.
         unsafe { mprotect(self.at(slab.start).cast(), slab.len(), access) }.is_ok()
+    }
+
+    /// Undoes [`provide`](Self::provide) for an empty slab, if a limit counts all that is writable.
+    /// Otherwise it would only split the mapping. Returns whether the slab must be provided again.
+    fn withdraw(&self, slab: Range<usize>) -> bool {
+        getrlimit(Resource::Data).current.is_some()
+            // SAFETY: these are whole pages of the mapping. They hold no block, and the caller's
+            // lock keeps it so.
+            && unsafe { mprotect(self.at(slab.start).cast(), slab.len(), MprotectFlags::empty()) }.is_ok()
     }
 
     fn at(&self, offset: usize) -> *mut u8 {

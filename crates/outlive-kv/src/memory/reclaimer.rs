@@ -1,4 +1,5 @@
-//! The thread that frees large values, and returns unused pages to the system.
+//! The thread that frees large values, and returns unused pages to the system. It also measures
+//! the memory that is left, which other processes may take.
 
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -57,6 +58,7 @@ fn run(queue: &Receiver<Garbage>) {
             release_buffers();
             released_bytes = 0;
         }
+        super::measure();
     }
 }
 

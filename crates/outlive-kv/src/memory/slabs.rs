@@ -45,6 +45,8 @@ struct Slab {
     open_at: usize,
     /// A bit for each page on which a block was freed since the last release.
     freed_pages: u64,
+    /// It is empty, and its memory is not usable.
+    is_withdrawn: bool,
 }
 
 impl Slabs {
@@ -63,7 +65,7 @@ impl Slabs {
     }
 
     /// The offset of a new block of 1 to [`MAX_BLOCK_BYTES`] bytes. If that needs a further slab,
-    /// `provide` gets its range and returns whether that memory is usable.
+    /// or one that was withdrawn, `provide` gets its range and returns whether that is usable.
     pub(super) fn allocate(
         &mut self,
         bytes: usize,
@@ -73,7 +75,7 @@ impl Slabs {
         let number = match self.open[bytes / ALIGN].last() {
             Some(number) => *number,
             None => {
-                let number = self.empty.pop().or_else(|| self.add(provide))?;
+                let number = self.take_empty(provide)?;
                 (self.slabs[number].block_bytes, self.slabs[number].first_free) = (bytes, 0);
                 self.list(number);
                 number
@@ -110,15 +112,21 @@ impl Slabs {
         }
     }
 
-    /// Passes each range of a slab's pages that has become unused since the last call.
-    pub(super) fn release(&mut self, number: usize, mut unused: impl FnMut(Range<usize>)) {
+    /// Passes each range of a slab's pages that has become unused since the last call. If that is
+    /// all of it, `withdraw` returns whether it has made that memory unusable.
+    pub(super) fn release(
+        &mut self,
+        number: usize,
+        mut unused: impl FnMut(Range<usize>),
+        withdraw: impl FnOnce(Range<usize>) -> bool,
+    ) {
         let (slab, shift) = (&mut self.slabs[number], self.page_shift);
         let freed = std::mem::take(&mut slab.freed_pages);
         if freed == 0 || SLAB_BYTES - slab.used_bytes < 1 << shift {
             return;
         }
         if slab.used_bytes == 0 {
-            slab.used = Vec::new();
+            (slab.used, slab.is_withdrawn) = (Vec::new(), withdraw(range_of(number)));
         }
         let is_unused =
             |page: &usize| freed & (1 << page) != 0 && !slab.uses(page << shift..(page + 1) << shift);
@@ -129,12 +137,16 @@ impl Slabs {
         }
     }
 
-    fn add(&mut self, provide: impl FnOnce(Range<usize>) -> bool) -> Option<usize> {
-        let number = self.len();
-        provide(number * SLAB_BYTES..(number + 1) * SLAB_BYTES).then(|| {
-            self.slabs.push(Slab::default());
-            number
-        })
+    fn take_empty(&mut self, provide: impl FnOnce(Range<usize>) -> bool) -> Option<usize> {
+        let number = self.empty.last().copied().unwrap_or(self.len());
+        if self.slabs.get(number).is_none_or(|slab| slab.is_withdrawn) && !provide(range_of(number)) {
+            return None;
+        }
+        match self.empty.pop() {
+            Some(_) => self.slabs[number].is_withdrawn = false,
+            None => self.slabs.push(Slab::default()),
+        }
+        Some(number)
     }
 
     fn list(&mut self, number: usize) {
@@ -186,6 +198,10 @@ impl Slab {
     }
 }
 
+fn range_of(slab: usize) -> Range<usize> {
+    slab * SLAB_BYTES..(slab + 1) * SLAB_BYTES
+}
+
 /// A word whose bits from `first` through `last` are set.
 fn bits(first: usize, last: usize) -> u64 {
     (u64::MAX << first) & (u64::MAX >> (WORD - 1 - last))
@@ -227,9 +243,10 @@ mod tests {
                 }
                 if releases {
                     for number in 0..slabs.len() {
-                        slabs.release(number, |range| {
+                        let unused = |range: Range<usize>| {
                             assert!(pages(range.start, range.end).all(|page| resident.remove(&page)));
-                        });
+                        };
+                        slabs.release(number, unused, |_| false);
                     }
                     let used = blocks.iter().flat_map(|(start, end)| pages(*start, *end));
                     prop_assert_eq!(&resident, &used.collect::<BTreeSet<_>>());
@@ -250,6 +267,18 @@ mod tests {
             assert_eq!(freed.map(|_| slabs.allocate(bytes, only_one)), freed.map(Some));
             blocks.into_iter().for_each(|block| slabs.free(block));
         }
+    }
+
+    #[test]
+    fn only_an_empty_slab_is_withdrawn_and_it_is_provided_before_its_next_use() {
+        let mut slabs = Slabs::new(4096);
+        let blocks = [(); 2].map(|()| slabs.allocate(8192, |_| true).expect("it has room"));
+        slabs.free(blocks[0]);
+        slabs.release(0, drop, |_| panic!("it holds a block"));
+        slabs.free(blocks[1]);
+        slabs.release(0, drop, |range| range == range_of(0));
+        assert_eq!(slabs.allocate(16, |_| false), None);
+        assert_eq!(slabs.allocate(16, |range| range == range_of(0)), Some(0));
     }
 
     #[test]

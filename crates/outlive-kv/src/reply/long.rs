@@ -5,12 +5,12 @@
 
 use super::{ITEM_BYTES, Reply, length, write_bulk};
 use crate::error::CommandError;
+use crate::memory::{Meter, afford, in_slabs, refuse};
 
 /// A shorter reply may be copied.
 pub(crate) const LONG_BYTES: usize = 1 << 20;
-
-const NO_MEMORY: CommandError =
-    CommandError::text("OOM this member has no memory for so long a reply: read it in parts");
+/// Its items and their encoding take up to this many times its [size](Reply::size).
+const SHORT_FACTOR: usize = 6;
 
 /// How long the reply to a read may be.
 #[derive(Clone, Copy, Debug)]
@@ -27,12 +27,18 @@ impl Room {
     pub(crate) fn array(self, items: impl IntoIterator<Item = Reply>) -> Result<Reply, CommandError> {
         let (mut items, mut bytes) = (items.into_iter(), 0);
         let mut first = Vec::with_capacity(items.size_hint().0.min(LONG_BYTES / ITEM_BYTES));
-        while bytes <= LONG_BYTES || matches!(self, Self::ForScript) {
+        while bytes <= LONG_BYTES {
             let Some(item) = items.next() else {
-                return Ok(Reply::Array(first));
+                return afford(SHORT_FACTOR * bytes).map(|()| Reply::Array(first));
             };
             bytes += item.size() + ITEM_BYTES;
             first.push(item);
+        }
+        afford(SHORT_FACTOR * LONG_BYTES + bytes)?;
+        if matches!(self, Self::ForScript) {
+            let mut meter = Meter::default();
+            let mut push = |item: Reply| meter.push(&mut first, item.heap_bytes(), item);
+            return in_slabs(|| items.try_for_each(&mut push)).map(|()| Reply::Array(first));
         }
         let (mut encoded, mut count, mut head) = (Vec::new(), 0, Vec::new());
         for item in first.into_iter().chain(items) {
@@ -60,7 +66,7 @@ impl Room {
         self,
         values: impl IntoIterator<Item = T>,
     ) -> Result<Reply, CommandError> {
-        self.array(values.into_iter().map(Reply::bulk))
+        self.try_array(values.into_iter().map(|value| Reply::try_maybe(Some(value))))
     }
 
     /// A bulk string whose parts have `len` bytes in all. `None` if it need not be encoded here.
@@ -88,11 +94,29 @@ impl Room {
 }
 
 impl Reply {
+    /// As [`maybe`](Self::maybe), for a string of the store, which may be long.
+    #[inline]
+    pub(crate) fn try_maybe(value: Option<impl AsRef<[u8]>>) -> Result<Self, CommandError> {
+        afford(value.as_ref().map_or(0, |value| 2 * value.as_ref().len()))?;
+        Ok(Self::maybe(value))
+    }
+
+    /// About how much memory it points to.
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Array(items) => items
+                .iter()
+                .map(|item| 2 * size_of::<Self>() + item.heap_bytes())
+                .sum(),
+            other => other.size(),
+        }
+    }
+
     /// As [`write`](Self::write), but copies the shorter one of the two.
     pub(crate) fn append_to(self, out: &mut Vec<u8>) -> Result<(), CommandError> {
         match self {
             Self::Encoded(mut bytes) if bytes.len() > out.len() => {
-                bytes.try_reserve_exact(out.len()).or(Err(NO_MEMORY))?;
+                grow(&mut bytes, out.len())?;
                 bytes.splice(..0, out.drain(..));
                 *out = bytes;
             }
@@ -114,7 +138,12 @@ fn reserve(out: &mut Vec<u8>, size: usize) -> Result<(), CommandError> {
         return Ok(());
     }
     let step = out.len().min(LONG_BYTES).max(out.len() / 16);
-    out.try_reserve_exact(bytes.max(step)).or(Err(NO_MEMORY))
+    grow(out, bytes.max(step))
+}
+
+fn grow(out: &mut Vec<u8>, bytes: usize) -> Result<(), CommandError> {
+    afford(bytes)?;
+    out.try_reserve_exact(bytes).map_err(|_| refuse())
 }
 
 #[cfg(test)]
@@ -138,6 +167,9 @@ mod tests {
             build(Room::Bytes(4 * LONG_BYTES)),
             Err(CommandError::ReplyTooLarge)
         );
-        assert_eq!(Room::ANY.long_bulk(usize::MAX / 4, []), Err(NO_MEMORY));
+        assert_eq!(
+            Room::ANY.long_bulk(usize::MAX / 4, []),
+            Err(CommandError::NoMemory)
+        );
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use mlua::{Error, Lua, Result};
 
 use crate::error::CommandError;
+use crate::memory::Share;
 
 /// Deepest nesting of a reply, a document or a pattern. These are processed recursively. Lua has
 /// the same bound for its own recursion.
@@ -16,6 +17,8 @@ pub(super) const VALUE_WORK: usize = 64;
 pub(super) const NO_MEMORY: &str = "not enough memory";
 /// The work between two checks. A unit is about one byte that is read or allocated.
 const CHECK_WORK: usize = 16 << 10;
+/// A script gets this much however short the member is of memory, so that workers can drain it.
+const LEAST_MEMORY_BYTES: usize = 2 << 20;
 
 /// What one run may use.
 #[derive(Clone, Copy, Debug)]
@@ -46,18 +49,22 @@ pub(super) struct Budget {
     time: Cell<Duration>,
     /// The size that Lua's heap may reach.
     pub heap_bytes: usize,
+    /// The member has less memory for it than its bound.
+    is_short: bool,
     unchecked_work: Cell<usize>,
     stopped: OnceCell<CommandError>,
 }
 
 impl Budget {
-    /// Begins a run.
-    pub(super) fn begin(lua: &Lua, bounds: Bounds) -> Self {
+    /// Begins a run with this share of the member's memory.
+    pub(super) fn begin(lua: &Lua, bounds: Bounds, share: &Share) -> Self {
+        let memory_bytes = share.bytes().max(LEAST_MEMORY_BYTES).min(bounds.memory_bytes);
         Self {
             bounds,
             began: Instant::now(),
             time: Cell::new(bounds.time),
-            heap_bytes: lua.used_memory() + bounds.memory_bytes,
+            heap_bytes: lua.used_memory() + memory_bytes,
+            is_short: memory_bytes < bounds.memory_bytes,
             unchecked_work: Cell::new(0),
             stopped: OnceCell::new(),
         }
@@ -96,6 +103,9 @@ impl Budget {
     }
 
     pub(super) fn out_of_memory(&self) -> Error {
+        if self.is_short {
+            return self.stop(CommandError::NoMemory);
+        }
         self.exceeded(&format!(
             "needed more than {} bytes of memory",
             self.bounds.memory_bytes

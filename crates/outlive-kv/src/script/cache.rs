@@ -9,11 +9,14 @@ use super::budget::Bounds;
 use super::shebang::{self, Access};
 use super::states::States;
 use crate::error::CommandError;
+use crate::memory::afford;
 
 /// Most scripts, and most bytes of their code. An application that writes its arguments into the
 /// code sends a new script with each call.
 pub(crate) const MAX_SCRIPTS: usize = 2000;
 pub(crate) const MAX_CODE_BYTES: usize = 16 << 20;
+/// Compiling a script takes up to about this many times its size.
+const COMPILED_FACTOR: usize = 16;
 
 /// A SHA-1 as hexadecimal digits in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -77,6 +80,7 @@ impl Cache {
             script.origin = script.origin.max(origin);
             return Ok(digest);
         }
+        afford(COMPILED_FACTOR * source.len())?;
         let source = Bytes::copy_from_slice(source);
         let (access, code) = shebang::split(&source)?;
         states.with(|lua| lua.compile(&digest, code))?;

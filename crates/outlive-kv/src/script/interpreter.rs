@@ -16,6 +16,7 @@ use super::native::{Choices, Native, SOURCE, define, enter, running, script_line
 use super::{bit, json, math, msgpack, redis, replies, strings, structs};
 use crate::commands::{Args, Outcome};
 use crate::error::CommandError;
+use crate::memory::Share;
 use crate::reply::Reply;
 
 /// Instructions between two readings of the clock. They are few, because one instruction can copy
@@ -103,8 +104,9 @@ impl Interpreter {
         bounds: Bounds,
     ) -> Outcome {
         self.compile(digest, code)?;
+        let share = Share::set_aside(bounds.memory_bytes);
         self.lua
-            .set_app_data((Budget::begin(&self.lua, bounds), Choices::default()));
+            .set_app_data((Budget::begin(&self.lua, bounds, &share), Choices::default()));
         let (budget, _) = &*running(&self.lua);
         self.try_run(digest, caller, budget).map_err(|error| {
             self.was_stopped = true;

@@ -7,8 +7,9 @@ use super::budget::{MAX_DEPTH, VALUE_WORK};
 use super::native::Native;
 use super::numbers::{general, number_of, truncated};
 use crate::limits::MAX_REPLY_BYTES;
+use crate::memory::{Meter, afford};
 use crate::number::float;
-use crate::reply::{ITEM_BYTES, Reply};
+use crate::reply::{ITEM_BYTES, LONG_BYTES, Reply};
 
 /// The reply of a command, as the script sees it.
 pub(super) fn to_lua(call: &Native<'_>, reply: Reply) -> Result<Value> {
@@ -58,8 +59,19 @@ fn entries(call: &Native<'_>, tag: &str, mut items: impl Iterator<Item = Reply>)
 
 /// The result of a script, as the reply for a client that speaks RESP3 or not.
 pub(super) fn from_lua(call: &Native<'_>, value: Value, resp3: bool) -> Result<Reply> {
-    let bytes = 0;
-    Builder { call, resp3, bytes }.reply(value, 0)
+    let (bytes, meter) = (0, Meter::default());
+    let mut builder = Builder {
+        call,
+        resp3,
+        bytes,
+        meter,
+    };
+    let reply = builder.reply(value, 0)?;
+    if builder.bytes > LONG_BYTES {
+        // It is copied when it is encoded, and again if a session keeps it.
+        afford(2 * builder.bytes).map_err(|error| call.budget.stop(error))?;
+    }
+    Ok(reply)
 }
 
 struct Builder<'a> {
@@ -67,6 +79,7 @@ struct Builder<'a> {
     resp3: bool,
     /// The size so far. A small table can refer to a large value many times.
     bytes: usize,
+    meter: Meter,
 }
 
 impl Builder<'_> {
@@ -156,6 +169,9 @@ impl Builder<'_> {
             let did = format!("returned more than {MAX_REPLY_BYTES} bytes");
             return Err(self.call.budget.exceeded(&did));
         }
+        self.meter
+            .add(bytes)
+            .map_err(|error| self.call.budget.stop(error))?;
         self.call.spend(bytes)
     }
 }

@@ -2,7 +2,8 @@
 
 use crate::commands::{Args, Command, Handler, subcommand};
 use crate::error::CommandError;
-use crate::reply::Reply;
+use crate::memory;
+use crate::reply::{Reply, Room};
 
 /// Names and arities of the commands that a connection answers itself.
 type Local<'a> = &'a [(&'static str, i8)];
@@ -15,7 +16,7 @@ pub(super) fn command(args: Args<'_>, local: Local<'_>) -> Result<Reply, Command
         b"count" => Reply::count(everything(local).count()),
         b"list" => Reply::bulks(everything(local).map(|(name, _)| name)),
         b"info" if names.is_empty() => all(local),
-        b"info" => Reply::Array(names.iter().map(|name| one(name, local)).collect()),
+        b"info" => memory::checked(|| Room::ANY.array(names.iter().map(|name| one(name, local))))?,
         // There is no documentation here. Clients then use their own.
         b"docs" => Reply::Array(vec![]),
         _ => return Err(subcommand::unknown("COMMAND", subcommand)),

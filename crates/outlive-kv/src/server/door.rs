@@ -61,13 +61,14 @@ impl Door {
     }
 }
 
-/// Has the status and the log say what keeps clients out.
+/// Has the status and the log say what keeps clients out, or their writes.
 pub(super) async fn watch(doors: Vec<Arc<Door>>, shared: Arc<Shared>) {
     let mut told = None;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let is_backup = shared.member.role().role == Role::Backup;
         let obstacle = doors.iter().find_map(|door| door.obstacle(is_backup));
+        let obstacle = obstacle.or_else(|| crate::memory::shortage(shared.stats.data()));
         if obstacle != told {
             obstacle.iter().for_each(|why| tracing::warn!("{why}"));
             shared.member.warn_of_listener(obstacle.clone());

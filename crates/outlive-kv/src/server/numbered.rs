@@ -58,6 +58,10 @@ pub(super) fn outlive(shared: &Shared, peer: &mut Peer, args: Args<'_>) -> Resul
         (b"primary", [known]) => Ok(Answer::Claim(integer(known)?.cast_unsigned())),
         (b"attach", rest) => Ok(proxies::attach(shared, peer, rest)),
         (b"watch", [renewal]) if peer.is_proxied => Ok(Answer::RenewWatch(unpack(renewal)?)),
+        (b"messages", [cursor]) if peer.is_renewing => {
+            peer.cursor = Some(unpack(cursor)?);
+            Ok(Answer::Now(Reply::OK))
+        }
         (b"status", []) => {
             let fields = info::status(shared).into_iter();
             Ok(Answer::Now(Reply::bulks(

@@ -9,7 +9,7 @@ use outlive_pair::{CallError, SessionId};
 use super::clients::{Activity, Handle};
 use super::subscriptions::Subscriptions;
 use super::transaction::Transaction;
-use crate::channels::Kind;
+use crate::channels::{Cursor, Kind};
 
 /// The role that a connection sees, which depends on the address that the client chose.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,8 +46,10 @@ pub(super) struct Peer {
     pub(super) is_proxied: bool,
     /// The password of such a client, which its proxy needs for the next primary.
     pub(super) password: Option<Vec<u8>>,
-    /// The proxy is restoring what the client had at an earlier primary.
+    /// The proxy is restoring what the client had over an earlier link.
     pub(super) is_renewing: bool,
+    /// What the proxy knows of the messages that its subscriber has received.
+    pub(super) cursor: Option<Cursor>,
 }
 
 impl Peer {
@@ -68,6 +70,7 @@ impl Peer {
             is_proxied: false,
             password: None,
             is_renewing: false,
+            cursor: None,
         }
     }
 

@@ -3,16 +3,20 @@
 //! Any client may subscribe to a sentinel's [`events`] at any member. Other channels need the
 //! password and the primary.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use outlive_pair::Request;
 
 use super::answer::Answer;
 use super::peer::{Face, Peer};
 use super::subscriptions::{Subscriptions, weight};
 use super::{Shared, auth, events};
-use crate::channels::Kind;
+use crate::channels::{Kind, TICK};
 use crate::commands::{Args, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
+use crate::request::encode;
 
 /// Most memory for the subscriptions of one connection: enough for 400,000 usual names.
 const MAX_SUBSCRIBED_BYTES: usize = 256 << 20;
@@ -75,7 +79,7 @@ fn add(
         return Err(CommandError::TooManySubscriptions);
     }
     let confirm = |name: &&[u8]| {
-        let open = || Subscriptions::new(shared, peer.id, peer.handle.kill.clone());
+        let open = || Subscriptions::new(shared, peer.id, peer.handle.kill.clone(), peer.is_proxied);
         peer.subscriptions
             .get_or_insert_with(open)
             .add(kind, name, sees_data, peer.is_renewing);
@@ -135,4 +139,17 @@ pub(super) fn admits(peer: &Peer, command: &[u8]) -> Result<(), CommandError> {
     }
     let command = String::from_utf8_lossy(command).to_lowercase();
     Err(CommandError::Subscribed(command))
+}
+
+/// Gives the subscribers of proxies a cursor that the backup knows. If that fails, a takeover ends
+/// their connections.
+pub(super) async fn tick(shared: &Shared) {
+    drop(shared.member.call(Request::plain(encode(&[TICK]))).await);
+}
+
+pub(super) async fn tick_after_snapshots(shared: Arc<Shared>) {
+    loop {
+        shared.local.channels.await_tick().await;
+        tick(&shared).await;
+    }
 }

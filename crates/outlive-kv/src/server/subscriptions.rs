@@ -8,7 +8,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::events;
 use super::shared::Shared;
-use crate::channels::{Channels, Kind, Mail, Mailbox, Message};
+use crate::channels::{Channels, Cursor, Kind, Mail, Mailbox, Message};
 use crate::reply::Reply;
 
 /// Bytes that a subscription counts for, beside its name.
@@ -24,10 +24,14 @@ pub(super) struct Subscriptions {
     mailbox: Arc<Mailbox>,
     pub(super) inbox: mpsc::UnboundedReceiver<Mail>,
     needs_primary: bool,
+    is_proxied: bool,
+    /// The client came through a proxy and expects data, so a renewal must prove that it has
+    /// missed nothing.
+    needs_cursor: bool,
 }
 
 impl Subscriptions {
-    pub(super) fn new(shared: &Shared, client: u64, kill: Arc<Notify>) -> Self {
+    pub(super) fn new(shared: &Shared, client: u64, kill: Arc<Notify>, is_proxied: bool) -> Self {
         let (mailbox, inbox) = Mailbox::open(client, kill);
         Self {
             names: Default::default(),
@@ -37,6 +41,8 @@ impl Subscriptions {
             mailbox,
             inbox,
             needs_primary: false,
+            is_proxied,
+            needs_cursor: false,
         }
     }
 
@@ -55,7 +61,7 @@ impl Subscriptions {
     }
 
     /// Without `sees_data`, the subscription never enters the table in which `PUBLISH` looks.
-    /// `is_renewed`: a proxy has brought it from an earlier primary.
+    /// `is_renewed`: a proxy has brought it, and it enters that table with [`renew`](Self::renew).
     pub(super) fn add(&mut self, kind: Kind, name: &[u8], sees_data: bool, is_renewed: bool) {
         let name = Bytes::copy_from_slice(name);
         if self.names[kind as usize].insert(name.clone()) {
@@ -64,13 +70,38 @@ impl Subscriptions {
         if !sees_data || events::may_be_event(&name) {
             self.events.add(kind, name.clone(), &self.mailbox);
         }
-        if sees_data {
-            self.needs_primary |= kind == Kind::Shard || !events::is_event(&name);
-            match is_renewed {
-                true => self.data.renew(kind, name, &self.mailbox),
-                false => self.data.add(kind, name, &self.mailbox),
-            }
+        if !sees_data {
+            return;
         }
+        self.needs_primary |= self.is_proxied || kind == Kind::Shard || !events::is_event(&name);
+        let had_cursor = std::mem::replace(&mut self.needs_cursor, self.is_proxied);
+        if is_renewed {
+            return;
+        }
+        if self.needs_cursor && !had_cursor {
+            self.data.add_proxied(&self.mailbox);
+        }
+        self.data.add(kind, name, &self.mailbox);
+    }
+
+    /// Goes on behind the cursor of an earlier connection. Returns whether no message is missed.
+    pub(super) fn renew(&self, cursor: Option<Cursor>) -> bool {
+        !self.needs_cursor || cursor.is_some_and(|cursor| self.data.renew(&self.names, cursor, &self.mailbox))
+    }
+
+    pub(super) fn needs_tick(&self) -> bool {
+        self.needs_cursor && self.data.needs_tick()
+    }
+
+    /// Where a renewal can go on, once the client has all mail that was taken.
+    pub(super) fn cursor(&self) -> Option<Cursor> {
+        self.needs_cursor.then(|| self.data.cursor(&self.mailbox))?
+    }
+
+    /// `first`, which the caller has received, or else the next mail.
+    pub(super) fn take(&mut self, first: Option<Mail>) -> Option<Mail> {
+        let mail = first.or_else(|| self.inbox.try_recv().ok());
+        mail.inspect(|mail| self.mailbox.note_taken(mail))
     }
 
     pub(super) fn remove(&mut self, kind: Kind, name: &[u8]) {
@@ -101,6 +132,7 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
+        self.data.remove_proxied(&self.mailbox);
         for kind in Kind::ALL {
             while let Some(name) = self.of(kind).first().cloned() {
                 self.remove(kind, &name);

@@ -6,6 +6,7 @@ use crate::stats::Stats;
 
 pub(super) fn memory(shared: &Shared) -> Vec<(&'static str, String)> {
     let (stats, scripts) = (&shared.stats, &shared.local.scripts);
+    let reading = crate::memory::measure();
     let sizes = [
         ("used_memory", "used_memory_human", Some(stats.used_bytes.get())),
         ("used_memory_rss", "used_memory_rss_human", resident_bytes()),
@@ -23,6 +24,12 @@ pub(super) fn memory(shared: &Shared) -> Vec<(&'static str, String)> {
             "maxmemory",
             "maxmemory_human",
             Some(shared.member.metrics().max_state_bytes),
+        ),
+        ("memory_limit", "memory_limit_human", Some(reading.limit.bytes)),
+        (
+            "memory_room",
+            "memory_room_human",
+            Some(reading.room_for(stats.data())),
         ),
     ];
     let known = sizes

@@ -124,14 +124,17 @@ impl<'a> View<'a> {
     /// place to the first. New keys are added at the end, and the last key takes the place of a
     /// removed one. A key that is not visited yet can therefore only move to a lower place. A key
     /// that exists during the whole iteration is always returned, but possibly twice.
-    pub(crate) fn scan(self, cursor: usize, count: usize) -> (Vec<(Item<'a>, &'a Entry)>, usize) {
+    pub(crate) fn scan(
+        self,
+        cursor: usize,
+        count: usize,
+    ) -> (impl Iterator<Item = (Item<'a>, &'a Entry)>, usize) {
         let keys = &self.store.keys;
         let (places, next) = next_places(keys.len(), cursor, count);
         let found = places
             .rev()
             .filter_map(|place| keys.get_index(place))
-            .filter(|(_, entry)| self.is_live(entry))
-            .collect();
+            .filter(move |(_, entry)| self.is_live(entry));
         (found, next)
     }
 

@@ -56,6 +56,13 @@ pub(crate) enum Keep {
     From(Id),
 }
 
+impl Log {
+    /// The lengths of the strings in a reply with these entries, which may be gone.
+    pub(crate) fn lengths(&self, ids: impl Iterator<Item = Id>) -> impl Iterator<Item = usize> {
+        ids.flat_map(|id| self.entries.get(id).unwrap_or_default().lengths())
+    }
+}
+
 impl Stream {
     pub(crate) fn heap_bytes(&self) -> usize {
         let groups = self.groups.heap_bytes() + self.groups.len() * shared(size_of::<Group>());

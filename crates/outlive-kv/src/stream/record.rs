@@ -29,6 +29,13 @@ impl<'a> Record<'a> {
         self.names.len() + self.values.len()
     }
 
+    /// The lengths of the strings in its reply.
+    pub(crate) fn lengths(mut self) -> impl Iterator<Item = usize> {
+        let words =
+            std::iter::from_fn(move || take_word(&mut self.names).or_else(|| take_word(&mut self.values)));
+        words.map(|word| word.len()).chain([2 * MAX_DIGITS])
+    }
+
     /// Leaves out what an earlier entry with this time and these names already says.
     pub(super) fn shorten(mut self, ms: u64, names: &[u8]) -> Self {
         self.id.ms -= ms;

@@ -72,6 +72,13 @@ proptest! {
 #[test]
 fn only_what_may_change_the_state_is_journalled() {
     let (mut kv, turn) = (Kv::default(), Turn::new(AT));
+    // Backups learn only once that they hear of no messages.
+    let first = script(&mut kv, &["PUBLISH news a"], turn);
+    assert_eq!(
+        first.journalled,
+        Journalled::Instead(line("outlive.exec 0 3 publish news \x02"))
+    );
+    first.after_commit.into_iter().for_each(|action| action());
     let idle = ["GET a", "DEL a", "RPOPLPUSH a b", "PUBLISH news a"];
     assert_eq!(script(&mut kv, &idle, turn).journalled, Journalled::Nothing);
     let led = script(&mut kv, &["SET a 1", "GET a", "DEL b a c"], turn);

@@ -5,6 +5,7 @@ use outlive_pair::Role;
 use redis::{Commands, Connection, RedisResult, Value, cmd};
 
 use crate::support::{Lab, Member, eventually};
+use crate::wire::Wire;
 
 const MAX_STATE: u64 = 64 << 10;
 
@@ -148,4 +149,50 @@ fn workers_drain_the_queue_of_a_full_store() {
     assert_eq!(redis.brpoplpush("jobs", "active", 0.0), Ok(2));
     assert_eq!(redis.brpop("jobs", 0.0), Ok(("jobs".to_owned(), 1)));
     assert_eq!(redis.publish("news", "drained"), Ok(0));
+}
+
+#[test]
+fn a_job_that_was_taken_from_a_full_store_can_be_stored_again() {
+    let lab = Lab::start();
+    let member = small_member(&lab);
+    let job = "j".repeat(1000);
+    let (mut producer, push) = (Wire::to(&member), format!("LPUSH jobs {job}"));
+    let [mut fetcher, mut keeper, mut scheduler] = [(); 3].map(|()| Wire::to(&member));
+    while !producer.ask(&push).starts_with("-OOM") {}
+    for n in 0..70 {
+        // Celery stores the job over another connection, and then acknowledges it there.
+        assert!(fetcher.ask("BRPOP jobs 0").ends_with(&job));
+        assert!(producer.ask(&push).starts_with("-OOM"));
+        let store = format!("MULTI;ZADD index 1 {n};HSET unacked {n} {job};EXEC");
+        assert_eq!(keeper.ask(&store), "*2 :1 :1");
+        assert_eq!(
+            keeper.ask(&format!("MULTI;ZREM index {n};HDEL unacked {n};EXEC")),
+            "*2 :1 :1"
+        );
+        // Sidekiq stores a retry, and its scheduler moves that back into the queue.
+        assert_eq!(fetcher.ask(&format!("ZADD retry 1 {job}")), ":1");
+        let take = "EVAL \"return redis.call('ZREM', 'retry', redis.call('ZRANGE', 'retry', 0, 0)[1])\" 0";
+        assert_eq!(scheduler.ask(take), ":1");
+        assert!(producer.ask(&push).starts_with("-OOM"));
+        assert!(scheduler.ask(&push).starts_with(':'));
+    }
+}
+
+#[test]
+fn a_full_store_hands_out_no_job_that_its_journal_could_not_take_back() {
+    let lab = Lab::start();
+    let member = small_member(&lab);
+    let (mut worker, push) = (Wire::to(&member), format!("LPUSH jobs {}", "j".repeat(4000)));
+    while !worker.ask(&push).starts_with("-OOM") {}
+    let jobs = worker.ask("LLEN jobs");
+    let moved = (0..).take_while(|_| {
+        let is_taken = !worker.ask("RPOP jobs").starts_with("-OOM");
+        assert!(!is_taken || worker.ask(&push) == jobs);
+        is_taken
+    });
+    assert!(moved.take(10_000).count() > 10);
+    assert!(worker.ask("BRPOP jobs 0").starts_with("-OOM"));
+    assert_eq!(worker.ask("LLEN jobs"), jobs);
+    assert_eq!(worker.ask("DEL jobs"), ":1");
+    grows_again(&mut member.connect());
 }

@@ -28,8 +28,21 @@ pub struct Call {
 pub enum Ask {
     /// A request to the service.
     Request(Request),
+    /// The same, with a number that tells its caller from others.
+    RequestOf(u64, Request),
     /// Opens a new session with this random id.
     OpenSession(SessionId),
+}
+
+impl Ask {
+    /// The size of its request.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Request(request) | Self::RequestOf(_, request) => request.body.len(),
+            Self::OpenSession(_) => 0,
+        }
+    }
 }
 
 /// Fill level of the region's journal, and the limits of the region, in bytes.

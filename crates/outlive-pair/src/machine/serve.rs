@@ -99,6 +99,11 @@ pub(super) fn serve<S: Service>(
             is_full: budget.is_full,
             format_level: budget.format_level,
             room_bytes,
+            most_room_bytes: budget.entry_bytes,
+            caller: match call.ask {
+                Ask::RequestOf(caller, _) => Some(caller),
+                _ => None,
+            },
             may_wait: budget.can_make_room && room_bytes < budget.entry_bytes,
             ..Turn::new(replica.moment())
         };
@@ -195,7 +200,7 @@ pub(super) fn refuse(calls: impl IntoIterator<Item = Call>, error: &CallError) -
 #[inline]
 fn entry(ask: &Ask) -> Entry<'_> {
     match ask {
-        Ask::Request(request) => match request.session {
+        Ask::Request(request) | Ask::RequestOf(_, request) => match request.session {
             Some((session, number)) => Entry::Numbered {
                 session,
                 number,

@@ -2,7 +2,7 @@
 //!
 //! Without this file, a member that starts would use any region that the unit has, or create one,
 //! even if the unit lost its medium or another unit answers. The file holds no state of the pair.
-//! If it is lost, only this protection is lost, so errors with it are just warnings.
+//! A member does not start beside one that it cannot read, because that may name another region.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use outlive::RegionId;
 use outlive_identity::durable::{self, Mode};
 use serde::{Deserialize, Serialize};
-use tracing::warn;
+
+use super::StartError;
 
 /// Version of the file format.
 const VERSION: u32 = 1;
@@ -71,33 +72,21 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Reads the file that an earlier member left at `path`.
-    pub(super) fn load(path: Option<PathBuf>, pair: &str) -> Self {
-        let known = path.as_deref().and_then(|path| match read(path) {
-            Ok(known) if known.version == VERSION && known.pair == pair && known.region().is_some() => {
-                Some(known)
+    /// Reads the file that an earlier member left at `path`. With `discards`, it may be damaged.
+    pub(super) fn load(path: Option<PathBuf>, pair: &str, discards: bool) -> Result<Self, StartError> {
+        use io::ErrorKind::{NotADirectory, NotFound};
+        let known = match path.as_deref().map(|path| (path, read(path, pair))) {
+            Some((path, Err(source))) if !discards && !matches!(source.kind(), NotFound | NotADirectory) => {
+                let path = path.to_owned();
+                return Err(StartError::Record { path, source });
             }
-            Ok(_) => {
-                warn!(
-                    path = %path.display(),
-                    "cannot read from this file which region the pair belongs to: rewriting it"
-                );
-                None
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => {
-                warn!(
-                    path = %path.display(), %error,
-                    "cannot read which region the pair belongs to: whatever region has its name is taken"
-                );
-                None
-            }
-        });
-        Self {
+            found => found.and_then(|(_, known)| known.ok()),
+        };
+        Ok(Self {
             path,
             known,
             warned: false,
-        }
+        })
     }
 
     pub(super) fn known(&self) -> Option<&Belonging> {
@@ -124,11 +113,16 @@ impl Memory {
     }
 }
 
-fn read(path: &Path) -> io::Result<Belonging> {
+fn read(path: &Path, pair: &str) -> io::Result<Belonging> {
     if fs::metadata(path)?.len() > MAX_FILE_BYTES {
         return Err(io::Error::other("it is too long"));
     }
-    serde_json::from_slice(&fs::read(path)?).map_err(io::Error::other)
+    let known: Belonging = serde_json::from_slice(&fs::read(path)?).map_err(io::Error::other)?;
+    match known.version == VERSION && known.region().is_some() {
+        true if known.pair == pair => Ok(known),
+        true => Err(io::Error::other(format!("it is that of the pair {}", known.pair))),
+        false => Err(io::Error::other("it is damaged, or of a newer release")),
+    }
 }
 
 fn write(path: &Path, known: &Belonging) -> io::Result<()> {
@@ -150,10 +144,10 @@ mod tests {
     fn the_next_member_knows_the_region() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("missing/cache.json");
-        let mut memory = Memory::load(Some(path.clone()), "cache");
+        let mut memory = Memory::load(Some(path.clone()), "cache", false).unwrap();
         assert_eq!(memory.known(), None);
         memory.remember(belonging(7));
-        let next = Memory::load(Some(path.clone()), "cache");
+        let next = Memory::load(Some(path.clone()), "cache", false).unwrap();
         assert_eq!(next.known(), Some(&belonging(7)));
         assert_eq!(next.known().unwrap().region(), Some(RegionId([0xa5; 16])));
         assert_eq!(
@@ -161,23 +155,21 @@ mod tests {
             1,
             "nothing beside it"
         );
-        assert_eq!(Memory::load(Some(path), "another").known(), None);
+        assert!(Memory::load(Some(path), "another", false).is_err());
     }
 
     #[test]
-    fn what_cannot_be_read_or_written_hinders_nobody() {
+    fn only_a_member_that_discards_its_state_starts_beside_a_damaged_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cache.json");
         for damaged in ["", "{", "{\"version\":2}", "[1]"] {
             fs::write(&path, damaged).unwrap();
-            assert_eq!(
-                Memory::load(Some(path.clone()), "cache").known(),
-                None,
-                "{damaged}"
-            );
+            let load = |discards| Memory::load(Some(path.clone()), "cache", discards);
+            assert!(matches!(load(false), Err(StartError::Record { .. })), "{damaged}");
+            assert_eq!(load(true).unwrap().known(), None, "{damaged}");
         }
         // A file is in the place of the folder.
-        let mut memory = Memory::load(Some(path.join("cache.json")), "cache");
+        let mut memory = Memory::load(Some(path.join("cache.json")), "cache", false).unwrap();
         memory.remember(belonging(7));
         assert_eq!(
             memory.known(),

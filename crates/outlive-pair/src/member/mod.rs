@@ -137,7 +137,7 @@ impl Member {
             clock_offset_ms: 0.into(),
             set_aside: Mutex::default(),
         });
-        let memory = Memory::load(config.remember_in.clone(), &config.pair);
+        let memory = Memory::load(config.remember_in.clone(), &config.pair, config.rehome)?;
         let belonging = memory.known().cloned();
         let reporter = report::start(&shared, &session, &config, memory).map_err(StartError::Thread)?;
         if shared.saves_final {
@@ -193,14 +193,20 @@ impl Member {
         &self,
         request: Request,
     ) -> Result<impl Future<Output = Result<Vec<u8>, CallError>> + Send + use<>, CallError> {
-        let limit_bytes = self.inner.max_request_bytes;
-        if request.body.len() > limit_bytes {
-            return Err(CallError::TooLarge {
-                bytes: request.body.len(),
-                limit_bytes,
-            });
-        }
         self.ask(Ask::Request(request)).await
+    }
+
+    /// As [`send`](Self::send), and the service gets the `caller` in its [`Turn`](crate::Turn).
+    ///
+    /// # Errors
+    /// As [`send`](Self::send).
+    #[doc(hidden)]
+    pub async fn send_for(
+        &self,
+        caller: u64,
+        request: Request,
+    ) -> Result<impl Future<Output = Result<Vec<u8>, CallError>> + Send + use<>, CallError> {
+        self.ask(Ask::RequestOf(caller, request)).await
     }
 
     /// Size limit of a request in bytes. It reflects the size of the journal once this member has
@@ -390,16 +396,18 @@ impl Member {
         &self,
         ask: Ask,
     ) -> Result<impl Future<Output = Result<Vec<u8>, CallError>> + Send + use<>, CallError> {
+        let (bytes, limit_bytes) = (ask.bytes(), self.inner.max_request_bytes);
+        if bytes > limit_bytes {
+            return Err(CallError::TooLarge { bytes, limit_bytes });
+        }
         // A member that is not primary refuses the request without queueing it.
         if let Some(error) = self.refusal() {
             return Err(error);
         }
         let (reply, answer) = oneshot::channel();
-        let long_place = match &ask {
-            Ask::Request(request) if request.body.len() > self.inner.batch_bytes => {
-                Arc::clone(&self.inner.long_place).acquire_owned().await.ok()
-            }
-            _ => None,
+        let long_place = match bytes > self.inner.batch_bytes {
+            true => Arc::clone(&self.inner.long_place).acquire_owned().await.ok(),
+            false => None,
         };
         let call = Queued {
             ask,
@@ -460,4 +468,16 @@ pub enum StartError {
     /// The operating system's random number generator failed.
     #[error("no random numbers: {0}")]
     Random(String),
+    /// The file of [`PairConfig::remember_in`] exists, but does not name this pair's region.
+    #[error(
+        "cannot tell from {} which region the pair belongs to; make it readable, or remove it to accept the region that has the pair's name",
+        path.display()
+    )]
+    Record {
+        /// The file.
+        path: std::path::PathBuf,
+        /// Why it is of no use.
+        #[source]
+        source: std::io::Error,
+    },
 }

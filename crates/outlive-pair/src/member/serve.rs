@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep_until, timeout};
 
 use crate::lease::RENEW_EVERY;
-use crate::machine::{Ask, Effect, Event};
+use crate::machine::{Effect, Event};
 use crate::{Role, Service};
 
 use super::core::{Core, Due, Link};
@@ -117,12 +117,12 @@ impl<S: Service> Core<S> {
             return false;
         }
         let flow = self.config.flow;
-        let mut bytes: usize = self.gathered.iter().map(Queued::bytes).sum();
+        let mut bytes: usize = self.gathered.iter().map(|call| call.ask.bytes()).sum();
         while self.gathered.len() < flow.batch_requests
             && bytes < flow.batch_bytes
             && let Ok(call) = self.calls.try_recv()
         {
-            bytes += call.bytes();
+            bytes += call.ask.bytes();
             self.gathered.push(call);
         }
         !self.gathered.is_empty()
@@ -219,15 +219,6 @@ fn is_quick(effect: &Effect) -> bool {
         effect,
         Effect::Append { .. } | Effect::AppendDigest { .. } | Effect::Confirm { .. } | Effect::Answer(_)
     )
-}
-
-impl Queued {
-    fn bytes(&self) -> usize {
-        match &self.ask {
-            Ask::Request(request) => request.body.len(),
-            Ask::OpenSession(_) => 0,
-        }
-    }
 }
 
 /// A member that serves on its clients' runtime. Dropping it returns the core, even if that runtime

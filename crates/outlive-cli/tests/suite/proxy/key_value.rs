@@ -7,6 +7,7 @@ use std::process::Command;
 use std::thread;
 
 use outlive_kv::transfer::ClientTls;
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use rustls::{ClientConnection, StreamOwned};
 
 use super::{Client, Proxy, connect};
@@ -149,4 +150,70 @@ fn a_pair_without_a_password_is_not_offered_to_other_hosts() {
         );
     };
     thread::spawn(in_own_network).join().unwrap();
+}
+
+/// Lets a member take so many more MiB than it has now.
+fn limit_memory(member: &Process, address: &str, mib: u64) {
+    let bytes = Some((member.status_field("VmData:") << 10) + (mib << 20));
+    let limit = Rlimit {
+        current: bytes,
+        maximum: bytes,
+    };
+    prlimit(Pid::from_raw(member.id().cast_signed()), Resource::Data, limit).unwrap();
+    let mut connection = redis::Client::open(format!("redis://{address}")).unwrap();
+    let info: redis::InfoDict = redis::cmd("INFO").arg("memory").query(&mut connection).unwrap();
+    assert_eq!(info.get("memory_limit"), bytes);
+}
+
+#[test]
+fn no_request_exhausts_the_memory_of_a_member() {
+    let world = World::with_media("512MiB");
+    let _server = world.serve();
+    let start = |role| {
+        let member = Process::start(world.member("400MiB"));
+        let address = member.member_address();
+        member.await_role(role);
+        (member, address)
+    };
+    let members = [start("primary"), start("backup")];
+    let proxy = Proxy::start(&world, "cache", &[]);
+    let mut client = Client::of(proxy.address());
+    let script = |code: &str| format!("EVAL \"{code}\" 0");
+    let fill = "for n = 1, 500 do redis.call('SADD', 'set', n .. string.rep('x', 4000)) end";
+    assert_eq!(client.ask(&script(fill)), "$-1");
+    assert_eq!(client.ask("SETRANGE text 4000000 x"), ":4000001");
+    members
+        .iter()
+        .for_each(|(member, address)| limit_memory(member, address, 100));
+
+    let unions = String::from_iter((0..200).map(|n| format!(" 3 SUNIONSTORE copy{n} set")));
+    for request in [
+        format!("OUTLIVE.EXEC 0{unions}"),
+        format!("MGET{}", " text".repeat(100)),
+        script("for n = 1, 1000 do redis.call('COPY', 'text', 'copy' .. n) end"),
+        script("local all = {} for n = 1, 100 do all[n] = string.rep('x', 2^20) .. n end"),
+    ] {
+        let reply = client.ask(&request);
+        assert!(
+            reply.starts_with("-OOM this member"),
+            "{request:.60}: {reply:.200}"
+        );
+        assert_eq!(client.ask("DBSIZE"), ":2");
+    }
+
+    // Ordinary writes end at the reserve, and go on after a deletion.
+    let push = script("return redis.call('RPUSH', 'list', string.rep('x', 100000))");
+    eventually(|| client.ask(&push) == ":1");
+    let mut pushed = 1;
+    eventually(|| {
+        let accepted = (0..2000).find(|_| client.ask(&push).starts_with("-OOM this member"));
+        pushed += accepted.unwrap();
+        world.run(&["status"]).text().contains("nearly used up")
+    });
+    assert!(pushed > 100, "{pushed}");
+    let [(primary, _), _backup] = members;
+    primary.kill();
+    assert_eq!(client.ask("LLEN list"), format!(":{pushed}"));
+    assert_eq!(client.ask("DEL list"), ":1");
+    eventually(|| client.ask("SUNIONSTORE copy set") == ":500");
 }

@@ -3,6 +3,7 @@
 use super::{array, change_group, check_repeats, lossy, no_key_or_group, read_group, require, unsigned};
 use crate::commands::{Args, Outcome, is_word};
 use crate::error::CommandError;
+use crate::memory::{Meter, afford_reply};
 use crate::number::count;
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -40,6 +41,7 @@ pub(super) fn xclaim(store: &mut Store, args: Args<'_>) -> Outcome {
     check_repeats(ids.clone(), |id| {
         log.entries.get(*id).map_or(0, |entry| entry.size())
     })?;
+    claim.afford(log, &ids)?;
     group.last_id = group.last_id.max(last_id);
     ids.into_iter().for_each(|id| claim.take(log, group, id));
     Ok(Reply::Array(claim.claimed))
@@ -48,6 +50,7 @@ pub(super) fn xclaim(store: &mut Store, args: Args<'_>) -> Outcome {
 pub(super) fn xautoclaim(store: &mut Store, args: Args<'_>) -> Outcome {
     let (mut claim, ids, cursor) = scan(store.view(), args)?;
     let (log, group) = group_of(store, args)?;
+    claim.afford(log, &ids)?;
     ids.into_iter().for_each(|id| claim.take(log, group, id));
     Ok(claim.with_cursor(cursor))
 }
@@ -79,7 +82,9 @@ fn scan<'a>(view: View<'_>, args: Args<'a>) -> Result<(Claim<'a>, Vec<Id>, Id), 
     let mut pending = group.pending(start);
     let examined = pending.by_ref().take(most * ATTEMPTS);
     let due = examined.filter(|(id, _, last)| claim.is_due(*last) || log.entries.get(*id).is_none());
-    let ids = due.take(most).map(|(id, ..)| id).collect();
+    let (mut ids, mut meter) = (Vec::new(), Meter::default());
+    due.take(most)
+        .try_for_each(|(id, ..)| meter.push(&mut ids, 0, id))?;
     Ok((claim, ids, pending.next().map_or(Id::ZERO, |(id, ..)| id)))
 }
 
@@ -112,6 +117,14 @@ impl<'a> Claim<'a> {
 
     fn is_due(&self, last: Delivery) -> bool {
         last.idle_ms(self.now_ms) >= self.min_idle_ms
+    }
+
+    /// Asks for the memory of a reply with these entries.
+    fn afford(&self, log: &Log, ids: &[Id]) -> Result<(), CommandError> {
+        match self.just_id {
+            true => afford_reply(ids.iter().map(size_of_val)),
+            false => afford_reply(log.lengths(ids.iter().copied())),
+        }
     }
 
     fn with_cursor(self, cursor: Id) -> Reply {

@@ -6,6 +6,7 @@ use super::{array, change_group, ids, last_id, no_group, number, or_nil, read_gr
 use crate::commands::subcommand::{self, Subcommands};
 use crate::commands::{Args, Outcome, is_word};
 use crate::error::CommandError;
+use crate::memory::afford_reply;
 use crate::number::integer;
 use crate::reply::Reply;
 use crate::store::{Store, View};
@@ -85,7 +86,7 @@ pub(super) fn xack(store: &mut Store, args: Args<'_>) -> Outcome {
 pub(super) fn xpending(view: View<'_>, args: Args<'_>) -> Outcome {
     let group = || read_group(view, args).map(|(_, group)| group);
     let (min_idle_ms, range) = match args.len() {
-        2 => return Ok(summary(group()?)),
+        2 => return summary(group()?),
         5..=8 if is_word(args[2], "idle") => (unsigned(args[3])?.unwrap_or(0), &args[4..]),
         5..=8 => (0_u64, &args[2..]),
         _ => return Err(CommandError::Syntax),
@@ -105,17 +106,23 @@ pub(super) fn xpending(view: View<'_>, args: Args<'_>) -> Outcome {
     };
     let in_range = pending.take_while(|(id, ..)| *id <= end);
     let idle = in_range.filter(|(.., delivery)| delivery.idle_ms(view.now_ms()) >= min_idle_ms);
-    Ok(array(idle.take(count).map(|(id, name, delivery)| {
+    view.room.array(idle.take(count).map(|(id, name, delivery)| {
         let idle_ms = number(delivery.idle_ms(view.now_ms()));
         array([id.into(), Reply::bulk(name), idle_ms, number(delivery.count)])
-    })))
+    }))
 }
 
-fn summary(group: &Group) -> Reply {
+fn summary(group: &Group) -> Outcome {
+    afford_reply(group.consumers().iter().map(|(name, _)| name.len()))?;
     let owners = group.owners();
     let ends = [owners.iter().next(), owners.iter().next_back()];
     let [first, last] = ends.map(|end| end.map_or(Reply::Nil, |(id, _)| Reply::from(*id)));
     let busy = group.consumers().iter().filter(|(_, one)| one.pending.len() > 0);
     let counts = busy.map(|(name, one)| Reply::bulks([&name[..], one.pending.len().to_string().as_bytes()]));
-    array([Reply::count(owners.len()), first, last, or_nil(counts.collect())])
+    Ok(array([
+        Reply::count(owners.len()),
+        first,
+        last,
+        or_nil(counts.collect()),
+    ]))
 }

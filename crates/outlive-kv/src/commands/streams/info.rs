@@ -4,6 +4,7 @@ use super::{array, no_group, number, or_all, unsigned};
 use crate::commands::subcommand::{self, Subcommands};
 use crate::commands::{Args, Outcome, is_word};
 use crate::error::CommandError;
+use crate::memory::afford_reply;
 use crate::reply::Reply;
 use crate::store::View;
 use crate::stream::{Consumer, Group, Id, Log, Stream};
@@ -29,24 +30,29 @@ pub(super) fn xinfo(view: View<'_>, args: Args<'_>) -> Outcome {
     match (topic, rest) {
         ("consumers", &[name]) => {
             let group = stream.groups.get(name).ok_or_else(|| no_group(key, name))?;
-            Ok(array(group.consumers().iter().map(|(name, consumer)| {
+            view.room.array(group.consumers().iter().map(|(name, consumer)| {
                 map([
                     ("name", Reply::bulk(name)),
                     ("pending", Reply::count(consumer.pending.len())),
                     ("idle", number(view.now_ms().saturating_sub(consumer.seen_ms))),
                 ])
-            })))
+            }))
         }
-        ("groups", _) => Ok(array(stream.groups.iter().map(|(name, group)| {
+        ("groups", _) => view.room.array(stream.groups.iter().map(|(name, group)| {
             let sizes = [
                 ("name", Reply::bulk(name)),
                 ("consumers", Reply::count(group.consumers().len())),
                 ("pending", Reply::count(group.owners().len())),
             ];
             map(sizes.into_iter().chain(progress(&stream.log, group)))
-        }))),
+        })),
         (_, []) => {
             let entries = &stream.log.entries;
+            afford_reply(
+                stream
+                    .log
+                    .lengths([entries.first_id(), entries.last_id()].into_iter()),
+            )?;
             let entry = |id| entries.get(id).map_or(Reply::Nil, Reply::from);
             Ok(map(counters(&stream.log).into_iter().chain([
                 ("groups", Reply::count(stream.groups.len())),
@@ -54,15 +60,29 @@ pub(super) fn xinfo(view: View<'_>, args: Args<'_>) -> Outcome {
                 ("last-entry", entry(entries.last_id())),
             ])))
         }
-        (_, [word]) if is_word(word, "full") => Ok(full(stream, FULL_COUNT)),
+        (_, [word]) if is_word(word, "full") => full(stream, FULL_COUNT),
         (_, [word, option, count]) if is_word(word, "full") && is_word(option, "count") => {
-            Ok(full(stream, unsigned(count)?.map_or(FULL_COUNT, or_all)))
+            full(stream, unsigned(count)?.map_or(FULL_COUNT, or_all))
         }
         _ => Err(subcommand::syntax("XINFO", args)),
     }
 }
 
-fn full(Stream { log, groups, .. }: &Stream, count: usize) -> Reply {
+fn full(Stream { log, groups, .. }: &Stream, count: usize) -> Outcome {
+    let of_groups = groups.iter().flat_map(|(_, group)| {
+        let pending = group.pending(Id::ZERO).take(count).map(|(_, name, _)| name.len());
+        let consumers = group.consumers().iter().flat_map(|(name, consumer)| {
+            std::iter::repeat_n(name.len(), 1 + consumer.pending.len().min(count))
+        });
+        pending.chain(consumers).flat_map(|bytes| [bytes, 0, 0])
+    });
+    afford_reply(
+        log.entries
+            .iter()
+            .take(count)
+            .flat_map(|entry| entry.lengths())
+            .chain(of_groups),
+    )?;
     let groups = groups.iter().map(|(name, group)| {
         let pending = group.pending(Id::ZERO).take(count).map(|(id, name, last)| {
             array([
@@ -83,7 +103,7 @@ fn full(Stream { log, groups, .. }: &Stream, count: usize) -> Reply {
     });
     let entries = array(log.entries.iter().take(count));
     let lists = [("entries", entries), ("groups", array(groups))];
-    map(counters(log).into_iter().chain(lists))
+    Ok(map(counters(log).into_iter().chain(lists)))
 }
 
 fn full_consumer(name: &[u8], consumer: &Consumer, count: usize) -> Reply {

@@ -7,6 +7,7 @@ use super::{
 use crate::commands::{Args, Outcome, is_word};
 use crate::cow::Blob;
 use crate::error::CommandError;
+use crate::memory::afford_reply;
 use crate::reply::{ITEM_BYTES, Reply};
 use crate::store::{Store, View};
 use crate::stream::{Delivery, Group, Id, Log, Stream};
@@ -33,8 +34,9 @@ pub(super) fn xread(view: View<'_>, args: Args<'_>) -> Outcome {
 pub(super) fn xreadgroup(store: &mut Store, args: Args<'_>) -> Outcome {
     let (read, now_ms) = (Read::parse_args(args, true)?, store.now_ms());
     let [name, consumer] = read.member.as_ref().ok_or(CommandError::Syntax)?;
-    let ready = read.ready(store.view())?.into_iter();
-    let ready: Vec<_> = ready.map(|(key, _, after)| (key, after)).collect();
+    let ready = read.ready(store.view())?;
+    afford_reply((ready.iter()).flat_map(|(_, stream, after)| read.lengths(stream, consumer, *after)))?;
+    let ready: Vec<_> = ready.into_iter().map(|(key, _, after)| (key, after)).collect();
     let mut found = Vec::new();
     for (key, after) in ready {
         let (log, group) = change_group(store, key, name)?.ok_or(CommandError::NoSuchKey)?;
@@ -238,6 +240,25 @@ impl Read {
 
     fn group<'s>(&self, stream: &'s Stream) -> Option<&'s Group> {
         stream.groups.get(self.group_name()?).map(|group| &**group)
+    }
+
+    /// The lengths of the strings that the stream would deliver.
+    fn lengths<'s>(
+        &self,
+        stream: &'s Stream,
+        consumer: &[u8],
+        after: Id,
+    ) -> impl Iterator<Item = usize> + use<'s> {
+        let (log, group, count) = (&stream.log, self.group(stream), or_all(self.count));
+        let new = group.filter(|_| after == UNDELIVERED).into_iter();
+        let new = new.flat_map(move |group| log.entries.after(group.last_id).take(count));
+        let own = group
+            .and_then(|group| group.consumers().get(consumer))
+            .zip(after.next());
+        let pending = own
+            .into_iter()
+            .flat_map(move |(own, start)| own.pending.from(start).take(count));
+        (new.flat_map(|entry| entry.lengths())).chain(log.lengths(pending.map(|(id, _)| *id)))
     }
 
     fn deliver(&self, log: &Log, group: &mut Group, consumer: &[u8], now_ms: u64) -> Reply {

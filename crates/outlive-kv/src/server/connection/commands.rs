@@ -7,7 +7,7 @@ use outlive_pair::{CallError, Request};
 
 use super::{Reader, marks};
 use crate::commands::blocking::Blocking;
-use crate::commands::{Args, Call, Command, Handler, unknown};
+use crate::commands::{Args, Call, Command, Handler, is_word, unknown};
 use crate::error::CommandError;
 use crate::link::{Mark, Note};
 use crate::reply::Reply;
@@ -16,9 +16,12 @@ use crate::server::answer::Answer;
 use crate::server::peer::Face;
 use crate::server::replies::{Doubt, Due, Owed, Unanswered};
 use crate::server::resp3::Shape;
+use crate::server::subscriptions::Subscriptions;
 use crate::server::{auth, failure, info, inquiries, local, multi, pipeline, proxies, sentinel, subscribe};
 use crate::sessions::SUPERSEDED;
 use crate::watches::Name;
+
+const NOT_HTTP: CommandError = CommandError::text("ERR this port speaks the Redis protocol, and not HTTP");
 
 impl Reader {
     /// Executes one command, and with a read those that follow it in `buffer`. Returns the reply,
@@ -44,6 +47,11 @@ impl Reader {
             _ => Vec::new(),
         };
         let is_muted = self.peer.take_muted() && !matches!(answer, Answer::Messages(_));
+        if matches!(answer, Answer::Messages(_))
+            && (self.peer.subscriptions.as_ref()).is_some_and(Subscriptions::needs_tick)
+        {
+            Box::pin(subscribe::tick(&self.shared)).await;
+        }
         // The reply to the command that attaches a link is not in a frame yet.
         let was_proxied = self.proxied.is_some();
         let (mut notes, answer) = match was_proxied {
@@ -147,6 +155,11 @@ impl Reader {
         if self.peer.standing.is_dismissed() {
             return Ok(Answer::Dismiss);
         }
+        // A web page or a webhook can send HTTP to this port, and its body must not run. The first
+        // line of a `POST` and one header of any request come before that.
+        if is_word(words[0], "post") || is_word(words[0], "host:") {
+            return Ok(Answer::Close(NOT_HTTP.into()));
+        }
         if !auth::admits(&self.shared, &self.peer, words) {
             return Err(CommandError::NoAuthentication);
         }
@@ -230,7 +243,7 @@ impl Reader {
         doubt: Doubt,
         held: impl Send + 'static,
     ) -> Owed {
-        let reply = match self.shared.member.send(request).await {
+        let reply = match self.shared.member.send_for(self.peer.id, request).await {
             Ok(reply) => reply,
             Err(error) if self.is_ended_by(&error, doubt) => return Owed::Refused(commands),
             Err(error) => return Owed::Now(failure::bytes(Err(error), commands)),

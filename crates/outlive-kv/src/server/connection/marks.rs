@@ -12,6 +12,7 @@ use crate::request::encode;
 use crate::server::answer::Answer;
 use crate::server::auth::{self, USER};
 use crate::server::replies::{Due, Owed};
+use crate::server::subscriptions::Subscriptions;
 use crate::sessions::pack;
 
 /// The commands that can change what [`Reader::settings`] restores, beside those that end a watch.
@@ -26,8 +27,11 @@ impl Reader {
         }
         self.adopt_session();
         let position = self.position(buffer);
+        let is_restored = position >= self.proxied.as_ref()?.attach.restored;
+        if self.peer.is_renewing && is_restored && !matches!(due.owed, Owed::Refused(_)) && !self.renew() {
+            return Some(Due::notes(vec![Note::End]));
+        }
         let (proxied, peer) = (self.proxied.as_mut()?, &mut self.peer);
-        peer.is_renewing &= position < proxied.attach.restored;
         if position <= proxied.attach.answered {
             return match &due.owed {
                 // The password has changed, for example.
@@ -44,6 +48,16 @@ impl Reader {
         if due.command == Some("reset") && peer.subscriptions.is_none() {
             notes.push(Note::UnsubscribedAll);
         }
+        let has_subscribed = matches!(
+            notes[..],
+            [
+                Note::Subscribed(_) | Note::Unsubscribed(_) | Note::UnsubscribedAll,
+                ..
+            ]
+        );
+        if has_subscribed {
+            peer.cursor = peer.subscriptions.as_ref().and_then(Subscriptions::cursor);
+        }
         if peer.transaction.is_refused() {
             notes.push(Note::Overlong);
         }
@@ -52,11 +66,13 @@ impl Reader {
         let has_ended_watch = replace(&mut proxied.is_watching, is_watching) && !is_watching;
         if proxied.settings.is_none()
             || has_ended_watch
+            || has_subscribed
             || due.command.is_some_and(|it| SETTERS.contains(&it))
         {
             let settings = self.settings();
-            if self.proxied.as_mut()?.settings.replace(settings.clone()).as_ref() != Some(&settings) {
-                notes.insert(0, Note::Settings(settings));
+            let before = self.proxied.as_mut()?.settings.replace(settings.clone());
+            if has_subscribed || before.as_ref() != Some(&settings) {
+                notes.insert(0, self.settings_note(&settings));
             }
         }
         let peer = &self.peer;
@@ -68,6 +84,39 @@ impl Reader {
             notes,
         });
         Some(due)
+    }
+
+    /// Ends the restoring. Returns false for a subscriber that may have missed a message.
+    fn renew(&mut self) -> bool {
+        self.peer.is_renewing = false;
+        let Some(subscriptions) = &self.peer.subscriptions else {
+            return true;
+        };
+        if !subscriptions.renew(self.peer.cursor) {
+            tracing::warn!(
+                client = self.peer.id,
+                "a subscriber is disconnected, because it may have missed a message while its proxy connected again"
+            );
+            return false;
+        }
+        let settings = Some(self.settings());
+        self.proxied
+            .iter_mut()
+            .for_each(|it| it.settings.clone_from(&settings));
+        true
+    }
+
+    /// What the proxy must learn with the messages that were just taken.
+    pub(super) fn advance_cursor(&mut self) -> Option<Note> {
+        let settings = self.proxied.as_ref()?.settings.as_ref()?;
+        let cursor = self.peer.subscriptions.as_ref()?.cursor();
+        (replace(&mut self.peer.cursor, cursor) != cursor).then(|| self.settings_note(settings))
+    }
+
+    /// These settings, and the command that restores the cursor.
+    fn settings_note(&self, settings: &[u8]) -> Note {
+        let command = |cursor| encode(&[b"OUTLIVE", &b"MESSAGES"[..], &pack(&cursor)]);
+        Note::Settings([settings, &self.peer.cursor.map(command).unwrap_or_default()].concat())
     }
 
     /// The commands that make a new connection like this one, apart from its subscriptions.

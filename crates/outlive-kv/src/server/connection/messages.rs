@@ -55,7 +55,7 @@ impl Reader {
             };
             while left > 0 && bytes.len() < WRITE_BYTES {
                 left -= 1;
-                match first.take().or_else(|| subscriptions.inbox.try_recv().ok()) {
+                match subscriptions.take(first.take()) {
                     Some(Mail::Message {
                         message,
                         pattern,
@@ -79,6 +79,9 @@ impl Reader {
             };
             let mut messages = Due::from(Owed::Later(0, Box::pin(taken)));
             messages.shape = self.peer.resp3.then_some(Shape::Push);
+            if let Some(note) = self.advance_cursor() {
+                messages.mark.get_or_insert_default().notes.push(note);
+            }
             self.push(messages).await?;
             if is_dismissed {
                 self.say_last().await?;

@@ -17,7 +17,6 @@ use super::Reader;
 use crate::commands::blocking::{Blocking, Family};
 use crate::link::{Attach, Note, WINDOW_BYTES};
 use crate::reply::Reply;
-use crate::series;
 use crate::server::answer::Answer;
 use crate::server::link::{Unchunked, read_session};
 use crate::server::replies::{Doubt, Due, Owed, Unanswered};
@@ -124,7 +123,7 @@ impl Reader {
         if attach.is_watching {
             self.peer.transaction.spoil_watch(&self.shared.watches);
         }
-        self.peer.is_renewing = attach.has_moved && attach.first < attach.restored;
+        self.peer.is_renewing = attach.first < attach.restored;
         self.proxied = Some(Box::new(Proxied {
             session: match attach.has_session || attach.sent > attach.answered {
                 true => Session::Unread,
@@ -220,7 +219,6 @@ impl Reader {
         let answered = self.link.answered.load(Relaxed);
         let is_bulky = self.link.bulky_until.load(Relaxed) > answered;
         let proxied = self.proxied();
-        let is_repeated = position <= proxied.attach.sent;
         let is_wanted = is_write || proxied.keeps_reads(answered) && !is_bulky;
         let tag = (is_wanted && proxied.session == Session::Open).then(|| Tag {
             session: proxied.attach.session,
@@ -230,7 +228,6 @@ impl Reader {
             adds_key: false,
         });
         let tagged = |tag: Tag, body: &[u8]| Request::plain(tag.before(body));
-        let bounded = |request: Request| Request::plain(series::repeated(&request.body));
         let (answer, is_kept) = match (answer, tag) {
             (answer @ Answer::Watch(_), _) => return answer,
             // If it times out, there is no entry that could keep the reply.
@@ -238,10 +235,6 @@ impl Reader {
                 command.tag = tag.filter(|_| is_write);
                 proxied.resume_wait(&mut command, position);
                 (Answer::Block(command), false)
-            }
-            (Answer::Read(request), _) if is_repeated => (Answer::Read(bounded(request)), false),
-            (Answer::Series(request, reads), _) if is_repeated => {
-                (Answer::Series(bounded(request), reads), false)
             }
             (Answer::Read(request), Some(tag)) => (Answer::Read(tagged(tag, &request.body)), true),
             (Answer::Send(request, doubt), Some(tag)) => {

@@ -202,3 +202,19 @@ fn a_proxy_that_stops_during_a_takeover_names_that_as_the_cause() {
         "{error}"
     );
 }
+
+#[test]
+fn an_http_request_ends_its_connection_before_its_body() {
+    let rig = Rig::start();
+    for head in [
+        "POST / HTTP/1.0",
+        "PUT / HTTP/1.1\r\nAccept: */*\r\nhOST: localhost",
+    ] {
+        for socket in [rig.socket(), rig.primary().socket()] {
+            let request = format!("{head}\r\n\r\nSET posted yes\r\n");
+            let reply = crate::support::send_and_read_to_end(socket, request.as_bytes());
+            assert!(reply.ends_with("and not HTTP\r\n"), "{reply}");
+        }
+    }
+    assert_eq!(rig.client().ask("SET post host:;DBSIZE"), ":1");
+}

@@ -1,4 +1,4 @@
-//! A planned change of the primary costs a subscriber no message, and a lost backlog is not hidden.
+//! A subscriber gets every message, or its connection ends. A planned change costs it neither.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -6,6 +6,7 @@ use std::thread;
 use outlive_pair::Role;
 
 use super::rig::Rig;
+use crate::support::eventually;
 use crate::wire::Wire;
 
 /// With 20 MB, they are more than the sockets and the proxy hold.
@@ -94,4 +95,56 @@ fn subscriptions_to_shard_channels_are_renewed() {
     rig.kill();
     rig.direct().ask("SPUBLISH old 0;PUBLISH news 0;SPUBLISH news 1");
     subscriber.gets(&["*3 smessage news 1"]);
+}
+
+#[test]
+fn only_a_subscriber_whose_message_has_died_with_the_primary_is_disconnected() {
+    let mut rig = Rig::start();
+    let mut subscribers = ["SUBSCRIBE news", "PSUBSCRIBE n*", "SUBSCRIBE quiet"].map(|command| {
+        let mut subscriber = rig.client();
+        subscriber.ask(command);
+        subscriber
+    });
+    rig.direct().ask("PUBLISH news 0;PUBLISH quiet 0");
+    subscribers
+        .iter_mut()
+        .for_each(|it| assert!(it.receive().is_some()));
+    rig.cable(0).hold_replies(true);
+    assert_eq!(rig.direct().ask("PUBLISH news 1"), ":2");
+    rig.kill();
+    rig.direct().ask("PUBLISH news 2;PUBLISH quiet 1");
+    let next = subscribers.map(|mut it| it.receive());
+    assert_eq!(next, [None, None, Some("*3 message quiet 1".into())]);
+}
+
+#[test]
+fn a_late_renewal_gets_the_messages_of_the_meantime_or_ends_the_connection() {
+    let rig = Rig::start();
+    let (mut subscriber, mut publisher) = (rig.client(), rig.direct());
+    subscriber.ask("SUBSCRIBE news");
+    let mut miss = |commands: &[String]| {
+        rig.cable(0).hold_replies(true);
+        commands.iter().for_each(|command| drop(publisher.ask(command)));
+        rig.cable(0).cut();
+    };
+    miss(&["PUBLISH news 0".into(), "PUBLISH news 1".into()]);
+    subscriber.gets(&["*3 message news 0", "*3 message news 1"]);
+    let flood = "EVAL \"for n = 1, 6 do redis.call('PUBLISH', 'other', string.rep('x', 2^17)) end\" 0";
+    miss(&[vec!["PUBLISH news 2".into()], vec![flood.into(); 24]].concat());
+    assert_eq!(subscriber.receive(), None);
+}
+
+#[test]
+fn a_quiet_subscriber_stays_although_the_successor_has_loaded_a_later_snapshot() {
+    let mut rig = Rig::start();
+    let (mut subscriber, mut direct) = (rig.client(), rig.direct());
+    subscriber.ask("SUBSCRIBE news");
+    rig.members.pop();
+    let write = "EVAL \"redis.call('SET', 'k', string.rep('x', 2^19))\" 0";
+    eventually(|| (direct.ask(write) == "$-1" && direct.info("snapshots") > 0).then_some(()));
+    rig.add_member();
+    subscriber.ask("PING");
+    rig.kill();
+    rig.direct().ask("PUBLISH news 0");
+    subscriber.gets(&["*3 message news 0"]);
 }

@@ -250,7 +250,7 @@ fn a_connection_that_writes_once_takes_two_commits() {
 }
 
 #[test]
-fn a_read_whose_long_reply_may_have_ended_the_primary_is_not_repeated() {
+fn a_read_with_a_long_reply_is_repeated_like_any_other() {
     let mut rig = Rig::start();
     let (mut client, read) = (rig.client(), format!("MGET{}", " k".repeat(33)));
     client.ask("SETRANGE k 2097151 x");
@@ -258,11 +258,6 @@ fn a_read_whose_long_reply_may_have_ended_the_primary_is_not_repeated() {
     client.send(&format!("{read};STRLEN k"));
     eventually(|| (rig.direct().info("keyspace_hits") >= 33).then_some(()));
     rig.kill();
-    let error = client.receive().expect("a reply");
-    assert!(
-        error.starts_with("-REPLYFORGOTTEN The connection"),
-        "{error:.200}"
-    );
+    assert!(client.receive().expect("a reply").len() > 66 << 20);
     client.gets(&[":2097152"]);
-    assert!(client.ask(&read).len() > 66 << 20);
 }
