@@ -145,6 +145,7 @@ impl Databases {
         if !memory::has_refused() {
             self.changes.note(call);
             self.has_written = true;
+            memory::note_write();
         }
         if matches!(call.command.manner, Manner::Takes) {
             self.credit.note_worker();

@@ -18,12 +18,12 @@ pub use allocator::Allocator;
 pub(crate) use allocator::in_slabs;
 pub(crate) use checks::{
     Meter, Share, afford, afford_reply, afford_write, build, checked, has_refused, has_room, is_checked,
-    refuse, take_refusal, write_bytes,
+    note_write, refuse, take_refusal, write_bytes,
 };
 #[cfg(test)]
 pub(crate) use gauge::PRETENDED;
 pub(crate) use gauge::{Data, forget_allowance, measure, shortage};
-pub(crate) use reclaimer::{discard, start_reclaimer};
+pub(crate) use reclaimer::{discard, release_state, start_reclaimer};
 pub(crate) use slabs::block_bytes;
 
 /// A request that is made of small parts asks whenever they have taken this much.

@@ -391,6 +391,7 @@ impl Service for Kv {
 
     fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
         (self.databases.stores, self.databases.sessions) = in_slabs(|| snapshot::read(snapshot, bytes))?;
+        memory::release_state(self.databases.stats.used_bytes.get());
         let times = self.databases.stores.iter().map(|store| store.now_ms());
         self.databases.changes.restart(times.fold(0, u64::max));
         self.local.channels.forget();

@@ -19,7 +19,7 @@ use crate::databases::{Databases, each};
 use crate::error::CommandError;
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::memory;
-use crate::reply::Reply;
+use crate::reply::{LONG_BYTES, Reply};
 use crate::script::Scripts;
 use crate::sessions::{Holders, Tag, pack};
 use crate::store::View;
@@ -169,6 +169,11 @@ impl<'a> Step<'a> {
     pub(crate) fn lead(mut self, call: Call<'_>) -> Led {
         let mut reply = self.run(call).unwrap_or_else(Reply::from).into_vec();
         let is_numbered = self.turn.is_numbered;
+        // A backup with as much memory must be able to follow.
+        if self.effects.len() > LONG_BYTES && memory::afford(self.effects.replay_bytes()).is_err() {
+            memory::take_refusal();
+            self.abort(CommandError::NoMemory);
+        }
         if !self.is_aborted()
             && (!is_numbered || self.charge(reply.len()).is_ok())
             && !self.ready.0.is_empty()

@@ -155,6 +155,11 @@ impl Encoded {
                 .map_or(0, |(_, packed)| packed.bound_bytes())
     }
 
+    /// About how much memory a member takes to replay the commands: the set, and their list.
+    pub(crate) fn replay_bytes(&self) -> usize {
+        2 * (self.len() + self.words * size_of::<&[u8]>())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }

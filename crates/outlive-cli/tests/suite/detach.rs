@@ -97,7 +97,7 @@ fn programs_are_told_of_a_detached_server_or_why_there_is_none() {
 
 #[test]
 fn a_member_that_cannot_serve_does_not_go_into_the_background() {
-    let world = World::in_memory();
+    let world = World::new();
     let _server = world.serve();
     let start = [
         "kv",

@@ -20,6 +20,10 @@ const COPIES: usize = 4;
 /// What a write copies while a snapshot shares the pages that it changes.
 const PAGE_BYTES: usize = 2 << 10;
 
+/// A request that takes more after its first write must leave the reserve, because its rollback
+/// would need memory too.
+const HEAVY_BYTES: usize = 4 << 20;
+
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
     Unchecked,
@@ -29,6 +33,8 @@ enum Mode {
 
 thread_local! {
     static MODE: Cell<Mode> = const { Cell::new(Mode::Unchecked) };
+    /// What the request has taken since its first write.
+    static SINCE_WRITE: Cell<Option<usize>> = const { Cell::new(None) };
     /// What the running script may still take without a question.
     static SET_ASIDE: Cell<usize> = const { Cell::new(0) };
 }
@@ -46,7 +52,14 @@ pub(crate) fn checked<T>(request: impl FnOnce() -> T) -> T {
     }
     let _end = End;
     MODE.set(Mode::Checked);
+    SINCE_WRITE.set(None);
     request()
+}
+
+/// Notes that a refusal of this request takes a rollback from now on.
+#[inline]
+pub(crate) fn note_write() {
+    SINCE_WRITE.set(SINCE_WRITE.get().or(Some(0)));
 }
 
 #[inline]
@@ -79,7 +92,7 @@ pub(crate) fn refuse() -> CommandError {
 pub(crate) fn afford(bytes: usize) -> Result<(), CommandError> {
     match bytes < SMALL_BYTES || !is_checked() {
         true => Ok(()),
-        false => take(bytes, Leave::Nothing),
+        false => take(bytes, Data::default()),
     }
 }
 
@@ -106,7 +119,7 @@ pub(crate) fn afford_write(bytes: usize, request_bytes: usize, data: Data) -> Re
         gauge::draw(bytes);
         return Ok(());
     }
-    take(bytes, Leave::Unshared(data))
+    take(bytes, data)
 }
 
 /// Whether the data may grow by so many bytes, and still leave the reserve.
@@ -115,7 +128,12 @@ pub(crate) fn has_room(bytes: usize, data: Data) -> bool {
     gauge::available(bytes, Leave::Reserve(data)) == bytes
 }
 
-fn take(bytes: usize, leave: Leave) -> Result<(), CommandError> {
+fn take(bytes: usize, data: Data) -> Result<(), CommandError> {
+    SINCE_WRITE.set(SINCE_WRITE.get().map(|taken| taken.saturating_add(bytes)));
+    let leave = match SINCE_WRITE.get() > Some(HEAVY_BYTES) {
+        true => Leave::Reserve(data),
+        false => Leave::Unshared(data),
+    };
     let wanted = bytes.saturating_add(SET_ASIDE.get());
     if gauge::available(wanted, leave) < wanted {
         return Err(refuse());
@@ -131,7 +149,7 @@ impl Share {
     /// A third of what is available, but at most `wanted`: a script's buffers take as much again,
     /// and its commands need the rest.
     pub(crate) fn set_aside(wanted: usize) -> Self {
-        SET_ASIDE.set(gauge::available(3 * wanted, Leave::Nothing) / 3);
+        SET_ASIDE.set(gauge::available(3 * wanted, Leave::Unshared(Data::default())) / 3);
         Self(SET_ASIDE.get())
     }
 

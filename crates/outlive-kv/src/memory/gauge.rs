@@ -5,7 +5,7 @@
 //! therefore costs a measurement, and refuses nothing that fits.
 //!
 //! A part of each limit is a *reserve*. Requests that add data leave it alone. Replies, scripts and
-//! the rest of a request that has begun may use it down to a *floor*, which stays for the buffers.
+//! the rest of a small request may use it down to a *floor*, which stays for the buffers.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -39,7 +39,6 @@ pub(crate) struct Data {
 /// What a request wants to leave unused, beside the floor.
 #[derive(Clone, Copy)]
 pub(super) enum Leave {
-    Nothing,
     /// What this data would take in addition once it is loaded from a snapshot: copies and gaps
     /// share their memory only until then.
     Unshared(Data),
@@ -94,7 +93,6 @@ impl Leave {
     fn bytes(self, reserve_bytes: i64, anonymous_bytes: i64) -> i64 {
         let unshared = |data: Data| (signed(data.bytes) - anonymous_bytes).max(0);
         match self {
-            Self::Nothing => 0,
             Self::Unshared(data) => unshared(data),
             // The system does not see the gaps that deletions leave, but new data can fill them.
             // If it does not, it takes no more than two thirds of the reserve.
@@ -211,7 +209,7 @@ mod tests {
     fn every_limit_keeps_its_own_reserve_and_floor() {
         let both = reading(&[(64_000, 260), (256, 40)], 0);
         assert_eq!((both.limit.bytes / MIB, room_mib(both, 0, 0)), (64_000, 4));
-        assert_eq!(both.room(Leave::Nothing), signed(32 * MIB));
+        assert_eq!(both.room(Leave::Unshared(Data::default())), signed(32 * MIB));
     }
 
     #[test]

@@ -46,6 +46,14 @@ pub(crate) fn discard(garbage: impl Send + 'static, bytes: usize) {
     }
 }
 
+/// Returns the memory of a state that has taken so many bytes now, if that is much. Loading the
+/// next one needs buffers, which cannot use free slabs.
+pub(crate) fn release_state(bytes: u64) {
+    if bytes >= BACKLOG_BYTES as u64 {
+        (0..).map_while(release_slab).for_each(drop);
+    }
+}
+
 fn run(queue: &Receiver<Garbage>) {
     let mut released_bytes = 0;
     loop {

@@ -181,6 +181,9 @@ fn no_request_exhausts_the_memory_of_a_member() {
     let script = |code: &str| format!("EVAL \"{code}\" 0");
     let fill = "for n = 1, 500 do redis.call('SADD', 'set', n .. string.rep('x', 4000)) end";
     assert_eq!(client.ask(&script(fill)), "$-1");
+    // Each rollback below needs memory to replay this entry.
+    let long = "redis.call('SET', 'long', string.rep('x', 14e6)) redis.call('DEL', 'long')";
+    assert_eq!(client.ask(&script(long)), "$-1");
     assert_eq!(client.ask("SETRANGE text 4000000 x"), ":4000001");
     members
         .iter()
