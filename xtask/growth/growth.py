@@ -133,7 +133,7 @@ def files(host: Host, count: int) -> None:
         ("removes", "two", "sh remove"),
     ):
         (host.folder / folder).mkdir(exist_ok=True)
-        host.measure(f"run: {name}", f"run --name r --size {size} --dir {folder} -- {command}")
+        host.measure(f"run: {name}", f"run --name r --size {size} --dir {folder} --workdir . -- {command}")
 
 
 # What grows, and its smaller amount.

@@ -67,6 +67,7 @@ fn a_program_gets_its_arguments_as_typed_and_a_refusal_is_shown() {
         "{refusal}"
     );
     site.on('b', &enable("--replace"));
+    site.on('b', "rm /srv/echo.aside/*/other && rm -r /srv/echo.aside");
     site.await_pair();
     site.on('b', "systemctl restart outlive-run@echo");
     site.on('b', "! grep -rs -e --replace /etc/outlive /run/outlive | grep .");

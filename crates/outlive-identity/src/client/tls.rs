@@ -13,8 +13,6 @@ use zeroize::Zeroizing;
 use super::server::NamedServer;
 #[cfg(feature = "server")]
 use crate::Name;
-use crate::authorities::mark;
-use crate::outline::Outline;
 use crate::tls::{ALPN, VERSIONS, provider, roots};
 use crate::{Credentials, IdentityError, file};
 
@@ -101,16 +99,6 @@ impl ClientTls {
             expect: None,
             last: Arc::default(),
         }
-    }
-
-    /// A short text for each trusted authority. They tell one site from another.
-    ///
-    /// # Errors
-    /// If the authorities cannot be read.
-    #[doc(hidden)]
-    pub fn authority_marks(&self) -> Result<Vec<String>, IdentityError> {
-        let (authorities, _) = (self.load)()?;
-        Ok(Outline::all(&authorities)?.iter().map(mark).collect())
     }
 
     /// Sets the host name that the server's certificate must contain, if it differs from the host

@@ -2666,7 +2666,7 @@ pub mod manager_client {
                 .insert(GrpcMethod::new("outlive.v1.Manager", "DeleteRegion"));
             self.inner.unary(req, path, codec).await
         }
-        /// Grows a region. The caller must be an administrator and own the region in the generation
+        /// Grows a region. The caller must keep to the owners' limit, and own it in the generation
         /// that it names. Open connections keep the old length, so the owner reconnects to use the new
         /// one.
         pub async fn resize_region(
@@ -3196,7 +3196,7 @@ pub mod manager_server {
             tonic::Response<super::DeleteRegionResponse>,
             tonic::Status,
         >;
-        /// Grows a region. The caller must be an administrator and own the region in the generation
+        /// Grows a region. The caller must keep to the owners' limit, and own it in the generation
         /// that it names. Open connections keep the old length, so the owner reconnects to use the new
         /// one.
         async fn resize_region(
