@@ -8,11 +8,26 @@ use super::{shell_with_c_library, shell_with_mpi, shell_with_order_book};
 use crate::run::can_run_programs;
 use crate::upgrade::previous_release;
 
+/// What the upgrade steps change in those guides, and output that is worded otherwise now.
+const CHANGES: [(&str, &str); 2] = [
+    (
+        "--dir $1 --user postgres",
+        "--dir $1 --workdir $1 --user postgres",
+    ),
+    (
+        "Start another member like those listed by: `outlive status cache`",
+        "Start the missing member on its host",
+    ),
+];
+
 fn follow(guide: &str, shell: Option<Shell>) {
     let Some(sources) = previous_release() else {
         return;
     };
     let text = fs::read_to_string(sources.join("docs/guides").join(guide)).unwrap();
+    let text = CHANGES
+        .iter()
+        .fold(text, |text, (old, new)| text.replace(old, new));
     if let Some(shell) = shell {
         shell.run(&blocks(&text));
     }
