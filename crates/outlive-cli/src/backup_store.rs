@@ -36,7 +36,7 @@ pub(crate) struct KeyFile {
 pub(crate) struct Keep {
     /// How far back a restore must reach, such as 30d; older data is deleted, but never the newest
     /// state; default: keep everything
-    #[arg(long, value_name = "TIME", value_parser = parse_keep_for)]
+    #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
     keep_for: Option<Duration>,
     /// Let a new or shorter --keep-for delete most of the time that the backup covers
     #[arg(long, requires = "keep_for")]
@@ -47,17 +47,6 @@ impl Keep {
     /// Gives a plan this retention.
     pub(crate) fn apply(&self, plan: &mut Plan<'_>) {
         (plan.keep_for, plan.shorten) = (self.keep_for, self.shorten);
-    }
-}
-
-/// Refuses the unit `m`, which means minutes in other options, and months in restic and borg.
-fn parse_keep_for(text: &str) -> Result<Duration, String> {
-    match text.trim().strip_suffix('m').map(|it| it.trim().parse::<f64>()) {
-        Some(Ok(number)) => Err(format!(
-            "the unit m could mean minutes or months: write {number}min or {}d",
-            number * 31.0
-        )),
-        _ => Retention::parse_with_unit(text),
     }
 }
 

@@ -81,8 +81,15 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// `36h`, `30d`, `7y`, or `0`.
+    /// `36h`, `30d`, `7y`, or `0`. Not `6m`, which means minutes in other options, and months in
+    /// restic and borg.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if let Some(Ok(number)) = text.trim().strip_suffix('m').map(|it| it.trim().parse::<f64>()) {
+            return Err(format!(
+                "the unit m could mean minutes or months: write {number}min or {}d",
+                number * 31.0
+            ));
+        }
         let time = parse_any_time(text)?;
         if time > LONGEST_RETENTION {
             return Err("must not be longer than 100 years".to_owned());

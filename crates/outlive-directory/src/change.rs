@@ -86,6 +86,13 @@ pub struct Permissions {
     pub gid: u32,
 }
 
+impl Permissions {
+    /// Whether every user may enter a folder that has them.
+    pub fn admits_others(self) -> bool {
+        self.mode & 0o001 != 0
+    }
+}
+
 /// One change of a directory.
 ///
 /// The order of the variants is part of the format: add new ones at the end.

@@ -29,6 +29,12 @@ pub enum RunError {
         /// The present folder.
         caller: PathBuf,
     },
+    /// The files were private through a folder above them, and would be open to all on this host.
+    #[error("on the host that ran the program, a folder above the directory keeps other users out, but all users could read {} here: give --dir a path in such a folder, or close one above it with `chmod o=`", dir.display())]
+    Exposed {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// A symbolic link leads to something outside that the program may write.
     #[error("{what}")]
     Outward {
@@ -118,7 +124,7 @@ pub enum RunError {
         what: String,
     },
     /// Another process has a file of the directory open for writing. What it writes would be lost.
-    #[error("{process} has {} open for writing, and nothing was touched: end that process, and start again", path.display())]
+    #[error("{process} has {} open for writing, and nothing was touched: end that process or choose a directory without that file, and start again", path.display())]
     Open {
         /// The file.
         path: PathBuf,

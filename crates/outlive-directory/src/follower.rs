@@ -76,7 +76,7 @@ pub(crate) struct Base {
 
 impl Follower {
     /// Opens the directory `dir` to follow the region of `backup`. It must be empty, or have
-    /// followed this region before; with `replace`, the first snapshot sets aside whatever is in it.
+    /// followed this region before; with `replace`, the first snapshot sets its files aside.
     ///
     /// # Errors
     /// [`RunError::NotEmpty`], [`RunError::InUse`], [`RunError::Unsuitable`],

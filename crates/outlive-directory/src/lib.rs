@@ -102,3 +102,8 @@ pub fn regions_for(dir: &Path, most: u64) -> Result<[RegionSpec; 2], RunError> {
     let directory = replica.tree().footprint();
     Ok(new_region::sizes_for(directory).map(|size| new_region::region_with(size.min(most), directory)))
 }
+
+/// Fails if another process has a file of this directory open for writing.
+pub fn refuse_writers(dir: &Path) -> Result<(), RunError> {
+    Replica::open(dir, LEAST_CHUNK_BYTES)?.refuse_writers()
+}

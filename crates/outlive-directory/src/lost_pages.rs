@@ -1,7 +1,8 @@
 //! The warning of changed pages that the kernel could not write back.
 //!
-//! The program is killed for that, and may start again on another host. So the warning goes from owner to owner in the
-//! [history](super::history), until an operator who could see it has the program stopped.
+//! The program is killed for that, and may start again on another host. So the warning goes from
+//! owner to owner in the [history](super::history), until an operator who could see it has the
+//! program stopped.
 
 use std::io;
 use std::sync::Mutex;

@@ -328,6 +328,11 @@ impl Owned {
         history.program.clone_from(&keeping.program);
         history.is_service = Some(keeping.is_service);
         history.surroundings = surroundings;
+        // A directory that keeps other users out by itself needs no folder to do that.
+        let root = replica.tree().node(FileId::ROOT).map(|root| root.permissions);
+        if root.is_ok_and(|it| !it.admits_others()) {
+            history.surroundings.enclosure = None;
+        }
         history.settings.clone_from(&keeping.settings);
         note_level(&mut history.settings, primary.level());
         let failed = |error| RunError::at(replica.dir(), error);

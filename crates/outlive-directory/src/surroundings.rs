@@ -64,6 +64,6 @@ pub trait Chooser: Send + Sync {
     /// The surroundings that the program gets on this host.
     ///
     /// # Errors
-    /// [`RunError::UnclearWorkdir`].
+    /// [`RunError::UnclearWorkdir`], [`RunError::Exposed`].
     fn choose(&self, remembered: Option<Surroundings>) -> Result<Surroundings, RunError>;
 }

@@ -8,18 +8,15 @@ use std::path::Path;
 
 use outlive_directory::{Permissions, RunError};
 
-/// The mode bit that lets every user enter a folder.
-const OTHERS_ENTER: u32 = 0o001;
-
 /// The nearest folder above `directory` that not every user may enter.
 fn of(directory: &Path) -> Option<Permissions> {
-    let mut above = directory.ancestors().skip(1).flat_map(Path::metadata);
-    let closed = above.find(|folder| folder.mode() & OTHERS_ENTER == 0)?;
-    Some(Permissions {
-        mode: closed.mode() & 0o7777,
-        uid: closed.uid(),
-        gid: closed.gid(),
-    })
+    let above = directory.ancestors().skip(1).flat_map(Path::metadata);
+    let mut all = above.map(|folder| Permissions {
+        mode: folder.mode() & 0o7777,
+        uid: folder.uid(),
+        gid: folder.gid(),
+    });
+    all.find(|folder| !folder.admits_others())
 }
 
 /// Gives a folder that this process has created the permissions of the `remembered` enclosure,

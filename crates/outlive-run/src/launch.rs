@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use outlive_directory::{Chooser, RunError, Surroundings, Workdir, has_program_files, local_copy};
+use outlive_directory::{Chooser, RunError, Surroundings, Workdir, has_program_files, local_copy, was_owner};
 
 use crate::enclosure;
 
@@ -33,6 +33,8 @@ pub(crate) struct Launch {
     given: Option<PathBuf>,
     hostname: Hostname,
     has_files: bool,
+    /// This host has run the program last, so it is the one whose folders are remembered.
+    was_owner: bool,
     /// The innermost folder above the directory that this process has created.
     new_parent: Option<PathBuf>,
 }
@@ -53,6 +55,7 @@ impl Launch {
             command: found_from(&caller, command, is_file),
             given: workdir.map(|folder| seen_from(directory, &caller.join(folder))),
             has_files: has_program_files(&local_copy::files_of(directory)),
+            was_owner: was_owner(&local_copy::files_of(directory)),
             directory: directory.to_owned(),
             caller,
             hostname,
@@ -140,10 +143,15 @@ impl Chooser for Launch {
             Hostname::Given(name) => Some(name.clone()),
             Hostname::Own => None,
         };
+        let enclosure = enclosure::adopt(&self.directory, remembered.enclosure, self.new_parent.as_deref())?;
+        if remembered.enclosure.is_some() && enclosure.is_none() && !self.was_owner {
+            let dir = self.directory.clone();
+            return Err(RunError::Exposed { dir });
+        }
         Ok(Surroundings {
             workdir: workdir.ok_or_else(unclear)?,
             hostname,
-            enclosure: enclosure::adopt(&self.directory, remembered.enclosure, self.new_parent.as_deref())?,
+            enclosure,
         })
     }
 }
@@ -237,6 +245,7 @@ mod tests {
             directory,
             hostname: Hostname::Remembered,
             has_files: true,
+            was_owner: false,
             new_parent: None,
         }
     }

@@ -19,7 +19,7 @@ fn a_set_larger_than_memory_is_refused() {
     world.ok(&["save", "orders", path]);
     let mut refused = 0;
     // At first enough address space to start, then less and less for the set.
-    for kib in [360_000, 180_000, 150_000, 130_000, 115_000] {
+    for kib in [360_000, 180_000, 150_000, 135_000, 120_000] {
         let limit = format!("-v {kib}");
         let arguments = ["--retry-for", "500ms", "load", "orders"];
         let mut command = world.limited(&limit, &arguments);

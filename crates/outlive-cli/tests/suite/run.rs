@@ -436,6 +436,7 @@ fn a_program_that_has_succeeded_ends_on_both_hosts() {
         [hosts.read("a/result"), hosts.read("b.outlive/result")],
         ["done\n"; 2]
     );
+    hosts.world.ok(&["status", "--check"]);
 }
 
 #[test]
@@ -504,19 +505,30 @@ fn an_identity_that_owns_the_region_needs_no_other_right() {
 #[test]
 fn a_unit_without_room_for_the_region_asks_for_a_smaller_one() {
     let Some(hosts) = Hosts::new() else { return };
-    let dir = hosts.world.path("");
+    let dir = hosts.world.path("a").display().to_string();
+    let run = [
+        "run", "--name", "counter", "--dir", &dir, "--size", "1GiB", "--", "true",
+    ];
+    hosts.world.fails(&run, 6, "--size");
+}
+
+#[test]
+fn a_directory_that_contains_the_medium_gets_no_region() {
+    let Some(hosts) = Hosts::new() else { return };
+    let dir = hosts.world.path("").display().to_string();
     let run = [
         "run",
         "--name",
-        "counter",
+        "all",
         "--dir",
-        dir.to_str().unwrap(),
+        &dir,
         "--workdir",
         "/",
         "--",
         "true",
     ];
-    hosts.world.fails(&run, 6, "--size");
+    hosts.world.fails(&run, 1, "open for writing");
+    hosts.world.fails(&["region", "show", "all"], 3, "all");
 }
 
 #[test]

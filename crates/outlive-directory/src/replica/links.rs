@@ -78,18 +78,26 @@ impl Outward {
     /// Says what to do if the program could write data there, as with a log on another disk. This
     /// follows the link, so it may wait for any file system.
     pub(crate) fn hazard(&self, with_files: bool) -> Option<String> {
-        let real = self.target.canonicalize().ok()?;
+        // The program would create a missing file in the folder that the link names.
+        let is_missing = !self.target.exists();
+        let there = if is_missing {
+            self.target.parent()?
+        } else {
+            &self.target
+        };
+        let real = there.canonicalize().ok()?;
         let found = real.metadata().ok()?;
-        let is_data_file = found.is_file() && found.mode() & 0o111 == 0;
-        let may_get_data = (found.is_dir() || with_files && is_data_file)
+        let is_folder = found.is_dir() && !is_missing;
+        let is_data_file = is_missing || found.is_file() && found.mode() & 0o111 == 0;
+        let may_get_data = (is_folder || with_files && is_data_file)
             && !SYSTEM.iter().any(|folder| real.starts_with(folder))
             && !statvfs(&real).is_ok_and(|disk| disk.f_flag.contains(StatVfsMountFlags::RDONLY));
         let is_lost = may_get_data && !real.starts_with(&self.dir) && !is_expendable(&self.target);
         is_lost.then(|| {
             let (remark, target) = (self.remark(), self.target.display());
-            match found.is_dir() {
+            match is_folder {
                 true => format!(
-                    "{remark}: move that folder into the directory, or accept that with `touch {target}/{NOT_KEPT}`"
+                    "{remark}: move that folder into the directory and make the link relative, or accept that with `touch {target}/{NOT_KEPT}`"
                 ),
                 false => format!(
                     "{remark}: move that file into the directory, or accept that with `--not-kept {target}`"

@@ -45,7 +45,7 @@ impl Writers {
         for id in processes::all() {
             let folder = PathBuf::from(format!("/proc/{id}"));
             // A child has copies of this process's descriptors until it starts its program.
-            if fs::read_link(folder.join("exe")).ok() == own {
+            if fs::read_link(folder.join("exe")).ok() == own && processes::is_foreign(id) != Some(true) {
                 continue;
             }
             let files = processes::mapped_files(id, device)

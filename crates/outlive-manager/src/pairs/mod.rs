@@ -10,8 +10,8 @@ use outlive_layout::UnitId;
 use outlive_layout::view::MAX_MEMBERS;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
-    ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, ReportMemberRequest, ReportMemberResponse,
-    Role, Takeover,
+    Condition, ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, ReportMemberRequest,
+    ReportMemberResponse, Role, Takeover,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -238,6 +238,11 @@ impl Pairs {
         }
         if status.role() == Role::Primary {
             pair.last_primary.clone_from(&status);
+        } else if status.id == pair.last_primary.id
+            && status.known_conditions().contains(&Condition::Finished)
+        {
+            // The owner of a program knows that only after it has given the region up.
+            pair.last_primary.conditions.clone_from(&status.conditions);
         }
         let id = status.id.clone();
         pair.pause = pair.pause.max(status.pause);

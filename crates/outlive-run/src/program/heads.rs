@@ -74,7 +74,7 @@ fn send(head: Pid, signal: Signal) {
     let _ = kill(head, signal);
 }
 
-/// The living children of this process, except its own helpers. `/proc` may have the host's numbers.
+/// The living children of this process, except its helpers. `/proc` may have the host's numbers.
 fn children() -> impl Iterator<Item = Pid> {
     let own = std::fs::read_link("/proc/self").ok();
     let own = own.and_then(|id| id.to_str()?.parse().ok());

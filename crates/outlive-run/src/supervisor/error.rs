@@ -77,6 +77,11 @@ pub enum SupervisorError {
         /// Their number.
         bytes: u64,
     },
+    /// A job was to start again, and would get only the rest of its input.
+    #[error(
+        "the program has ended early, and is not started again, because it may have read a part of the pipe that is its input: give it a file or /dev/null as input, or declare it a service with --check"
+    )]
+    InputRead,
     /// The program fails on every host.
     #[error("the program fails on every host, last with {failure}: fix it, and start it again")]
     Fails {

@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::process::Stdio;
 
 use nix::sys::signal::{SigSet, Signal};
+use rustix::fs::{FileType, SeekFrom, fstat, seek, tell};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 
@@ -12,8 +13,8 @@ use super::SupervisorError;
 use super::threads::spawn;
 
 pub(super) enum Input {
-    /// The program reads the supervisor's input itself.
-    Inherited(io::Stdin),
+    /// The program reads the supervisor's input itself. A file has the offset at which it begins.
+    Inherited(io::Stdin, Option<u64>),
     /// It reads from a pipe that never ends, so that a stop command can still be typed.
     Piped(PipeReader, PipeWriter),
 }
@@ -21,7 +22,7 @@ pub(super) enum Input {
 impl Input {
     pub(super) fn new(has_stop_command: bool) -> Result<Self, SupervisorError> {
         if !has_stop_command {
-            return Ok(Self::Inherited(io::stdin()));
+            return Ok(Self::Inherited(io::stdin(), tell(io::stdin()).ok()));
         }
         let (reader, writer) = io::pipe().map_err(SupervisorError::Thread)?;
         let mut copy = writer.try_clone().map_err(SupervisorError::Thread)?;
@@ -34,10 +35,13 @@ impl Input {
         Ok(Self::Piped(reader, writer))
     }
 
-    /// `None` for the terminal of a supervisor in the background: what is typed is for the shell.
+    /// A file begins anew for each start. `None` for the terminal of a supervisor in the
+    /// background: what is typed is for the shell.
     pub(super) fn for_program(&self) -> Option<BorrowedFd<'_>> {
         match self {
-            Self::Inherited(input) => {
+            Self::Inherited(input, start) => {
+                // An error means a device, which has no beginning.
+                let _ = start.map(|start| seek(input, SeekFrom::Start(start)));
                 let is_background =
                     input.is_terminal() && tcgetpgrp(input).is_ok_and(|group| group != getpgrp());
                 (!is_background).then(|| input.as_fd())
@@ -46,10 +50,19 @@ impl Input {
         }
     }
 
+    /// Whether a second start would get only what the first one has left.
+    pub(super) fn is_stream(&self) -> bool {
+        let Self::Inherited(input, _) = self else {
+            return false;
+        };
+        let kind = fstat(input).map(|found| FileType::from_raw_mode(found.st_mode));
+        matches!(kind, Ok(FileType::Fifo | FileType::Socket))
+    }
+
     pub(super) fn for_stop_command(&self) -> Stdio {
         match self {
             Self::Piped(_, writer) => writer.try_clone().map_or_else(|_| Stdio::null(), Stdio::from),
-            Self::Inherited(_) => Stdio::null(),
+            Self::Inherited(..) => Stdio::null(),
         }
     }
 

@@ -207,6 +207,7 @@ pub fn supervise_with(
         state,
         is_joined: Cell::default(),
         is_proven: Cell::default(),
+        has_started: Cell::default(),
         was_expected: Cell::default(),
         awaits_port: Cell::default(),
         peers: Peers::new(session, &options),
@@ -264,6 +265,8 @@ struct Supervisor<'a> {
     is_joined: Cell<bool>,
     /// The command is not mistyped: the program has been started here, or was taken over.
     is_proven: Cell<bool>,
+    /// The program has been started by this process.
+    has_started: Cell<bool>,
     /// When this host started, the region's program had neither finished nor been stopped.
     was_expected: Cell<bool>,
     peers: Peers,

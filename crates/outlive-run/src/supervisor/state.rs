@@ -52,7 +52,6 @@ pub(super) enum Topic {
     NotKept,
     Volumes,
     OtherWriter,
-    Exposed,
     Unused,
     Check,
     Relay,

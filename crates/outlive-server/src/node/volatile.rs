@@ -18,7 +18,10 @@ pub fn check_file_system(media: &MediaSpec) -> Result<(), ServerError> {
     let MediaSpec::File { path, .. } = media else {
         return Ok(());
     };
-    // Opening the medium reports a path that cannot be reached.
+    // Opening the medium reports a path that cannot be reached, or that is no file.
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Ok(());
+    }
     let traps = file_system(path).map(|found| found.traps).unwrap_or_default();
     match traps.iter().find(|trap| trap.loses_flushed()) {
         None => Ok(()),

@@ -239,7 +239,8 @@ fn a_standby_that_has_found_the_region_empty_follows_its_first_owner() {
     opened.close().unwrap();
     fs::create_dir(world.path("a")).unwrap();
     fs::write(world.path("a/file"), "kept").unwrap();
-    let _owner = Process::start(program(&world, "a", &["--health", &health[0], "--adopt"]));
+    let options = ["--health", &health[0], "--adopt", "--workdir", "/"];
+    let _owner = Process::start(program(&world, "a", &options));
     await_ready(&health[0]);
     standby.signal(Signal::CONT);
     await_ready(&health[1]);

@@ -143,7 +143,6 @@ fn a_start_is_refused_while_a_link_leads_to_data_outside() {
     for folder in ["a", "fast"] {
         fs::create_dir(hosts.world.path(folder)).unwrap();
     }
-    hosts.write("shop.db", "");
     for (link, target) in [
         ("wal", "../fast"),
         ("db", "../shop.db"),

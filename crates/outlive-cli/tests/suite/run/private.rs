@@ -137,9 +137,9 @@ fn a_directory_that_is_private_through_its_parent_is_so_after_a_takeover() {
     let start = |name, dir| Host::of(&hosts.world, name, hosts.command(dir, &[], &script));
     let first = start("a", "home/data");
     first.await_event("running", 1);
-    let open = start("open", "open");
-    hosts.await_warning("keeps other users out on the owner's host");
-    open.end();
+    let mut open = start("open", "open");
+    assert_eq!(open.process.wait(), 1);
+    assert!(open.said().contains("all users could read"), "{}", open.said());
     let second = start("b", "new/data");
     eventually(|| hosts.status().starts_with("ok"));
     first.process.kill();

@@ -240,6 +240,22 @@ fn the_program_reads_the_input_and_what_the_stop_command_prints() {
 }
 
 #[test]
+fn a_job_never_starts_again_on_the_rest_of_its_input() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script =
+        r#"read line; echo $line >> "$OUT/read"; [ -e failed ] || { touch failed; exit 7; }; rm failed"#;
+    hosts.write("input", "begin\ndelete\n");
+    let mut from_file = hosts.command("a", &[], script);
+    from_file.stdin(std::fs::File::open(hosts.world.path("input")).unwrap());
+    assert!(from_file.output().unwrap().status.success());
+    assert_eq!(hosts.read("read"), "begin\nbegin\n");
+    let (mut host, mut input) = Process::start_fed(hosts.command("a", &[], script));
+    input.write_all(b"first\nsecond\n").unwrap();
+    assert_eq!(host.wait(), 1);
+    assert_eq!(hosts.read("read"), "begin\nbegin\nfirst\n");
+}
+
+#[test]
 fn a_stop_command_that_fails_is_followed_by_the_signal() {
     let Some(hosts) = Hosts::new() else { return };
     let host = hosts.host_with("a", &["--stop-command", "false", "--stop-within", "10m"], IDLES);

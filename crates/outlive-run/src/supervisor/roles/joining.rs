@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 use outlive_directory::{
     Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, last_surroundings, note_loss,
-    regions_for, was_owner,
+    refuse_writers, regions_for, was_owner,
 };
 
 use super::lease;
@@ -58,6 +58,8 @@ impl Supervisor<'_> {
         let chosen = self.launch.choose(last_surroundings(&self.files()))?;
         self.find_program(&self.launch.folder(&chosen))?;
         self.seal()?;
+        // The unit's own medium may be among those files, and would grow with the region.
+        refuse_writers(&self.files())?;
         let most = self.supervision.max_size.unwrap_or(u64::MAX);
         let create = |region| {
             self.session

@@ -84,6 +84,9 @@ impl Supervisor<'_> {
         self.surround_with(held.directory.history().surroundings());
         let mut hint = self.launch.hint(&self.workdir());
         loop {
+            if self.has_started.get() && !self.is_service() && self.input.is_stream() {
+                return Err(self.fail(held, Note::HandedOver, SupervisorError::InputRead));
+            }
             let prevented = self.get_ready(held);
             let began = Instant::now();
             let cause = prevented.map_or_else(|| self.run_once(held), Ok);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
-use outlive_directory::{Follower, LOST, Owned, RunError, clock};
+use outlive_directory::{Chooser, Follower, LOST, Owned, RunError, clock};
 
 use super::joining::OWNER_MAY_COME;
 use super::lease;
@@ -95,7 +95,6 @@ impl Supervisor<'_> {
         }
         self.warn(Topic::OtherProgram, None);
         self.warn(Topic::OtherSettings, None);
-        self.warn(Topic::Exposed, None);
         self.warn(Topic::Refused, None);
         self.warn(Topic::Unfit, None);
         self.warn(Topic::HeldAddress, None);
@@ -189,6 +188,10 @@ impl Standby<'_> {
         match self.note() {
             Some(Note::Finished) if host.is_alike(self.follower.history()) => {
                 host.state.finish();
+                host.remark(
+                    "the program has finished or was stopped on another host, and does not run here"
+                        .to_owned(),
+                );
                 return Ok(Step::Turn(Turn::Never(Outcome::Finished)));
             }
             // A host that was away has not had its turn.
@@ -326,7 +329,7 @@ impl Standby<'_> {
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
         let difference = settings::difference(&host.settings, &settings::of_owner(self.follower.history()));
         host.warn(Topic::OtherSettings, difference);
-        host.recall_surroundings(self.follower.history())?;
+        host.surround_with(host.launch.choose(Some(self.follower.history().surroundings()))?);
         self.fitness.look(host, &region.owner);
         host.state.set(Doing::Following {
             generation: region.generation,

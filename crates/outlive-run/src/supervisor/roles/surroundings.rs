@@ -4,11 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use outlive_directory::{Chooser, History, Surroundings};
+use outlive_directory::Surroundings;
 
 use crate::launch::{Hostname, on_this_host, real_hostname};
 use crate::program::Alias;
-use crate::supervisor::state::Topic;
 use crate::supervisor::threads::spawn;
 use crate::supervisor::{Supervisor, SupervisorError};
 
@@ -54,22 +53,6 @@ impl Supervisor<'_> {
             Hostname::Given(_) | Hostname::Own => Vec::new(),
         };
         (name != real_hostname()).then_some(Alias { name, addresses })
-    }
-
-    /// Chooses this host's surroundings from those of the owner.
-    pub(super) fn recall_surroundings(&self, history: &History) -> Result<(), SupervisorError> {
-        let remembered = history.surroundings();
-        let is_enclosed = remembered.enclosure.is_some();
-        let chosen = self.launch.choose(Some(remembered))?;
-        let exposure = (is_enclosed && chosen.enclosure.is_none()).then(|| {
-            format!(
-                "a folder above the directory keeps other users out on the owner's host, but all can reach {} here: close a folder above it with `chmod o=`",
-                self.options.program.directory.display()
-            )
-        });
-        self.warn(Topic::Exposed, exposure);
-        self.surround_with(chosen);
-        Ok(())
     }
 
     /// Says what is new and not in this host's options.

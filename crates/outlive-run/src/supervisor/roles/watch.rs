@@ -116,6 +116,7 @@ impl Supervisor<'_> {
             },
         };
         self.is_proven.set(true);
+        self.has_started.set(true);
         // Without it `--enter` does not find the program, and everything else works.
         let registration = Registration::of_region(
             &self.options.name,
