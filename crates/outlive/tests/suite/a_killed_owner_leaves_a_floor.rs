@@ -1,4 +1,5 @@
 //! Damage to the last commits of a killed owner is reported, though no heartbeat has named them.
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use std::time::Duration;
 
