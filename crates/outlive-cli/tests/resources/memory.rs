@@ -11,7 +11,7 @@ use crate::support::{Process, World, ends_well, noise};
 fn a_set_larger_than_memory_is_refused() {
     let world = World::with_media("192MiB");
     let mut serve = world.serve();
-    world.ok(&["region", "create", "orders", "--size", "64MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "64MiB", "--slots", "2"]);
     let state = noise(1, 16 << 20);
     std::fs::write(world.path("state"), &state).unwrap();
     let path = world.path("state");
