@@ -133,7 +133,8 @@ def files(host: Host, count: int) -> None:
         ("removes", "two", "sh remove"),
     ):
         (host.folder / folder).mkdir(exist_ok=True)
-        host.measure(f"run: {name}", f"run --name r --size {size} --dir {folder} --workdir . -- {command}")
+        options = f"--name r --size {size} --dir {folder} --workdir ."
+        host.measure(f"run: {name}", f"run {options} -- {command}")
 
 
 # What grows, and its smaller amount.
