@@ -266,9 +266,10 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
             .unwrap();
         let [_, second] = ["the first in flight", "the second"].map(|it| owner.append(it).unwrap());
         second.wait().unwrap();
+        // The medium of a unit that crashes with the owner. A living one would record the commits.
+        let mut bytes = std::fs::read(server.medium()).unwrap();
         process.kill();
         server.stop();
-        let mut bytes = std::fs::read(server.medium()).unwrap();
         while let Some(at) = bytes.windows(9).position(|it| it == b"the first") {
             bytes[at] = 0;
         }

@@ -123,7 +123,13 @@ fn a_snapshot_whose_files_are_gone_is_read_again() {
     drop(late);
     // Nor does half a directory become the source of a new region.
     let fresh = small_server();
-    let import = || Owned::begin(open(&fresh.session()), other.path(), &OwnerOptions::default());
+    let adopting = outlive_directory::Keeping {
+        adopt: true,
+        ..Default::default()
+    };
+    let options = OwnerOptions::default();
+    let import =
+        || outlive_directory::Owned::begin_with(open(&fresh.session()), other.path(), &options, &adopting);
     assert!(matches!(import().err(), Some(RunError::Partial { .. })));
     owned.close().expect("the unit");
     take_over(&server.session(), other.path())
