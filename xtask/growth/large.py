@@ -1,6 +1,6 @@
 """Fills a program's directory with one large file, or with many small ones, and fails it over.
 
-Needs root, and five times the size in TMPDIR. See docs/benchmarks.md.
+Needs root, and five times the size in TMPDIR. See docs/internals/measurements.md.
 """
 
 import argparse

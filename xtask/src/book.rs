@@ -1,4 +1,4 @@
-//! Builds the manual as a searchable site with mdBook, and copies it for the packages.
+//! Builds the manual and the internals as two books with mdBook, and copies both for the packages.
 //!
 //! The pages are written to be read in the repository. So each copy adapts the links that would
 //! lead nowhere in its place.
@@ -9,23 +9,31 @@ use std::{fs, io};
 
 use crate::step::{Failure, Verdict, root, shown};
 
+/// The folder of the second book, below `docs` and below the site of the first.
+pub(crate) const INTERNALS: &str = "internals";
+
 /// Rewrites a page that lies so many folders below `docs`.
 type Adapt = fn(&str, usize) -> String;
 
-/// Writes the site to the folder that `book.toml` names.
+/// Writes both books to `target/book`. They lie as they do in `docs`, so their links to each other
+/// work.
 pub(crate) fn build() -> Result<Verdict, Failure> {
     let version = Command::new("mdbook").arg("--version").output();
     if version.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(Verdict::Skipped("mdBook is not installed".to_owned()));
     }
     let copy = copy("target/book-source", for_site)?;
-    let mut mdbook = Command::new("mdbook");
-    shown(
-        mdbook
-            .arg("build")
-            .env("MDBOOK_BOOK__SRC", copy)
-            .current_dir(root()),
-    )?;
+    // mdBook empties the folder of a book first, so the outer one must come first.
+    for (folder, title) in [("", "Outlive"), (INTERNALS, "The internals of Outlive")] {
+        shown(
+            Command::new("mdbook")
+                .args(["build", "--dest-dir"])
+                .arg(root().join("target/book").join(folder))
+                .env("MDBOOK_BOOK__SRC", copy.join(folder))
+                .env("MDBOOK_BOOK__TITLE", title)
+                .current_dir(root()),
+        )?;
+    }
     Ok(Verdict::Holds)
 }
 
