@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use outlive::Backup;
 use outlive::reading::Step;
+use outlive_identity::durable::{folder_of, sync_folder};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 
@@ -58,14 +59,17 @@ pub(crate) fn is_sealed(dir: &Path) -> bool {
 
 /// Fails if a process has put files at the path, beside those of the local copy.
 pub fn refuse_strays(dir: &Path) -> Result<(), RunError> {
-    let copy = files_of(dir);
-    if copy == dir || !has_files(dir).map_err(|error| RunError::at(dir, error))? {
+    if files_of(dir) == dir || !has_files(dir).map_err(|error| RunError::at(dir, error))? {
         return Ok(());
     }
     // They may be those of another `run`, which has mounted over the path.
     Replica::open(dir, LEAST_CHUNK_BYTES)?;
-    let dir = dir.to_owned();
-    Err(RunError::TwoCopies { dir, copy })
+    Err(two_copies(dir))
+}
+
+fn two_copies(dir: &Path) -> RunError {
+    let (dir, copy) = (dir.to_owned(), path_of(dir));
+    RunError::TwoCopies { dir, copy }
 }
 
 /// Checks a command's directory at the start, and opens a path whose local copy was removed.
@@ -99,12 +103,12 @@ pub(crate) fn close_path(dir: &Path, own: Permissions) -> io::Result<()> {
     if mode & WRITE != 0 && !is_immutable(&folder) {
         folder.set_permissions(fs::Permissions::from_mode(mode & !WRITE))?;
     }
-    sync_parent(dir)
+    sync_folder(folder_of(dir))
 }
 
 /// Renames the local copy to `dir`, which must be empty.
 pub(crate) fn move_back(dir: &Path) -> io::Result<()> {
-    fs::rename(path_of(dir), dir).and_then(|()| sync_parent(dir))
+    fs::rename(path_of(dir), dir).and_then(|()| sync_folder(folder_of(dir)))
 }
 
 /// Moves the files of `dir` to the local copy, and seals `dir`, unless that is done already. If
@@ -132,11 +136,7 @@ pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>)
     }
     let moves = has_files(dir).map_err(failed)?;
     if moves && has_files(&copy).map_err(failed)? {
-        return Err(RunError::TwoCopies {
-            dir: dir.to_owned(),
-            copy,
-        }
-        .into());
+        return Err(two_copies(dir).into());
     }
     if moves {
         stop()?;
@@ -149,16 +149,12 @@ pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>)
     let sealed = File::open(dir).and_then(|folder| {
         set_immutable(&folder, true)?;
         folder.sync_all()?;
-        sync_parent(dir)
+        sync_folder(folder_of(dir))
     });
     sealed.map_err(failed)?;
     // Another process may have been faster than the seal.
     match has_files(dir).map_err(failed)? {
-        true => Err(RunError::TwoCopies {
-            dir: dir.to_owned(),
-            copy,
-        }
-        .into()),
+        true => Err(two_copies(dir).into()),
         false => Ok(()),
     }
 }
@@ -178,10 +174,7 @@ pub fn unseal(dir: &Path) -> Result<bool, RunError> {
     let files = Replica::open(&copy, LEAST_CHUNK_BYTES)?;
     refuse_partial(&copy)?;
     if has_files(dir).map_err(failed)? {
-        return Err(RunError::TwoCopies {
-            dir: dir.to_owned(),
-            copy,
-        });
+        return Err(two_copies(dir));
     }
     if was_sealed {
         set_immutable(mount_point.root(), false).map_err(failed)?;
@@ -256,10 +249,6 @@ fn set_immutable(folder: &File, is_immutable: bool) -> io::Result<()> {
         ),
         errno => errno.into(),
     })
-}
-
-fn sync_parent(dir: &Path) -> io::Result<()> {
-    File::open(dir.parent().unwrap_or(dir))?.sync_all()
 }
 
 #[cfg(test)]

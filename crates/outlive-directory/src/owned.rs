@@ -1,5 +1,6 @@
 //! The owner's side: a directory whose every change is committed in a region.
 
+mod import;
 mod threads;
 
 use std::io;
@@ -11,14 +12,13 @@ use std::time::{Duration, Instant};
 
 use outlive::{JournalUsage, Primary, TakenOver};
 
-use crate::admission::{history_of, history_with, note_loss, refuse_rollback};
+use crate::admission::{history_of, note_loss};
 use crate::change::{Change, Entry, FileId, Time};
 use crate::error::RunError;
 use crate::follower::{Base, Follower};
-use crate::growth::{Grower, Limits, lacks_mirror};
+use crate::growth::{Grower, Limits};
 use crate::history::{History, note_level};
 use crate::journal::LEAST_JOURNAL_BYTES;
-use crate::label::last_surroundings;
 use crate::lease::Lease;
 use crate::locks::lock;
 use crate::lost_pages::LostPages;
@@ -26,15 +26,11 @@ use crate::marker;
 use crate::options::{Keeping, OwnerOptions};
 use crate::patrol::Finding;
 use crate::recorder::{Recorder, SavedSnapshot};
-use crate::replica::{Replica, Writers};
+use crate::replica::Writers;
 use crate::reserved::HISTORY;
-use crate::snapshot::Snapshot;
 
 /// How long a dropped owner waits for its threads. One may wait for a manager indefinitely.
 const THREADS_END_WITHIN: Duration = Duration::from_secs(10);
-
-/// The generation of a region's first owner.
-const FIRST_GENERATION: u64 = 1;
 
 /// A directory whose every change is committed in a region. Any number of threads can use it.
 /// Dropping it gives the region up without waiting for anything.
@@ -185,120 +181,6 @@ impl Owned {
         if has_note {
             owned.sync()?;
         }
-        Ok(owned)
-    }
-
-    /// Gives the region the directory's files, in place of whatever it holds.
-    fn import(
-        primary: Primary,
-        below: &Path,
-        options: &OwnerOptions,
-        keeping: &Keeping,
-    ) -> Result<Arc<Self>, RunError> {
-        let (id, region) = (primary.region(), primary.name().to_owned());
-        // An adoption replaces the files and not the program, so what the region remembers counts.
-        let remembered = || {
-            let sets = keeping.adopt.then(|| primary.read_all())?.ok()?;
-            let sets: Vec<_> = [sets.snapshot?].into_iter().chain(sets.updates).collect();
-            Some(history_with(&sets).ok()?.surroundings())
-        };
-        let chosen = keeping
-            .refuse_source(below)
-            .and_then(|()| keeping.choose(remembered().or_else(|| last_surroundings(below))));
-        let surroundings = match chosen {
-            Ok(surroundings) => surroundings,
-            Err(error) => {
-                primary.close()?;
-                return Err(error);
-            }
-        };
-        // The chunks of what it holds must stay until the snapshot is whole.
-        let held = primary
-            .newest_snapshot()
-            .ok()
-            .flatten()
-            .and_then(|set| Snapshot::decode(&set.bytes, set.sequence).ok());
-        let (chunk_bytes, held) = held
-            .map(|held| (held.tree.chunk_bytes(), held.tree.footprint().chunks))
-            .unzip();
-        let chunk_bytes = Limits::of(&primary, chunk_bytes).places.chunk_bytes;
-        let mut replica = Replica::open(below, chunk_bytes)?;
-        replica.obey(&keeping.instructions);
-        if keeping.adopt {
-            refuse_rollback(&primary, &replica)?;
-        }
-        let scanned = replica
-            .scan()
-            .and_then(|()| replica.refuse_writers())
-            .and_then(|()| replica.refuse_links(true));
-        if let Err(error) = scanned {
-            primary.close()?;
-            return Err(error);
-        }
-        // An empty directory must not replace files that a former owner could not save.
-        if primary.generation() > FIRST_GENERATION && replica.tree().is_empty() {
-            primary.close()?;
-            return Err(match keeping.adopt {
-                true => RunError::at(below, io::Error::other("there are no files to adopt")),
-                false => RunError::NotImported { region },
-            });
-        }
-        let (mut needed, held) = (replica.tree().footprint(), held.unwrap_or(0));
-        needed.chunks += held;
-        let limits = || Limits::of(&primary, Some(chunk_bytes));
-        if !limits().take(needed) {
-            if keeping
-                .growth
-                .as_ref()
-                .is_some_and(|(session, _)| lacks_mirror(session, &region))
-            {
-                primary.close()?;
-                return Err(RunError::LacksMirror { region });
-            }
-            let largest = Grower::new(keeping.growth.clone(), &region).largest(true);
-            limits()
-                .plan(needed, largest)
-                .filter(|_| limits().could_take(needed, largest))
-                .map_or(Ok(()), |growth| primary.make_room(&growth))?;
-        }
-        if !limits().take(needed) {
-            let [needed, limit] =
-                [needed.chunks, limits().most.chunks].map(|chunks| chunks.saturating_sub(held) * chunk_bytes);
-            primary.close()?;
-            return Err(RunError::TooLarge {
-                dir: below.to_owned(),
-                region,
-                needed,
-                limit,
-            });
-        }
-        if options.replace && !replica.tree().is_empty() {
-            replica.remark(format!(
-                "region {region} was empty, so --replace has set nothing aside, and the region has this directory's files now: if another host has newer ones, run `outlive stop {region}`, and start that host with --adopt"
-            ));
-        }
-        let base = Base {
-            replica,
-            restored_from: primary.last_sequence() + 1,
-            sequence: primary.last_sequence(),
-            surroundings,
-            // A history of its own tells every other host that it must compare its directory.
-            before: History::default(),
-        };
-        let owned = Self::start(primary, base, options, keeping)?;
-        // First of all, since updates mean nothing without a snapshot before them.
-        owned
-            .recorder
-            .save_whole()
-            .map_err(|error| match owned.damage() {
-                Some(what) => RunError::Busy {
-                    what: what.to_owned(),
-                },
-                None => error.into(),
-            })?;
-        owned.recorder.replica.claim(id, None)?;
-        owned.announce()?;
-        owned.sync()?;
         Ok(owned)
     }
 

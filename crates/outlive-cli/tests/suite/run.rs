@@ -2,6 +2,7 @@
 //!
 //! Two supervisors with a directory each play two hosts. The program is a shell script.
 
+mod adoption;
 mod damage;
 mod data;
 mod gate;

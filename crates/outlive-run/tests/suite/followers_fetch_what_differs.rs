@@ -1,9 +1,12 @@
 //! A directory of any state becomes equal to the region's, and fetches only what it lacks.
 
 use std::fs;
+use std::path::Path;
+use std::sync::Arc;
 
 use outlive::{Backup, SetKind};
 use outlive_run::{Change, Follower, Owned, OwnerOptions, RunError, Time};
+use outlive_testing::Server;
 
 use crate::support::contents::assert_equal;
 use crate::support::random::{Changer, seeds};
@@ -13,6 +16,31 @@ const FILE_BYTES: usize = 1 << 20;
 
 fn apply_all(follower: &mut Follower, backup: &mut Backup) -> Result<(), RunError> {
     follower.apply(backup.read_new().expect("the unit").sets)
+}
+
+/// Brings a directory up to date, and returns the bytes that it has fetched.
+fn follow(server: &Server, dir: &Path) -> u64 {
+    let mut backup = server.session().backup(REGION).expect("a region");
+    let mut follower = Follower::open(dir, &mut backup, false).expect("it is ours");
+    apply_all(&mut follower, &mut backup).expect("the unit");
+    follower.fetched_bytes()
+}
+
+/// Writes more than a journal holds, so that a follower finds the earlier changes only in a
+/// snapshot.
+fn close_with_a_snapshot(owned: Arc<Owned>) {
+    let file = create(&owned, b"new");
+    for round in 0..100 {
+        let write = Change::Write {
+            file,
+            offset: round % 5 * 100_000,
+            bytes: &[7; 100_000],
+            time: Time::now(),
+        };
+        owned.change(&write).expect("room");
+    }
+    owned.close().expect("the unit");
+    drop(owned);
 }
 
 #[test]
@@ -27,12 +55,7 @@ fn a_host_that_comes_back_fetches_what_has_changed() {
         .expect("a file");
     }
     own(&server.session(), below.path()).close().expect("the unit");
-    let follow = || {
-        let mut backup = server.session().backup(REGION).expect("a region");
-        let mut follower = Follower::open(other.path(), &mut backup, false).expect("it is ours");
-        apply_all(&mut follower, &mut backup).expect("the unit");
-        follower.fetched_bytes()
-    };
+    let follow = || follow(&server, other.path());
     let everything = 20 * FILE_BYTES as u64;
     assert_eq!(follow(), everything);
     assert_equal(below.path(), other.path());
@@ -40,18 +63,7 @@ fn a_host_that_comes_back_fetches_what_has_changed() {
 
     // This host falls behind, and has changes that no other host has.
     let owned = own(&server.session(), below.path());
-    let file = create(&owned, b"new");
-    for round in 0..100 {
-        let write = Change::Write {
-            file,
-            offset: round % 5 * 100_000,
-            bytes: &[7; 100_000],
-            time: Time::now(),
-        };
-        owned.change(&write).expect("room");
-    }
-    owned.close().expect("the unit");
-    drop(owned);
+    close_with_a_snapshot(owned);
     fs::write(other.path().join("3"), "changed here").expect("a file");
     fs::remove_file(other.path().join("4")).expect("it is there");
     let fetched = follow();
@@ -63,19 +75,19 @@ fn a_host_that_comes_back_fetches_what_has_changed() {
 }
 
 #[test]
-fn any_directory_becomes_any_other() {
+fn any_earlier_directory_becomes_the_present_one() {
     for seed in seeds(4) {
-        let dirs = [(small_server(), folder()), (small_server(), folder())];
-        for ((server, dir), seed) in dirs.iter().zip([seed, seed + 1000]) {
-            let owned = own(&server.session(), dir.path());
-            let mut changer = Changer::new(seed);
-            (0..300).for_each(|_| changer.step(&owned));
-            owned.close().expect("the unit");
-        }
-        let [(server, below), (_, other)] = dirs;
+        let (server, below, other) = (small_server(), folder(), folder());
+        let (owned, mut changer) = (own(&server.session(), below.path()), Changer::new(seed));
+        (0..300).for_each(|_| changer.step(&owned));
+        owned.sync().expect("the unit");
         let mut backup = server.session().backup(REGION).expect("a region");
-        let mut follower = Follower::open(other.path(), &mut backup, true).expect("it may be replaced");
+        let mut follower = Follower::open(other.path(), &mut backup, false).expect("it is empty");
         apply_all(&mut follower, &mut backup).expect("the unit");
+        drop((follower, backup));
+        (0..600).for_each(|_| changer.step(&owned));
+        close_with_a_snapshot(owned);
+        follow(&server, other.path());
         assert_equal(below.path(), other.path());
     }
 }
@@ -144,15 +156,34 @@ fn a_snapshot_whose_files_are_gone_is_read_again() {
 fn pages_that_end_with_their_own_checksum_are_told_apart() {
     let server = small_server();
     let (below, other) = (folder(), folder());
-    for (dir, byte) in [(&below, 1), (&other, 2)] {
+    let owned = own(&server.session(), below.path());
+    let write = |file, bytes: &[u8]| {
+        let (offset, time) = (0, Time::now());
+        let write = Change::Write {
+            file,
+            offset,
+            bytes,
+            time,
+        };
+        owned.change(&write).expect("room");
+    };
+    let page = |byte| {
         let mut page = vec![byte; 16380];
         page.extend(crc32c::crc32c(&page).to_le_bytes());
-        fs::write(dir.path().join("pages"), page).expect("a file");
-    }
-    own(&server.session(), below.path()).close().expect("the unit");
-    let mut backup = server.session().backup(REGION).expect("a region");
-    let mut follower = Follower::open(other.path(), &mut backup, true).expect("it may be replaced");
-    apply_all(&mut follower, &mut backup).expect("the unit");
+        page
+    };
+    let pages = create(&owned, b"pages");
+    write(pages, &page(1));
+    write(create(&owned, b"unchanged"), &vec![9; FILE_BYTES]);
+    owned.sync().expect("the unit");
+    follow(&server, other.path());
+    write(pages, &page(2));
+    close_with_a_snapshot(owned);
+    let fetched = follow(&server, other.path());
+    assert!(
+        fetched < FILE_BYTES as u64,
+        "the files were not compared: {fetched}"
+    );
     assert_equal(below.path(), other.path());
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
-use outlive_directory::{Chooser, Follower, LOST, Owned, RunError, clock};
+use outlive_directory::{Chooser, Follower, LOST, Owned, RunError, Surroundings, clock};
 
 use super::joining::OWNER_MAY_COME;
 use super::lease;
@@ -36,6 +36,8 @@ struct Standby<'a> {
     fitness: Fitness,
     /// It has said that it is a standby.
     is_announced: bool,
+    /// What the region remembered when this host last chose the program's surroundings.
+    remembered: Option<Surroundings>,
     /// Since when it has suspected the owner.
     suspects_since: Option<Instant>,
 }
@@ -66,6 +68,7 @@ impl Supervisor<'_> {
             follower,
             fitness: Fitness::new(self)?,
             is_announced: false,
+            remembered: None,
             suspects_since: None,
         };
         let awaited = loop {
@@ -329,7 +332,11 @@ impl Standby<'_> {
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
         let difference = settings::difference(&host.settings, &settings::of_owner(self.follower.history()));
         host.warn(Topic::OtherSettings, difference);
-        host.surround_with(host.launch.choose(Some(self.follower.history().surroundings()))?);
+        let remembered = Some(self.follower.history().surroundings());
+        if remembered != self.remembered {
+            host.surround_with(host.launch.choose(remembered.clone())?);
+            self.remembered = remembered;
+        }
         self.fitness.look(host, &region.owner);
         host.state.set(Doing::Following {
             generation: region.generation,
