@@ -76,7 +76,7 @@ pub use marker::{died_as_owner, pause_count, was_owner};
 pub use options::Keeping;
 pub use patrol::Finding;
 pub use replica::{NOT_KEPT, is_expendable};
-pub use surroundings::{Chooser, Surroundings, Workdir};
+pub use surroundings::{Chooser, Surroundings, Workdir, enclosure_of};
 
 // For a file system.
 pub use change::{NAME_BYTES, WRITE_BYTES, is_followed_attribute};

@@ -528,7 +528,7 @@ impl io::Write for At<'_> {
     }
 }
 
-fn permissions(stat: &rustix::fs::Stat) -> Permissions {
+pub(crate) fn permissions(stat: &rustix::fs::Stat) -> Permissions {
     Permissions {
         mode: stat.st_mode & 0o7777,
         uid: stat.st_uid,

@@ -1,11 +1,12 @@
 //! What a directory's program finds around it, and must find on each host again.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::change::Permissions;
 use crate::error::RunError;
+use crate::replica::permissions;
 
 /// What a region remembers of the host on which its program ran last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +58,14 @@ impl From<Workdir> for String {
             Workdir::At(path) => path.to_string_lossy().into_owned(),
         }
     }
+}
+
+/// The nearest folder above `directory` that not every user may enter.
+pub fn enclosure_of(directory: &Path) -> Option<Permissions> {
+    let above = directory.ancestors().skip(1).flat_map(rustix::fs::stat);
+    above
+        .map(|folder| permissions(&folder))
+        .find(|folder| !folder.admits_others())
 }
 
 /// Combines a host's command line with what is remembered.

@@ -1,17 +1,21 @@
 //! Writes a directory from a backup into a folder that belongs to no region.
 
+use std::fs;
 use std::io;
 use std::num::NonZeroU64;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, syncfs};
 use rustix::process::{getegid, geteuid};
 
+use crate::admission::history_of;
 use crate::change::{Change, Entry, FileId, Time};
 use crate::chunks::MOST_CHUNK_BYTES;
 use crate::error::RunError;
+use crate::label::Label;
 use crate::replica::Replica;
+use crate::surroundings::enclosure_of;
 
 /// Fills an empty folder: first with a snapshot's changes, then with its chunks, then with the
 /// changes after it.
@@ -95,6 +99,33 @@ impl Unpacker {
         if let Ok(handle) = self.replica.handle(file) {
             let _ = fadvise(&*handle, offset, NonZeroU64::new(bytes), Advice::DontNeed);
         }
+    }
+
+    /// Prepares the folder for a rename to `path`. It is no more open there than the empty folder
+    /// that it replaces, or than a folder which enclosed the original. It also remembers the name
+    /// of the program's host, without which some programs do not find their files.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn prepare_for(&self, path: &Path) -> io::Result<()> {
+        let (root, mut surroundings) = (
+            self.replica.root(),
+            history_of(&self.replica.tree()).surroundings(),
+        );
+        let lost = surroundings
+            .enclosure
+            .take()
+            .filter(|_| enclosure_of(path).is_none());
+        let replaced = path.metadata().ok().map(|folder| folder.mode());
+        let mut mode = root.metadata()?.mode();
+        for limit in replaced.into_iter().chain(lost.map(|folder| folder.mode)) {
+            mode &= limit | !0o077;
+        }
+        if surroundings.hostname.is_some() {
+            Label::change(root, |label| label.surroundings = Some(surroundings))?;
+        }
+        root.set_permissions(fs::Permissions::from_mode(mode))?;
+        root.sync_all()
     }
 
     /// Removes sockets and unnamed files, sets the times, and makes everything persistent. Returns

@@ -47,10 +47,16 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// close.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A client that vanished frees its slot two minutes after its last word.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+const PROBES_OF_CLIENT: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
     .with_retries(6);
+/// An owner that is cut off resets its connections, and those resets are lost. The first probe
+/// after the outage gets another one. Without an answer, the probes also go on for two minutes.
+const PROBES_OF_OWNER: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(1))
+    .with_interval(Duration::from_secs(1))
+    .with_retries(120);
 
 /// Limits of a relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -308,7 +314,7 @@ async fn accept(
 
 /// Forwards one client until both sides have ended, or the owner changes.
 async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patience: Duration) {
-    prepare(&client);
+    prepare(&client, &PROBES_OF_CLIENT);
     let mut reached =
         tokio::time::timeout(patience, reach_owner(&client, &mut routes, Entry::Admitted)).await;
     // The program may need this very client to pass its check, as a sealed store does.
@@ -323,7 +329,7 @@ async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patien
         }
         return reset(&client);
     };
-    prepare(&server);
+    prepare(&server, &PROBES_OF_OWNER);
     let copied = tokio::select! {
         biased;
         _ = routes.changed() => None,
@@ -396,9 +402,12 @@ async fn gone(client: &TcpStream) {
 }
 
 /// An error here costs only speed, or a slot for longer.
-fn prepare(stream: &TcpStream) {
+fn prepare(stream: &TcpStream, probes: &TcpKeepalive) {
     let _ = stream.set_nodelay(true);
-    let _ = SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE);
+    let _ = SockRef::from(stream).set_tcp_keepalive(probes);
+    // TCP sends no probes while a request is unacknowledged. It then repeats that request, at first
+    // without doubling its pause.
+    let _ = SockRef::from(stream).set_tcp_thin_linear_timeouts(true);
 }
 
 /// Lets the coming close discard unsent bytes and reset the connection.

@@ -47,6 +47,7 @@ impl Restore {
         let restored = self
             .unpack(&mut unpacker, &staged, progress)
             .and_then(|restored| {
+                unpacker.prepare_for(&folder).map_err(Error::file(&staged))?;
                 // This replaces only an empty folder.
                 let named = fs::rename(&staged, &folder).and_then(|()| File::open(&parent)?.sync_all());
                 named.map(|()| restored).map_err(Error::file(&folder))

@@ -2,15 +2,19 @@
 
 mod inspect;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use outlive::{RegionView, WHOLE_SITE};
 use outlive_backup::{Describer, Error, Event, Plan, Scope, Store, Summary};
+use outlive_media::Trap;
 use outlive_server::daemon::{process, service};
+use outlive_server::node::volatile::VOLATILE_MEDIUM;
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
@@ -81,6 +85,9 @@ pub(crate) struct Backup {
     /// the backup
     #[arg(long, conflicts_with = "follow")]
     accept_loss: bool,
+    /// Accept a folder that loses its files in a power cut, such as one on tmpfs
+    #[arg(long, env = VOLATILE_MEDIUM, value_parser = FalseyValueParser::new())]
+    volatile_medium: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -128,6 +135,9 @@ impl Backup {
     }
 
     fn take(&self, invocation: &Invocation, store: &Store) -> Result<(), Failure> {
+        if !self.volatile_medium {
+            refuse_volatile(Path::new(store.name()))?;
+        }
         // A follower keeps two descriptors open for each region.
         process::allow_open_files();
         let accident = watch_for_accident()?;
@@ -179,6 +189,18 @@ impl Backup {
         };
         printer.summary(event, summary)
     }
+}
+
+/// The name of a bucket is no absolute path.
+fn refuse_volatile(target: &Path) -> Result<(), Failure> {
+    let found = target.is_absolute().then(|| outlive_media::file_system(target));
+    let mut traps = found.into_iter().flatten().flat_map(|found| found.traps);
+    traps.find(Trap::loses_flushed).map_or(Ok(()), |trap| {
+        Err(Failure::usage(format!(
+            "a backup in {} would not survive a power cut, because of its file system: {trap}; choose a folder on a disk, or accept the loss with --volatile-medium",
+            target.display()
+        )))
+    })
 }
 
 /// Only Ctrl-C retires a follower. After a reboot or a lost terminal, the status must miss it.

@@ -194,6 +194,10 @@ fn a_medium_on_a_file_system_in_memory_promises_no_persistence() {
     let receipt = world.run_with_input(&["save", "orders", "--json"], b"state");
     assert!(receipt.text().contains("placed"), "{receipt:?}");
     assert!(fs::read_to_string(&log).unwrap().contains("in memory"));
+    let backup = folder.path().join("backup");
+    let backing_up = ["backup", "orders", "--to", backup.to_str().unwrap()];
+    world.fails(&backing_up, 2, "choose a folder on a disk");
+    world.ok(&[&backing_up[..], &["--volatile-medium"]].concat());
     server.kill();
     // It still survives the end of the unit's process.
     let mut serve = world.command(serving(&media));

@@ -60,6 +60,27 @@ fn clients_reach_the_program_through_two_relays() {
 }
 
 #[test]
+fn a_waiting_client_learns_of_a_reset_that_was_lost() {
+    let (owner, relay) = (TcpListener::bind(ANY).unwrap(), relay(&RelayOptions::default()));
+    relay.forward_to(Some(owner.local_addr().unwrap()));
+    let mut client = client(&relay);
+    client.write_all(b"?").unwrap();
+    let (mut served, _) = owner.accept().unwrap();
+    assert_eq!(hear(&mut served, 1), b"?");
+    served.write_all(b"!").unwrap();
+    assert_eq!(hear(&mut client, 1), b"!");
+    // In this mode, a socket closes without sending anything.
+    if nix::sys::socket::setsockopt(&served, nix::sys::socket::sockopt::TcpRepair, &1).is_err() {
+        return eprintln!("SKIPPED: it needs root");
+    }
+    drop(served);
+    assert_eq!(
+        client.read(&mut [0]).unwrap_err().kind(),
+        ErrorKind::ConnectionReset
+    );
+}
+
+#[test]
 fn a_change_of_the_owner_resets_all_connections() {
     let relay = relay(&RelayOptions::default());
     relay.forward_to(Some(program(b'a')));

@@ -156,6 +156,7 @@ fn a_snapshot_whose_files_are_gone_is_read_again() {
 fn pages_that_end_with_their_own_checksum_are_told_apart() {
     let server = small_server();
     let (below, other) = (folder(), folder());
+    fs::write(below.path().join("unchanged"), vec![9; FILE_BYTES]).expect("a file");
     let owned = own(&server.session(), below.path());
     let write = |file, bytes: &[u8]| {
         let (offset, time) = (0, Time::now());
@@ -174,7 +175,6 @@ fn pages_that_end_with_their_own_checksum_are_told_apart() {
     };
     let pages = create(&owned, b"pages");
     write(pages, &page(1));
-    write(create(&owned, b"unchanged"), &vec![9; FILE_BYTES]);
     owned.sync().expect("the unit");
     follow(&server, other.path());
     write(pages, &page(2));

@@ -1,5 +1,7 @@
 //! The program sees the same name on each host.
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Command;
 
 use super::{Host, Hosts, IDLES, eventually};
@@ -22,6 +24,37 @@ fn the_program_its_check_and_entered_commands_see_the_name_and_the_host_keeps_it
 
     let _other = hosts.host_with("c", &["--hostname", "other"], &script);
     hosts.await_warning("--hostname (other here, queue there)");
+}
+
+#[test]
+fn a_restored_folder_keeps_the_hosts_name_and_is_no_more_open_than_before() {
+    let Some(hosts) = Hosts::new() else { return };
+    let folder = |name: &str, mode| {
+        fs::create_dir_all(hosts.world.path(name)).unwrap();
+        fs::set_permissions(hosts.world.path(name), PermissionsExt::from_mode(mode)).unwrap();
+    };
+    for (name, mode) in [("", 0o755), ("home", 0o750), ("home/a", 0o755), ("closed", 0o700)] {
+        folder(name, mode);
+    }
+    let script = format!("touch queue; uname -n; {IDLES}");
+    let first = hosts.command("home/a", &["--hostname", "alpha"], &script);
+    let first = Host::of(&hosts.world, "a", first);
+    assert_eq!(first.process.line(), "alpha");
+    first.end();
+    let path = |name: &str| hosts.world.path(name).display().to_string();
+    hosts.world.ok(&["backup", &hosts.name, "--to", &path("backup")]);
+    let is_open = |folder: &std::path::Path| folder.metadata().unwrap().mode() & 1 != 0;
+    let is_public = hosts.world.path("home").ancestors().skip(1).all(is_open);
+    let unenclosed = if is_public { 0o750 } else { 0o755 };
+    for (name, mode) in [("home/new", 0o755), ("new", unenclosed), ("closed", 0o700)] {
+        hosts
+            .world
+            .ok(&["restore", &path("backup"), "--into", &path(name)]);
+        assert_eq!(fs::metadata(path(name)).unwrap().mode() & 0o777, mode, "{name}");
+    }
+    hosts.world.ok(&["region", "rename", &hosts.name, "lost"]);
+    let again = hosts.host_with("new", &["--size", "16MiB"], &script);
+    assert_eq!(again.process.line(), "alpha");
 }
 
 #[test]

@@ -285,12 +285,12 @@ fn a_job_with_a_signal_handler_runs_once() {
 
 #[test]
 fn a_server_in_the_background_or_behind_a_script_saves_its_state_at_a_switchover() {
-    for end in ["", "wait"] {
+    for (end, time) in [("", "10m"), ("wait", "10m"), ("trap '' TERM; wait", "2s")] {
         let Some(hosts) = Hosts::new() else { return };
         let script = format!(
             "(trap 'echo saved > state; exit' TERM; echo up $(cat state); while sleep 0.01; do :; done) & {end}"
         );
-        let (first, second) = hosts.pair(&["--stop-within", "10m"], &script);
+        let (first, second) = hosts.pair(&["--stop-within", time], &script);
         assert_eq!(first.process.line(), "up");
         hosts.switch_over();
         assert_eq!(second.process.line(), "up saved");

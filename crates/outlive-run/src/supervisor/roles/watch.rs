@@ -91,6 +91,8 @@ struct Ending {
     told: Told,
     since: Instant,
     stop_command: Option<Shell>,
+    /// The stop signal has gone to the children of the program's processes, too.
+    has_asked_all: bool,
 }
 
 impl Supervisor<'_> {
@@ -206,7 +208,10 @@ impl Supervisor<'_> {
         let (has_lost, service) = (Arc::clone(&has_lost_pages), self.service.clone());
         let on_loss = Box::new(move || {
             has_lost.store(true, Ordering::Release);
-            service.as_ref().map_or_else(|| kill_below(init), |it| it.kill());
+            service.as_ref().map_or_else(
+                || _ = signal_below(init, Signal::SIGKILL, |_| true),
+                |it| it.kill(),
+            );
         });
         Ok(Stage {
             has_lost_pages,
@@ -245,12 +250,18 @@ impl Supervisor<'_> {
     }
 }
 
-/// Kills the program without a message to its init, which would take a moment.
-fn kill_below(init: u32) {
-    for id in processes::family(init).into_iter().filter(|id| *id != init) {
-        // An error means that it has ended.
-        let _ = kill(Pid::from_raw(id.cast_signed()), Signal::SIGKILL);
+/// Signals some of the program's processes without a message to its init, which would take a
+/// moment. Returns how many it has reached.
+fn signal_below(init: u32, signal: Signal, is_chosen: impl Fn(u32) -> bool) -> usize {
+    if !processes::shows_own_numbers() {
+        return 0;
     }
+    let chosen = processes::family(init)
+        .into_iter()
+        .filter(|id| *id != init && is_chosen(*id));
+    // A process whose parent has just ended would no longer be chosen.
+    let chosen = Vec::from_iter(chosen.map(|id| Pid::from_raw(id.cast_signed())));
+    chosen.into_iter().filter(|id| kill(*id, signal).is_ok()).count()
 }
 
 /// Whether the supervisor stops this thread with the program, as it does an entered command.
@@ -552,6 +563,20 @@ impl<'a> Watch<'a> {
         if ending.since.elapsed() < host.options.stop_within {
             return Ok(None);
         }
+        // A start script with a trap waits for its server, which has not heard of the stop yet.
+        let may_end = self.managed.is_none() && !self.is_frozen;
+        if may_end && !std::mem::replace(&mut ending.has_asked_all, true) {
+            let (init, signal) = (self.program.init(), Signal::try_from(host.options.stop_signal));
+            let is_unasked = |id| processes::parent(id) != Some(init);
+            if signal.is_ok_and(|signal| signal_below(init, signal, is_unasked) > 0) {
+                host.remark(format!(
+                    "the program did not end within {:?}, so its children get the stop signal, and the same time",
+                    host.options.stop_within
+                ));
+                ending.since = Instant::now();
+                return Ok(None);
+            }
+        }
         host.remark(format!(
             "the program did not end within {:?}, and is killed",
             host.options.stop_within
@@ -582,6 +607,7 @@ impl<'a> Watch<'a> {
             told,
             since: Instant::now(),
             stop_command: started.and_then(Result::ok),
+            has_asked_all: false,
         })
     }
 }
