@@ -8,7 +8,7 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, statvfs};
 use rustix::io::Errno;
 use rustix::process::Signal;
 
-use super::{COUNTS, Host, Hosts, IDLES, await_more, eventually};
+use super::{Host, Hosts, IDLES, eventually};
 
 /// The ways of `durable.c`.
 const DURABLE: [&str; 16] = [
