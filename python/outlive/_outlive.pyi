@@ -42,6 +42,9 @@ __all__ = [
     "Updates",
     "_confined",
     "_finish_commits",
+    "_hash_value",
+    "_read_value",
+    "_write_value",
     "changes",
     "connect",
 ]
@@ -59,6 +62,14 @@ def connect(
 ) -> Session: ...
 def _confined(work: Callable[[], bytes], seconds: int) -> bytes | None: ...
 def _finish_commits() -> None: ...
+def _hash_value(written: bytes) -> tuple[int, int]: ...
+def _read_value(
+    written: bytes,
+    start: int,
+    shape: Callable[[str], object],
+    failed: Callable[[Exception], object],
+) -> object: ...
+def _write_value(value: object, shape: Callable[[type], object]) -> tuple[bytes, bool]: ...
 def changes(old: Buffer, new: Buffer, width: int) -> tuple[bytearray, bytearray]: ...
 
 @final

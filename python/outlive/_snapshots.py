@@ -42,8 +42,10 @@ class Snapshots:
         # It never serves. Trials restore into it, because the factory may be slow.
         self._blank = first if asked else None
         self._initial: bytes | None = None
-        with suppress(Exception):
-            self._initial = first.snapshot()
+        # Each instance of a typed state is a new one.
+        if not hasattr(first, "outlive_retention"):
+            with suppress(Exception):
+                self._initial = first.snapshot()
         # What the constructor has given the serving object, such as the time of its start.
         self._constants: dict[str, object] = {}
         self.omitted: list[str] = []

@@ -19,6 +19,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, TypeVarTuple, cast
 
 from outlive._outlive import connect
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from outlive._outlive import Call, Ledger, Member, Session
-    from outlive._typed.schema import Schema
+    from outlive._typed.program import Encodings
 
     _Page = tuple[int, list[tuple[int, bytes]]]
 
@@ -78,15 +79,15 @@ class Pair(Generic[_State]):
         `outlive.Service` works too, but takes its requests from `member.call`. `session` defaults
         to `outlive.connect()`. The rest is as for `Session.join`.
         """
-        self._schema: Schema | None = None
+        self._encodings: Encodings | None = None
         if issubclass(state, Service):
             service: Callable[[], Service] = state
         else:
             # Only a typed state needs pydantic.
-            from outlive._typed import program, schema  # noqa: PLC0415
+            from outlive._typed import program  # noqa: PLC0415
 
-            self._schema = schema.Schema(state)
-            service = program.Program.of(self._schema, is_rehearsed=self._is_rehearsed)
+            service = typed = program.Program.of(state, is_rehearsed=self._is_rehearsed)
+            self._encodings = typed.encodings
         self._join: Callable[[], Member] = lambda: (session or connect()).join(
             name, service, address=address, size=size, **options
         )
@@ -118,12 +119,14 @@ class Pair(Generic[_State]):
         other arguments. After `timeout` seconds, the call raises `NoReply`. A command whose call
         has timed out or was cancelled is carried out either whole or not at all.
         """
-        ledger, found = self._ledger(), self._typed().method(method)
+        ledger, encodings = self._ledger(), self._typed()
+        found = encodings.schema.method(method)
         if found.is_query and key is not None:
             message = f"the query `{found.name}` changes nothing, so it takes no key"
             raise Invalid(message)
         is_exempt = _IN_CONSUMER.get() and not found.is_query
-        return ledger.submit(found.request(arguments), key, is_exempt, found.reply.read, timeout)
+        request = encodings.present.request(found, arguments)
+        return ledger.submit(request, key, is_exempt, partial(encodings.read_reply, found), timeout)
 
     async def events(self, after: int | None = None) -> AsyncIterator[Event[Any]]:
         """Return the committed events behind the id `after`, in order.
@@ -226,12 +229,12 @@ class Pair(Generic[_State]):
     def _ledger(self) -> Ledger:
         return self.member._ledger()  # noqa: SLF001
 
-    def _typed(self) -> Schema:
-        """Return the schema. Call `_ledger` first, which raises if there is none."""
-        return cast("Schema", self._schema)
+    def _typed(self) -> Encodings:
+        """Call `_ledger` first, which raises unless the state is typed."""
+        return cast("Encodings", self._encodings)
 
     def _decode(self, page: _Page) -> list[Event[Any]]:
-        return [Event(number, self._typed().event.read(data)) for number, data in page[1]]
+        return [Event(number, self._typed().read_event(data)) for number, data in page[1]]
 
     def _add_task(self, task: PrimaryTask) -> None:
         if self._is_joined():

@@ -77,7 +77,7 @@ class _Rehearsed(outlive.Pair[Any]):
 class Rehearsal(Closing):
     """A real pair with a typed state, on a server of its own. Use it in a `with` statement.
 
-    After each command it checks that a snapshot brings the whole state back.
+    A command fails in it if the state can no longer be stored.
     """
 
     def __init__(self, state: type[Any]) -> None:

@@ -25,6 +25,7 @@ mod service;
 mod session;
 mod set;
 mod unawaited;
+mod values;
 mod waiting;
 mod waking;
 
@@ -41,6 +42,7 @@ fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     forking::register(module)?;
     waking::register(module)?;
     member::register(module)?;
+    values::register(module)?;
     module.add_function(wrap_pyfunction!(session::connect, module)?)?;
     module.add_function(wrap_pyfunction!(changes::changes, module)?)?;
     module.add_function(wrap_pyfunction!(confined::confined, module)?)?;

@@ -11,6 +11,7 @@ use pyo3::types::PyBytes;
 
 use crate::arguments::duration;
 use crate::callback::Callbacks;
+use crate::values;
 
 /// First byte of a reply: what follows is the service's reply, or the text of its exception.
 pub(crate) const REPLY: u8 = 0;
@@ -24,6 +25,8 @@ pub(crate) struct Service {
     /// An `outlive._snapshots.Snapshots`.
     snapshots: Py<PyAny>,
     state: Py<PyAny>,
+    /// It is an `outlive._typed.program.Program`.
+    is_typed: bool,
     compares: bool,
     is_alike: bool,
     undoes: bool,
@@ -57,6 +60,7 @@ impl Service {
         Ok(Self {
             pair: pair.to_owned(),
             edition: edition.extract()?,
+            is_typed: state.hasattr("outlive_retention")?,
             compares: flag("compare_replies", true)?,
             is_alike: flag("replays_alike", false)?,
             is_stable: flag("stable_snapshots", true)?,
@@ -89,6 +93,11 @@ impl Service {
     pub(crate) fn is_rehearsed(&self, py: Python<'_>) -> PyResult<bool> {
         let flag = self.state.bind(py).getattr_opt("outlive_is_rehearsed")?;
         flag.map_or(Ok(false), |flag| flag.is_truthy())
+    }
+
+    /// What counts of a value when members or keys compare it.
+    fn essence<'a>(&self, value: &'a [u8]) -> &'a [u8] {
+        values::hash_in(value).filter(|_| self.is_typed).unwrap_or(value)
     }
 
     /// Calls a method of the state. What it raises becomes the reply, since the other member meets
@@ -160,6 +169,22 @@ impl outlive_pair::Service for Service {
         state.unwrap_or_else(|error| fail(&format!("`comparable_state` fails: {error}")))
     }
 
+    fn adopt_level(&self, level: u32) -> bool {
+        let adopt = |py: Python<'_>| {
+            self.state
+                .bind(py)
+                .call_method1("adopt_level", (level,))?
+                .is_truthy()
+        };
+        Python::attach(adopt).unwrap_or_else(|error| fail(&error))
+    }
+
+    fn state_hashes(&self) -> Option<(u64, u64, usize)> {
+        let hash = |py: Python<'_>| self.state.bind(py).call_method0("state_hashes")?.extract();
+        let hashes = self.is_typed.then(|| Python::attach(hash))?;
+        hashes.unwrap_or_else(|error: PyErr| fail(&error))
+    }
+
     fn trials(&self) -> Option<&dyn Trials> {
         (self.has_trials == Some(true)).then_some(self)
     }
@@ -169,7 +194,7 @@ impl outlive_pair::Service for Service {
     }
 
     fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
-        snapshot.get(1..).unwrap_or_default()
+        self.essence(snapshot.get(1..).unwrap_or_default())
     }
 
     fn omission(&self) -> Option<String> {
@@ -191,7 +216,9 @@ impl outlive_pair::Service for Service {
     fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
         match reply {
             [EXCEPTION, ..] => reply.split(|byte| *byte == b':').next(),
-            _ => self.compares.then_some(reply),
+            _ if !self.compares => None,
+            [REPLY, value @ ..] if self.is_typed => values::hash_in(value).or(Some(reply)),
+            _ => Some(reply),
         }
     }
 
@@ -259,9 +286,18 @@ impl Program for Service {
         answer.unwrap_or(false)
     }
 
-    /// A typed state tries each snapshot while it writes that.
+    /// A typed state checks each snapshot while it writes that.
     fn blank(&self) -> Option<Self> {
         None
+    }
+
+    fn compared_event<'a>(&self, event: &'a [u8]) -> &'a [u8] {
+        self.essence(event)
+    }
+
+    fn earlier_encoding(&self, command: &[u8]) -> Option<Vec<u8>> {
+        // A command that the earlier encoding refuses has no key from that time.
+        Python::attach(|py| self.state.bind(py).call_method1("as_json", (command,))?.extract()).ok()
     }
 }
 

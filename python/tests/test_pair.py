@@ -1,16 +1,13 @@
 import asyncio
-import enum
 import logging
-import math
 import subprocess
 import threading
-from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
-from decimal import Decimal
+from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, ClassVar
 
 import pytest
-from pydantic import BaseModel, Field, SecretStr, field_validator
+from pydantic import BaseModel
 
 import outlive
 from outlive import _command
@@ -288,59 +285,8 @@ def test_only_a_consumer_can_call_commands_while_it_is_too_far_behind(member):
     run(test())
 
 
-class Colour(enum.Enum):
-    RED = "red"
-
-
-@dataclass
-class Plain:
-    blob: bytes = b""
-    limit: float | None = None
-    days: dict[int, datetime] = field(default_factory=dict)
-    tags: set[Colour] = field(default_factory=set)
-
-    @outlive.command
-    def fill(self, blob: bytes, limit: float, day: datetime) -> tuple[bytes, float, Decimal]:
-        self.blob, self.limit, self.days, self.tags = blob, limit, {1: day}, {Colour.RED}
-        return blob, limit, Decimal("0.10")
-
-
-class Model(BaseModel):
-    blob: bytes = b""
-    limit: float | None = Field(None, alias="Limit")
-    days: dict[int, datetime] = {}
-    tags: set[Colour] = set()
-
-    fill = Plain.fill
-
-
-@pytest.mark.parametrize(("state", "blob"), [(Plain, b"\xff\0"), (Model, b"text")])
-def test_values_keep_their_types(state, blob):
-    with Rehearsal(state) as pair:
-        reply = pair.call(state.fill, blob, math.inf, datetime(2027, 1, 1, tzinfo=UTC))
-        assert reply == (blob, math.inf, Decimal("0.10"))
-
-
 @dataclass
 class Careless(Till):
-    notes: dict = field(default_factory=dict)
-
-    @outlive.command
-    def note(self) -> None:
-        self.notes[1] = "its key comes back as a string"
-
-    @outlive.command
-    def scribble(self) -> None:
-        self.margin = "it is no field"
-
-    @outlive.command
-    def forget_reply(self) -> int:
-        self.total += 1
-
-    @outlive.command
-    def spoil(self) -> None:
-        self.total = None
-
     @outlive.command
     def fail(self, later: bool = False) -> None:
         if later:
@@ -362,7 +308,7 @@ def test_mistakes_are_named(caplog):
             (lambda: pair.call(Till.read, key="k"), outlive.Invalid, "takes no key"),
             (lambda: pair.call(Careless.noisy), outlive.ServiceError, "make it a command"),
             (lambda: Till().add(1), outlive.Invalid, "use a `Rehearsal`"),
-            (lambda: outlive.Pair("p", Colour, address="a"), TypeError, "must be a dataclass"),
+            (lambda: outlive.Pair("p", dict, address="a"), TypeError, "must be a dataclass"),
             (lambda: outlive.Pair("p", Till, address="a").member, outlive.Closed, "not joined"),
             (lambda: outlive.command(asyncio.sleep), TypeError, "must not be async"),
             (lambda: pair.call(Careless.fail, key="k"), outlive.ServiceError, "KeyError"),
@@ -375,61 +321,6 @@ def test_mistakes_are_named(caplog):
         assert "the command of a timer has raised" in caplog.text
         pair.kill()
         assert (pair.call(Till.read), len(pair.events())) == (2, 2), "nothing is undone or repeated"
-        with pytest.raises(outlive.ServiceError, match="the reply of `forget_reply`"):
-            pair.call(Careless.forget_reply)
-        with pytest.raises(outlive.ServiceError, match="a snapshot loses `margin`"):
-            pair.call(Careless.scribble)
-        with pytest.raises(outlive.ServiceError, match="JSON changes the state in `notes`"):
-            pair.call(Careless.note)
-
-
-def test_a_state_that_no_member_could_load_does_not_replace_the_journal(member):
-    with member("a", Careless) as first:
-        first.call(Careless.spoil).wait()
-    with member("b", Careless) as second, pytest.raises(outlive.ServiceError, match="NoneType"):
-        second.call(Till.add, 1).wait()
-
-
-class Price(BaseModel):
-    cents: int
-
-    @field_validator("cents")
-    @classmethod
-    def from_euros(cls, euros):
-        return euros * 100
-
-
-class Shop(BaseModel):
-    secret: SecretStr | None = None
-    price: Price | None = None
-
-    @outlive.command
-    def take(self, secret: SecretStr | None, price: Price | None) -> None:
-        self.secret, self.price = secret, price
-
-    @outlive.command
-    def make(self, secret: str | None, euros: int | None) -> None:
-        self.take(secret and SecretStr(secret), euros and Price(cents=euros))
-
-    @outlive.query
-    def show(self) -> str | int:
-        return self.secret.get_secret_value() if self.secret else self.price.cents
-
-
-@pytest.mark.parametrize(
-    ("field", "plain", "typed", "shown"),
-    [
-        ("secret", ("key", None), (SecretStr("key"), None), "key"),
-        ("price", (None, 5), (None, Price(cents=5)), 500),
-    ],
-)
-def test_a_value_that_json_changes_is_never_stored_so(member, field, plain, typed, shown):
-    with member("a", Shop) as first:
-        with pytest.raises(TypeError, match=f"changes the arguments of `take` in `{field}`"):
-            first.call(Shop.take, *typed)
-        first.call(Shop.make, *plain).wait()
-    with member("b", Shop) as second:
-        assert second.call(Shop.show).wait() == shown
 
 
 def test_a_conversion_that_fails_is_logged_with_its_line(caplog):

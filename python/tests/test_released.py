@@ -1,4 +1,7 @@
-"""What the releases 0.1.0 (0b392c33), 0.2.0 (131cdd08) and 0.3.0 (c3a05017) stored opens whole."""
+"""What the releases have stored opens whole.
+
+They are 0.1.0 (0b392c33), 0.2.0 (131cdd08), 0.3.0 (c3a05017) and 0.4.0 (8794acb7).
+"""
 
 import contextlib
 import hashlib
@@ -10,12 +13,16 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
+from typing import ClassVar
 
 import pytest
+from pydantic import BaseModel
 
 import outlive.testing
-from outlive import _command
+from outlive import _command, _edition
 
 ARCHIVES = Path(__file__).parents[2] / "crates/outlive-cli/tests/released"
 HEAPS = {
@@ -176,3 +183,81 @@ def test_keys_and_events_wait_for_the_end_of_the_upgrade(layers: outlive.testing
             with contextlib.suppress(outlive.Invalid):
                 reply = bell.call(Bell.ring, True, key="k").wait()
         assert reply == 3
+
+
+class Entry(BaseModel):
+    amount: Decimal
+    at: datetime
+    note: str | None = None
+
+
+class Book(BaseModel):
+    """The program of `8794acb7-typed`. Half of its 40 commands are in the journal."""
+
+    TEN_YEARS: ClassVar = 10 * 365 * 86400
+    KEYS_KEPT_FOR: ClassVar = TEN_YEARS
+
+    entries: dict[int, Entry] = {}
+
+    @outlive.command
+    def add(self, amount: Decimal, note: str | None) -> int:
+        number = len(self.entries) + 1
+        self.entries[number] = Entry(amount=amount, at=datetime(2027, 1, 5, tzinfo=UTC), note=note)
+        outlive.emit({"added": number})
+        outlive.schedule(f"drop {number}", self.TEN_YEARS, self.drop, number)
+        return number
+
+    @outlive.command
+    def drop(self, number: int) -> None:
+        del self.entries[number]
+
+    @outlive.query
+    def all(self) -> dict[int, Entry]:
+        return self.entries
+
+
+@pytest.fixture
+def same_edition(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The edition is a checksum of the source file, and `Book` was in another one."""
+    monkeypatch.setattr(_edition, "of", lambda *_: 1771563356)
+
+
+def check_book(server: outlive.testing.Server, *, fires_timers: bool) -> bytes:
+    """Return the snapshot with which the member has ended."""
+    session = server.connect()
+    with outlive.Pair("book", Book, address="a", session=session) as book:
+        book.member.serving().wait()
+        entries = book.call(Book.all).wait()
+        assert sum(number * it.amount for number, it in entries.items()) == Decimal("49072.86")
+        assert {it.at for it in entries.values()} == {datetime(2027, 1, 5, tzinfo=UTC)}
+        for key in 3, 33:
+            first = entries[key + 1]
+            assert book.call(Book.add, first.amount, f"é{key}", key=f"key {key}").wait() == key + 1
+            with pytest.raises(outlive.KeyReused):
+                book.call(Book.add, first.amount, "other", key=f"key {key}").wait()
+        events = book._decode(book._ledger().first_page(0).wait())  # noqa: SLF001
+        assert events == [outlive.Event(it, {"added": it}) for it in range(1, 41)]
+        if fires_timers:
+            book._ledger().advance(Book.TEN_YEARS).wait()  # noqa: SLF001
+            assert book.call(Book.all).wait() == {}
+    line = [_command.find(), "load", "book", "--context", server.context]
+    return subprocess.run(line, check=True, capture_output=True).stdout
+
+
+@pytest.mark.usefixtures("same_edition")
+def test_a_typed_state_stays_in_json_until_the_upgrade_is_finished(tmp_path: Path) -> None:
+    with serving("8794acb7-typed", "128MiB", tmp_path) as server:
+        assert b'{"version":1,"state":{"entries":{"1":' in check_book(server, fires_timers=False)
+        command(server, "--retry-for", "50s", "upgrade", "finish", "--yes")
+        assert b"decimal:Decimal" in check_book(server, fires_timers=False)
+        check_book(server, fires_timers=True)
+
+
+@pytest.mark.usefixtures("same_edition")
+def test_the_backup_of_a_typed_state(tmp_path: Path) -> None:
+    archive = ARCHIVES / "8794acb7-typed.tar.xz"
+    subprocess.run(["tar", "-xf", archive, "backup"], cwd=tmp_path, check=True)
+    with outlive.testing.server() as server:
+        command(server, "restore", tmp_path / "backup")
+        for _ in range(2):
+            assert b"decimal:Decimal" in check_book(server, fires_timers=False)

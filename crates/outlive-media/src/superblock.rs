@@ -24,7 +24,7 @@ pub const FORMATTING: [u8; 32] = *b"OUTLIVE medium, being formatted\n";
 
 const MAGIC: [u8; 8] = *b"OUTLIVE\x01";
 /// The highest version that this build opens. See [`Superblock::format_level`].
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 /// From this version on, a medium that grows by itself has holes where no region lies. Earlier
 /// releases would fill all holes when they start, even if that fills the disk.
 pub const SPARSE_VERSION: u32 = 3;

@@ -51,7 +51,7 @@ impl FrozenReplica {
 
     /// As [`measure`](Self::measure), but stops counting once the snapshot is no longer wanted.
     pub(crate) fn measure_while(mut self, is_wanted: &dyn Fn() -> bool) -> io::Result<Measured> {
-        if let Some(mut spare) = self.spare {
+        if let Some(spare) = self.spare {
             let snapshot = match self.service {
                 Ok(frozen) => {
                     let mut snapshot = Vec::new();
@@ -60,7 +60,7 @@ impl FrozenReplica {
                 }
                 Err(snapshot) => snapshot,
             };
-            spare.load(&snapshot)?;
+            spare.try_snapshot(&snapshot)?;
             self.service = Err(snapshot);
         }
         let service_bytes = match &self.service {

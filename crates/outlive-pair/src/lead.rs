@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{CallError, Moment};
 
 /// The highest format level on which a set of the journal can depend.
-pub(crate) const NEWEST_LEVEL: u32 = crate::deploy::check::UNORDERED_KEYS_LEVEL;
+pub(crate) const NEWEST_LEVEL: u32 = 5;
 
 /// Work that waits for a commit.
 pub(crate) type Action = Box<dyn FnOnce() + Send>;

@@ -7,12 +7,12 @@
 //! use outlive_pair::{Moment, Pair, State};
 //! use serde::{Deserialize, Serialize};
 //!
-//! #[derive(Clone, Default, Serialize, Deserialize)]
+//! #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 //! struct Tally {
 //!     votes: u64,
 //! }
 //!
-//! #[derive(Serialize, Deserialize)]
+//! #[derive(PartialEq, Serialize, Deserialize)]
 //! enum Command {
 //!     Vote { count: u64 },
 //! }

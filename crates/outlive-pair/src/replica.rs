@@ -285,12 +285,25 @@ impl<S: Service> Replica<S> {
 
     /// Returns whether the pair has never had a primary, and begins with a snapshot.
     pub(crate) fn initialise(&mut self, now_ms: u64) -> bool {
-        let is_first = self.tenure.generation() == 0 && self.is_strict();
-        if is_first {
+        if self.tenure.generation() > 0 {
+            return false;
+        }
+        if self.is_strict() {
             self.advance(now_ms);
             self.basis.is_strict = true;
         }
-        is_first && self.saves_early()
+        self.saves_early() || self.has_trials && self.is_typed()
+    }
+
+    /// The defaults of a typed state may differ between processes, so its first state is stored.
+    fn is_typed(&self) -> bool {
+        self.service.hosted().is_some()
+    }
+
+    /// See [`Service::adopt_level`].
+    pub(crate) fn adopt_level(&mut self, level: u32) {
+        let adopt = || self.service.hosted().is_some_and(|it| it.adopt_level(level));
+        self.basis.is_outdated |= guard(adopt) == Ok(true);
     }
 
     /// Whether the last trial has shown that snapshots omit an attribute.
@@ -586,7 +599,7 @@ impl<S: Service> Replica<S> {
 
     /// Restores the rest of the replica, after its service.
     fn restore_head<T>(&mut self, saved: Saved<T>) -> Result<(), ReplicaError> {
-        if self.basis.is_strict && saved.tenure.generation() == 0 {
+        if self.basis.is_strict && saved.tenure.generation() == 0 && !self.is_typed() {
             // The first primary began with the initial state itself, not with a restored one.
             self.restore_service(&[])?;
         }

@@ -159,6 +159,29 @@ pub trait Service: Send + 'static {
         None
     }
 
+    /// A [hosted](Self::hosted) service is about to serve in a site at this format level. Returns
+    /// whether it has changed its encoding, so that it must begin with a snapshot.
+    #[doc(hidden)]
+    fn adopt_level(&self, level: u32) -> bool {
+        let _ = level;
+        false
+    }
+
+    /// The hashes of a hosted service's state, if it knows more of its structure than a snapshot
+    /// shows: one in which the order within lists and texts counts, and one in which it does not.
+    /// They come with the size of a snapshot.
+    #[doc(hidden)]
+    fn state_hashes(&self) -> Option<(u64, u64, usize)> {
+        None
+    }
+
+    /// Whether a hosted service that is a [spare](Self::spare) has got another state from the
+    /// snapshot of its original.
+    #[doc(hidden)]
+    fn differs_from_original(&self) -> bool {
+        false
+    }
+
     /// A checksum of the timers and events of the last request. It is compared with the reply.
     #[doc(hidden)]
     fn effects_checksum(&self) -> Option<u32> {

@@ -153,12 +153,12 @@ mod tests {
 
     use super::*;
 
-    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
     struct Seats {
         taken: HashMap<u32, String>,
     }
 
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     enum Command {
         Take(u32, String),
         /// Depends on the iteration order of a `HashMap`. Two members cannot have the same one by
@@ -221,7 +221,14 @@ mod tests {
         opened: u64,
     }
 
-    #[derive(Serialize, Deserialize)]
+    /// A `BinaryHeap` has no `==`.
+    impl PartialEq for Desk {
+        fn eq(&self, other: &Self) -> bool {
+            sorted(&value(self)) == sorted(&value(other))
+        }
+    }
+
+    #[derive(PartialEq, Serialize, Deserialize)]
     enum Visit {
         Arrive(u32),
         Triage,

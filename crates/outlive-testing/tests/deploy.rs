@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 mod v1 {
     use super::*;
 
-    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
     pub(crate) struct Account {
         balance: u64,
     }
 
-    #[derive(Serialize, Deserialize)]
+    #[derive(PartialEq, Serialize, Deserialize)]
     pub(crate) enum Command {
         Pay(u64),
     }
@@ -40,14 +40,14 @@ mod v1 {
 mod v2 {
     use super::*;
 
-    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
     pub(crate) struct Account {
         balance: u64,
         #[serde(default)]
         fees: u64,
     }
 
-    #[derive(Serialize, Deserialize)]
+    #[derive(PartialEq, Serialize, Deserialize)]
     pub(crate) enum Command {
         Pay(u64),
         RefundFees,
@@ -79,13 +79,13 @@ mod v2 {
 mod careless {
     use super::*;
 
-    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
     pub(crate) struct Account {
         balance: u64,
         fees: u64,
     }
 
-    #[derive(Serialize, Deserialize)]
+    #[derive(PartialEq, Serialize, Deserialize)]
     pub(crate) enum Command {
         Pay(u64),
     }

@@ -7,7 +7,7 @@ use outlive_pair::{Moment, Pair, PairConfig, Role, State};
 use outlive_testing::{Process, Server, check_deterministic};
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Tally {
     votes: u64,
 }

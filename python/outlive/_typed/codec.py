@@ -1,83 +1,147 @@
-"""Writes values as JSON, and reads them again by their type annotations. Pydantic does the work."""
+"""The requests, replies, events and snapshots of a typed state, as exact values.
+
+A reply or an event is the byte 0xc1, its hash as an integer of MessagePack, and its value. A
+request is one byte for its kind, and then the same for a tuple of the method's name and its
+arguments by name. It leaves out the parameters that have got their defaults, so that a key outlasts
+a version that adds one. A snapshot is a map of `version` and `state`.
+"""
 
 from __future__ import annotations
 
-import json
-from typing import Any
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
 
-from outlive import _attributes
+from pydantic import ConfigDict, TypeAdapter, ValidationError
 
-try:
-    from pydantic import ConfigDict, TypeAdapter, ValidationError
-    from typing_extensions import TypedDict
-except ImportError as missing:
-    missing.add_note("A typed state needs pydantic 2: install `outlive[pair]`.")
-    raise
+from outlive._outlive import _hash_value
+from outlive._typed.names import Names, field_types
+from outlive._typed.schema import Encoding, Method, Schema, misfit
+from outlive._typed.values import Values
 
-# By default, pydantic would take bytes for text, and write an infinite number as null.
-_CONFIG = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+HASHED = b"\xc1\xcf"
+_HASHED_BYTES = len(HASHED) + 8
+SNAPSHOT, _STATE = b"\x82\xa7version\xce", b"\xa5state"
+_HEAD_BYTES = len(SNAPSHOT) + 4 + len(_STATE)
+# A snapshot of up to this size is read back before it replaces the journal.
+_TRIED_BYTES = 256 << 10
 
 
-class Codec:
-    """The encoding of one type."""
+class Exact(Encoding):
+    """The encoding from format level 5 on."""
 
-    def __init__(self, kind: Any, what: str) -> None:  # noqa: ANN401
-        self._what = what
-        # The keys of another map are data, which no message may show.
-        self._has_fields = hasattr(kind, "__annotations__")
-        # Pydantic takes no settings for a dataclass itself, but passes on those of a tuple.
-        self._adapter: TypeAdapter[tuple[Any]] = TypeAdapter(tuple[kind], config=_CONFIG)
+    def __init__(self, schema: Schema) -> None:
+        super().__init__(schema)
+        methods = schema.methods.values()
+        annotations = [kind for it in methods for kind in (it.reply, *it.parameters.values())]
+        self._values = Values(Names(schema.state, [schema.event, *annotations]))
+        self._event = _conversion(schema.event, "an event")
+        self._arguments = {
+            (it.name, name): _conversion(kind, f"the arguments of `{it.name}` in `{name}`")
+            for it in methods
+            for name, kind in it.parameters.items()
+        }
 
-    @classmethod
-    def of_fields(cls, kinds: dict[str, Any], what: str) -> Codec:
-        """Return the codec for a dict with some of these keys."""
-        fields = TypedDict("Fields", kinds, total=False)  # type: ignore[misc]
-        # Otherwise code that lacks a parameter would drop its value.
-        fields.__pydantic_config__ = {**_CONFIG, "extra": "forbid"}  # type: ignore[attr-defined]
-        return cls(fields, what)
+    def write_call(self, method: Method, arguments: dict[str, Any]) -> bytes:
+        converted = {name: self._arguments[method.name, name](it) for name, it in arguments.items()}
+        return self._write((method.name, converted))
 
-    def write(self, value: object) -> bytes:
-        """Encode a value, which must have the type."""
-        (plain,) = self._adapter.dump_python(
-            (value,), mode="json", by_alias=True, round_trip=True, warnings="error"
-        )
-        return json.dumps(plain, separators=(",", ":")).encode()
+    def read_call(self, written: bytes) -> tuple[str, dict[str, Any]]:
+        name, arguments = self._values.read(written, _HASHED_BYTES)
+        return name, arguments
 
-    def write_checked(self, value: object) -> bytes:
-        """Convert a value to the type, encode it, and make sure that it is read again as it is."""
-        try:
-            (converted,) = self._adapter.validate_python((value,))
-        except ValidationError as error:
-            raise self._misfit(error) from None
-        written = self.write(converted)
-        self.check_kept(converted, self.read(written))
-        return written
+    def write_reply(self, method: Method, reply: object) -> bytes:  # noqa: ARG002
+        return self._write(reply)
 
-    def check_kept(self, value: object, read: object) -> None:
-        """Raise if a field of `value` has come back changed. Private attributes are no fields."""
-        before, after = (
-            self._adapter.dump_python((it,), round_trip=True, warnings=False)[0]
-            for it in (value, read)
-        )
-        if _attributes.differs(before, after, value):
-            fields = before if isinstance(before, dict) and isinstance(after, dict) else {}
-            names = [it for it in fields if _attributes.differs(before[it], after.get(it), value)]
-            place = f" in `{names[0]}`" if names and self._has_fields else ""
-            message = (
-                f"JSON changes {self._what}{place}: annotate exact types, and use no secret "
-                "type, or validator that changes a value again"
-            )
+    def read_reply(self, method: Method, written: bytes) -> Any:  # noqa: ANN401, ARG002
+        return self._values.read(written, _HASHED_BYTES)
+
+    def write_event(self, event: object) -> bytes:
+        return self._write(self._event(event))
+
+    def read_event(self, written: bytes) -> Any:  # noqa: ANN401
+        return self._values.read(written, _HASHED_BYTES)
+
+    def write_state(self, state: object) -> bytes:
+        written, is_cyclic = self._values.write(state)
+        if is_cyclic or len(written) <= _TRIED_BYTES:
+            self._try(written, is_cyclic=is_cyclic)
+        return b"".join((SNAPSHOT, self.schema.version.to_bytes(4), _STATE, written))
+
+    def read_state(self, snapshot: bytes) -> Any:  # noqa: ANN401
+        version = int.from_bytes(snapshot[len(SNAPSHOT) : _HEAD_BYTES - len(_STATE)])
+        with _without_collector():
+            if not self.schema.converts(version):
+                return self._values.read(snapshot, _HEAD_BYTES)
+            old = self._values.read_as_dicts(snapshot, _HEAD_BYTES)
+            new = self.schema.state.from_previous(version, old)
+            if isinstance(new, dict):
+                kinds = field_types(self.schema.state)
+                fields = {
+                    name: _conversion(kinds.get(name, Any), f"the state in `{name}`")(it)
+                    for name, it in new.items()
+                }
+                # Other objects may refer to the state itself.
+                old.clear()
+                old.update(fields)
+                new = old
+            return self._values.read(self._values.write(new)[0])
+
+    def hash_state(self, state: object) -> tuple[int, int, int]:
+        """Return the two hashes that members compare, and the size of the state."""
+        written, _ = self._values.write(state)
+        return *_hash_value(written), len(written)
+
+    def _write(self, value: object) -> bytes:
+        written, is_cyclic = self._values.write(value)
+        if is_cyclic:
+            self._try(written, is_cyclic=True)
+        return b"".join((HASHED, _hash_value(written)[0].to_bytes(8), written))
+
+    def _try(self, written: bytes, *, is_cyclic: bool) -> None:
+        """Raise if it cannot be read. In a cycle, a constructor may get an incomplete value."""
+        with _without_collector():
+            read = self._values.read(written)
+        if is_cyclic and _hash_value(self._values.write(read)[0])[1] != _hash_value(written)[1]:
+            message = "a cycle of objects would come back changed: refer to them by their keys"
             raise TypeError(message)
 
-    def read(self, written: bytes) -> Any:  # noqa: ANN401
-        """Decode a value."""
-        try:
-            return self._adapter.validate_json(b"[%b]" % written)[0]
-        except ValidationError as error:
-            raise self._misfit(error) from None
 
-    def _misfit(self, error: ValidationError) -> TypeError:
-        """Leave out values and the keys of maps, since `outlive status` may show the text."""
-        first = error.errors()[0]
-        place = "".join(f" in `{name}`" for name in first["loc"][1:2])
-        return TypeError(f"the annotations do not fit {self._what}{place}: {first['msg']}")
+def _conversion(kind: Any, what: str) -> Callable[[object], object]:  # noqa: ANN401
+    """Return a function that leaves a value of this type as it is, and converts any other."""
+    # Pydantic takes no settings for a dataclass itself, but passes on those of a tuple.
+    adapter: TypeAdapter[tuple[Any]] = TypeAdapter(
+        tuple[kind], config=ConfigDict(arbitrary_types_allowed=True)
+    )
+
+    def convert(value: object) -> object:
+        with suppress(ValidationError):
+            (checked,) = adapter.validate_python((value,), strict=True)
+            # The result is a copy, which may lack a subclass or the sharing of its parts.
+            return (
+                value
+                if checked is value or isinstance(checked, Iterator) or checked == value
+                else checked
+            )
+        try:
+            return adapter.validate_python((value,))[0]
+        except ValidationError as error:
+            raise misfit(what, error) from None
+
+    return convert
+
+
+@contextmanager
+def _without_collector() -> Iterator[None]:
+    """Pause the garbage collector, which would take most of the time of a load."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, TypeVarTuple
 from outlive.errors import Invalid
 
 if TYPE_CHECKING:
-    from outlive._typed.schema import Schema
+    from outlive._typed.schema import Encoding
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Arguments = TypeVarTuple("_Arguments")
@@ -27,7 +27,7 @@ _LONGEST_MS = 2**64 - 1
 class Turn:
     """The request that is being carried out."""
 
-    schema: Schema
+    encoding: Encoding
     at: float
     effects: list[Effect] | None
     """None in a query."""
@@ -57,7 +57,7 @@ def now() -> float:
 
 def emit(event: object) -> None:
     """Emit an event, which is committed together with the present command."""
-    _effects().append((None, 0, _turn().schema.event.write_checked(event)))
+    _effects().append((None, 0, _turn().encoding.write_event(event)))
 
 
 def schedule(
@@ -75,7 +75,7 @@ def schedule(
     seconds = after.total_seconds() if isinstance(after, timedelta) else after
     # The rounding keeps 0.7 s from becoming 701 ms.
     after_ms = min(max(math.ceil(round(seconds * 1000, 3)), 0), _LONGEST_MS)
-    effects.append((_name(name), after_ms, _turn().schema.timer(method, arguments)))
+    effects.append((_name(name), after_ms, _turn().encoding.timer(method, arguments)))
 
 
 def cancel(name: str | int) -> None:

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import decimal
 import logging
 from datetime import timedelta
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
-from outlive import _attributes
 from outlive._typed.effects import TURN, Effect, Turn
-from outlive._typed.schema import QUERY, TIMER
+from outlive._typed.schema import QUERY, TIMER, Encoding, Method, Schema
 from outlive.service import Service
 
+try:
+    from outlive._typed.codec import HASHED, SNAPSHOT, Exact
+    from outlive._typed.compat import Json
+except ImportError as missing:
+    missing.add_note("A typed state needs pydantic 2: install `outlive[pair]`.")
+    raise
+
 if TYPE_CHECKING:
-    from outlive._typed.schema import Schema
+    from contextlib import AbstractContextManager
 
 _LOG = logging.getLogger("outlive")
 # The settings of a `Service`, and their names in a typed state.
@@ -23,21 +30,45 @@ _SETTINGS = {
     "stable_snapshots": "STABLE_SNAPSHOTS",
     "undo_exceptions": "UNDO_EXCEPTIONS",
 }
+# The format level from which values are stored exactly.
+_EXACT_LEVEL = 5
+
+
+class Encodings:
+    """Those of one member. Each piece of data begins with the mark of its own."""
+
+    def __init__(self, schema: Schema) -> None:
+        self.schema, self.exact, self.json = schema, Exact(schema), Json(schema)
+        self.present: Encoding = self.exact
+        """That of the member's state, and so of the calls that it gets."""
+
+    def of(self, written: bytes, start: int = 0) -> Encoding:
+        return self.exact if written.startswith((HASHED, SNAPSHOT), start) else self.json
+
+    def read_reply(self, method: Method, written: bytes) -> Any:  # noqa: ANN401
+        return self.of(written).read_reply(method, written)
+
+    def read_event(self, written: bytes) -> Any:  # noqa: ANN401
+        return self.of(written).read_event(written)
 
 
 class Program(Service):
     """Use `Program.of` to get the class for one state."""
 
-    schema: ClassVar[Schema]
+    encodings: ClassVar[Encodings]
+    decimals: ClassVar[decimal.Context]
+    """That of the code which has created the pair. A member's threads would have the default."""
     outlive_is_rehearsed: ClassVar[bool]
-    """Each command fails if a snapshot would not bring its changes back."""
+    """Each command fails if the state cannot be stored afterwards."""
     outlive_retention: ClassVar[tuple[float | None, int | None, int | None]]
     """Seconds for keys, bytes for keys and bytes for events. None stands for the default."""
 
     @classmethod
-    def of(cls, schema: Schema, *, is_rehearsed: bool) -> type[Program]:
+    def of(cls, state: type[Any], *, is_rehearsed: bool) -> type[Program]:
         """Return a subclass in the state's module, so that it has the edition of that code."""
-        state = schema.state
+        encodings = Encodings(Schema(state))
+        # A member could only stop at this, with less to say.
+        encodings.exact.write_state(state())
         kept, *sizes = (
             getattr(state, name, None) for name in ("KEYS_KEPT_FOR", "KEY_BYTES", "EVENT_BYTES")
         )
@@ -45,32 +76,57 @@ class Program(Service):
         attributes = {
             **{name: getattr(state, its, getattr(cls, name)) for name, its in _SETTINGS.items()},
             "__module__": state.__module__,
-            "schema": schema,
+            "encodings": encodings,
+            "decimals": decimal.getcontext().copy(),
             "outlive_is_rehearsed": is_rehearsed,
             "outlive_retention": (seconds, *sizes),
         }
-        return type(f"{state.__qualname__}{schema.version}", (cls,), attributes)
+        return type(f"{state.__qualname__}{encodings.schema.version}", (cls,), attributes)
 
     def __init__(self) -> None:
-        self._state = self.schema.state()
+        with decimal.localcontext(self.decimals):
+            self._state = self.encodings.schema.state()
         self._effects: list[Effect] = []
+        # It is replicated with the state. The first snapshot, command or primary decides it.
+        self._encoding: Encoding | None = None
+
+    def adopt_level(self, level: int) -> bool:
+        """Choose the encoding of a new primary. Return whether it must begin with a snapshot.
+
+        Members that have read a state from JSON may differ in what JSON does not keep. So the
+        encoding changes only with a snapshot that all of them load.
+        """
+        exact, before = self.encodings.exact, self._encoding
+        if level < _EXACT_LEVEL:
+            self._adopt(before or self.encodings.json)
+        elif before is not exact:
+            try:
+                exact.write_state(self._state)
+            except (TypeError, ValueError):
+                _LOG.exception("the state stays in JSON, which does not keep all values")
+                return False
+            self._adopt(exact)
+            return True
+        return False
 
     def is_read_only(self, request: bytes) -> bool:
         return request.startswith(QUERY)
 
     def apply(self, request: bytes, at: float) -> bytes:
+        if self._encoding is not self.encodings.exact:
+            self._adopt(self.encodings.of(request, 1))
         try:
-            reply = self._call(request, Turn(self.schema, at, self._effects))
+            reply = self._call(request, at, self._effects)
         except Exception:
             if request.startswith(TIMER):
                 _LOG.exception("the command of a timer has raised an exception")
             raise
         if self.outlive_is_rehearsed:
-            self._check_attributes()
+            self.snapshot()
         return reply
 
     def query(self, request: bytes, at: float) -> bytes:
-        return self._call(request, Turn(self.schema, at, None))
+        return self._call(request, at, None)
 
     def take_effects(self) -> list[Effect]:
         """Return those of the last command, also if that has raised."""
@@ -80,48 +136,49 @@ class Program(Service):
     def can_read(self, request: bytes) -> bool:
         """Tell whether this code knows the method and its arguments."""
         try:
-            self.schema.read_request(request)
-        except TypeError:
+            self.encodings.of(request, 1).read_request(request)
+        except (TypeError, ValueError):
             return False
         return True
 
+    def as_json(self, request: bytes) -> bytes:
+        """Encode a request as release 0.4.0 did, to compare it with a key from that time."""
+        return request[:1] + self.encodings.json.write_call(
+            *self.encodings.exact.read_request(request)
+        )
+
     def snapshot(self) -> bytes:
-        return self._write()[0]
+        return (self._encoding or self.encodings.exact).write_state(self._state)
+
+    def state_hashes(self) -> tuple[int, int, int] | None:
+        """Return what members compare in place of their snapshots."""
+        exact = self.encodings.exact
+        return exact.hash_state(self._state) if self._encoding is exact else None
 
     def restore(self, snapshot: bytes) -> None:
+        encoding = self.encodings.of(snapshot)
         try:
-            self._state = self.schema.read_state(snapshot)
+            with self._decimals_of(encoding):
+                self._state = encoding.read_state(snapshot)
         except Exception:
             # The member's own message names no line of `from_previous`.
             _LOG.exception("the state cannot be restored")
             raise
+        self._adopt(encoding)
 
-    def _call(self, request: bytes, turn: Turn) -> bytes:
-        method, arguments = self.schema.read_request(request)
-        token = TURN.set(turn)
+    def _adopt(self, encoding: Encoding) -> None:
+        self._encoding = self.encodings.present = encoding
+
+    def _call(self, request: bytes, at: float, effects: list[Effect] | None) -> bytes:
+        method, arguments = self.encodings.of(request, 1).read_request(request)
+        encoding = self._encoding or self.encodings.exact
+        token = TURN.set(Turn(encoding, at, effects))
         try:
-            reply = method.reply.write(getattr(self._state, method.name)(**arguments))
+            with self._decimals_of(encoding):
+                return encoding.write_reply(method, getattr(self._state, method.name)(**arguments))
         finally:
             TURN.reset(token)
-        if not method.is_query:
-            # Raised only in the caller, a misfit would look like a command that was refused.
-            method.reply.read(reply)
-        return reply
 
-    def _write(self) -> tuple[bytes, object]:
-        """Return a snapshot, and the state that it restores.
-
-        Python does not enforce annotations. So this raises for a snapshot that no member could
-        load, or that changes a field, before that replaces the journal.
-        """
-        snapshot = self.schema.write_state(self._state)
-        restored = self.schema.read_state(snapshot)
-        if restored != self._state:
-            self.schema.check_kept(self._state, restored)
-        return snapshot, restored
-
-    def _check_attributes(self) -> None:
-        if lost := _attributes.differing(self._state, self._write()[1]):
-            names = ", ".join(f"`{name}`" for name in lost)
-            message = f"a snapshot loses {names}, or a part of that: keep the state in fields"
-            raise AssertionError(message)
+    def _decimals_of(self, encoding: Encoding) -> AbstractContextManager[object]:
+        """Keep the default for a journal in JSON, which must give the results of release 0.4.0."""
+        return decimal.localcontext(self.decimals if encoding is self.encodings.exact else None)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_pair::{Effects, Emits, FormatError, Moment, Previous, State};
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Hall {
     seats: BTreeMap<u32, Booking>,
 }
@@ -24,7 +24,7 @@ enum Status {
 }
 
 /// What customers may ask for.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) enum Order {
     Hold {
         seat: u32,
@@ -37,7 +37,7 @@ pub(crate) enum Order {
     },
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) enum Command {
     Order(Order),
     Expire { seat: u32, due_ms: u64 },
@@ -52,7 +52,7 @@ pub(crate) enum Reply {
     Seats(BTreeMap<u32, Booking>),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) struct Notice {
     pub(crate) what: String,
     seat: u32,

@@ -76,6 +76,11 @@ impl StateHash {
         if let Some(state) = guard(|| service.comparable_state()).map_err(io::Error::other)? {
             return Ok((Self::Supplied(crc32c::crc32c(&state)), state.len()));
         }
+        if let Some((ordered, unordered, bytes)) =
+            guard(|| service.state_hashes()).map_err(io::Error::other)?
+        {
+            return Ok((Self::Structure { ordered, unordered }, bytes));
+        }
         let (mut copy, mut checksum) = (Some(Vec::new()), 0);
         let length = read_snapshot(service, limit_bytes, |bytes| {
             checksum = crc32c::crc32c_append(checksum, bytes);

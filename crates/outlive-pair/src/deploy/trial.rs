@@ -5,6 +5,7 @@ use std::{fmt, io};
 
 use crate::Service;
 use crate::guard::guard;
+use crate::typed::CHANGED;
 
 /// What the binding of another language does in place of a [spare](Service::spare). Each call is
 /// made while the state stands still.
@@ -55,6 +56,16 @@ impl Spare {
     pub(crate) fn load(&mut self, snapshot: &[u8]) -> io::Result<()> {
         let loaded = guard(|| self.0.restore(snapshot).map_err(|error| error.0));
         loaded.flatten().map_err(failed)
+    }
+
+    /// Loads a snapshot of the state that the service had when it offered this spare.
+    pub(crate) fn try_snapshot(mut self, snapshot: &[u8]) -> io::Result<()> {
+        self.load(snapshot)?;
+        match guard(|| self.0.hosted().is_some_and(Service::differs_from_original)) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(io::Error::other(format!("the state {CHANGED}"))),
+            Err(panic) => Err(failed(panic)),
+        }
     }
 }
 

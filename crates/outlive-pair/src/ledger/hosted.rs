@@ -191,7 +191,7 @@ impl<P: Program> Hosted<P> {
             let sum = self.checksum.unwrap_or(0);
             self.checksum = Some(match effect {
                 Effect::Emit(event) => {
-                    let sum = add(sum, &[b"emit", &event]);
+                    let sum = add(sum, &[b"emit", self.program.compared_event(&event)]);
                     self.ledger.events.emit(Arc::new(ByteBuf::from(event)));
                     sum
                 }
@@ -234,8 +234,10 @@ impl<P: Program> Hosted<P> {
 
     /// The reply that this key has got, if it is known.
     fn repeated(&self, key: &str, command: &[u8], at: Moment) -> Result<Option<&[u8]>, CallError> {
+        let earlier = || Some(self.hash(&self.program.earlier_encoding(command)?));
+        let is_same = |hash| hash == self.hash(command) || Some(hash) == earlier();
         match self.ledger.keys.find(key, at.unix_ms) {
-            Some(key) if key.command_hash != self.hash(command) => Err(CallError::KeyReused),
+            Some(key) if !is_same(key.command_hash) => Err(CallError::KeyReused),
             known => Ok(known.map(|key| &key.reply[..])),
         }
     }

@@ -53,6 +53,17 @@ pub trait Program: Service + Sized {
 
     /// In place of [`Service::spare`].
     fn blank(&self) -> Option<Self>;
+
+    /// The part of an event that must be the same in every member.
+    fn compared_event<'a>(&self, event: &'a [u8]) -> &'a [u8] {
+        event
+    }
+
+    /// The command as an earlier release has encoded it, whose keys may still be valid.
+    fn earlier_encoding(&self, command: &[u8]) -> Option<Vec<u8>> {
+        let _ = command;
+        None
+    }
 }
 
 /// A change of the ledger that a command asks for.

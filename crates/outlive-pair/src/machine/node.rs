@@ -84,6 +84,8 @@ pub(crate) struct Aside {
     pub(crate) why: String,
     /// The [payload](Service::payload) of its snapshot.
     pub(crate) state: Vec<u8>,
+    /// Why the member stops if the state cannot be set aside. With `None` it goes on.
+    pub(crate) refusal: Option<String>,
 }
 
 /// One member of a pair, without any I/O.
@@ -219,7 +221,7 @@ impl<S: Service> Node<S> {
     }
 
     /// The driver must set this state aside before it carries out the effects, which may replace
-    /// its snapshot.
+    /// its snapshot. After a [refusal](Aside::refusal), it reports [`Event::LoadRefused`] instead.
     pub(crate) fn take_aside(&mut self) -> Option<Aside> {
         self.aside.take()
     }
@@ -383,13 +385,8 @@ impl<S: Service> Node<S> {
     fn assume(&mut self, now: Clock, journal: Journal, ahead: bool) -> Vec<Effect> {
         self.room.told(journal);
         self.retry_ms = RETRY_MS.0;
-        self.aside = self.replica.basis.dropped.take().map(|dropped| Aside {
-            why: format!(
-                "its code has dropped {} of the previous code's state",
-                dropped.what
-            ),
-            state: dropped.state,
-        });
+        self.aside = self.dropped_state();
+        self.replica.adopt_level(self.level());
         if ahead || !self.room.takes(batch::set_bound_bytes(0), Purpose::Beginning) {
             return self.save_first(now, ahead);
         }

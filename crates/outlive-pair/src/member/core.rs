@@ -541,9 +541,16 @@ impl<S: Service> Core<S> {
             }
             if let Some(aside) = self.node.take_aside() {
                 let generation = self.node.generation().max(self.standing.generation);
-                let kept = SetAside::save(&self.session, &self.config, generation, aside);
-                self.log_finding(&kept.warning);
-                *lock(&self.shared.set_aside) = Some(kept);
+                match SetAside::save(&self.session, &self.config, generation, aside) {
+                    Ok(kept) => {
+                        self.log_finding(&kept.warning);
+                        *lock(&self.shared.set_aside) = Some(kept);
+                    }
+                    Err(why) => {
+                        events.push_front(Event::LoadRefused { why });
+                        continue;
+                    }
+                }
             }
             self.waits_for.take_if(|_| self.node.role() != Role::Starting);
             // Report `Primary` only after the first set is appended. Other roles are reported

@@ -1,7 +1,7 @@
 //! Keeps a state that would otherwise be lost in a region of its own.
 //!
 //! Mostly, this member's code drops a part of it. A refusal to serve would forbid every rollback,
-//! and every deploy that removes a field.
+//! and every deploy that removes a field. So it refuses only if it cannot keep that state.
 
 use std::time::{Duration, Instant};
 
@@ -23,20 +23,29 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
-    pub(super) fn save(session: &Session, config: &PairConfig, generation: u64, aside: Aside) -> Self {
+    /// The error says why the member must stop.
+    pub(super) fn save(
+        session: &Session,
+        config: &PairConfig,
+        generation: u64,
+        aside: Aside,
+    ) -> Result<Self, String> {
         let name = format!("{}.before-{generation}", config.pair);
         let written = write(session, config, &name, aside.state);
+        if let (Err(error), Some(refusal)) = (&written, aside.refusal) {
+            return Err(format!("{refusal}. It cannot write the region {name}: {error}"));
+        }
         let rest = match &written {
             Ok(()) => format!(
                 "`outlive load {name}` prints that state, and `outlive region rm {name}` ends this warning"
             ),
             Err(error) => format!("That state could not be set aside, so only a backup has it: {error}"),
         };
-        Self {
+        Ok(Self {
             warning: format!("{}. {rest}", aside.why),
             region: written.is_ok().then_some(name),
             looked_at: Instant::now(),
-        }
+        })
     }
 
     /// The region, if it is time to ask whether an operator has removed it.

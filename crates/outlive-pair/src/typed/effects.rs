@@ -18,10 +18,10 @@ use crate::ledger::{Effect, whole_ms};
 /// # use std::time::Duration;
 /// # use outlive_pair::{Effects, Emits, Moment, State};
 /// # use serde::{Deserialize, Serialize};
-/// #[derive(Clone, Default, Serialize, Deserialize)]
+/// #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 /// struct Lights(BTreeSet<String>);
 ///
-/// #[derive(Serialize, Deserialize)]
+/// #[derive(PartialEq, Serialize, Deserialize)]
 /// enum Switch {
 ///     On(String),
 ///     Off(String),
@@ -66,7 +66,7 @@ pub struct Effects<S> {
 /// A state whose commands [emit](Effects::emit) events.
 pub trait Emits: State {
     /// What readers and consumers get. Later versions of the program must be able to read it.
-    type Event: Serialize + DeserializeOwned + Send;
+    type Event: PartialEq + Serialize + DeserializeOwned + Send;
 }
 
 /// An event that is committed.
@@ -85,7 +85,7 @@ impl<S: State> Effects<S> {
     /// primary fires it.
     ///
     /// # Panics
-    /// If serde cannot write the command and read it again.
+    /// If serde cannot write the command and read it again unchanged.
     pub fn schedule(&mut self, name: impl ToString, after: Duration, command: S::Command) {
         let command = format::encode::<S, _>(Part::Command, &command);
         self.list.push(Effect::Schedule {
@@ -103,14 +103,12 @@ impl<S: State> Effects<S> {
     /// Emits an event for [readers](super::Pair::events) and [consumers](super::Pair::consume).
     ///
     /// # Panics
-    /// If serde cannot write the event and read it again.
+    /// If serde cannot write the event and read it again unchanged.
     pub fn emit(&mut self, event: S::Event)
     where
         S: Emits,
     {
-        // An event that cannot be read would stop every consumer.
-        let written = format::write_bare::<S>("event", &event)
-            .and_then(|bytes| format::read_bare::<S, S::Event>("event", &bytes).map(|_| bytes));
+        let written = format::write_bare::<S, _>("event", &event);
         self.list
             .push(Effect::Emit(written.unwrap_or_else(|why| panic!("{why}"))));
     }

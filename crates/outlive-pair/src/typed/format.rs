@@ -22,6 +22,10 @@ use super::State;
 /// Version of the header before the value.
 const FORMAT: u8 = 1;
 
+/// What is wrong with a value that is not equal to the one that is read.
+pub(crate) const CHANGED: &str = "would come back changed: avoid `Some(None)`, untagged variants of the same \
+    shape, and skipped fields that differ from their defaults, unless `PartialEq` ignores them";
+
 /// Kind of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -119,15 +123,33 @@ pub(super) fn write<S: State>(
         .map_err(|error| failed(error.to_string()))
 }
 
-/// Encodes a request and checks that it can be decoded. A journalled command that cannot be decoded
-/// would keep every member from serving.
-pub(super) fn encode<S: State, T: Serialize + DeserializeOwned>(
+/// Encodes a request, and checks that it is decoded as it is. Even the primary carries out the
+/// decoded command.
+pub(super) fn encode<S: State, T: PartialEq + Serialize + DeserializeOwned>(
     part: Part,
     value: &T,
 ) -> Result<Vec<u8>, FormatError> {
     let mut body = Vec::new();
     write::<S>(&mut body, part, value)?;
-    read::<S, T>(part, &body).map(|_| body)
+    check::<S, T>(part.what(), value, &read::<S, T>(part, &body)?).map(|()| body)
+}
+
+/// Whether a value has changed on its way. One with a NaN is not even equal to itself, so `==`
+/// cannot tell.
+#[allow(clippy::eq_op, reason = "`PartialEq` need not be reflexive")]
+pub(super) fn has_changed<T: PartialEq>(value: &T, read: &T) -> bool {
+    value != read && (value == value || read == read)
+}
+
+fn check<S: State, T: PartialEq>(what: &'static str, value: &T, read: &T) -> Result<(), FormatError> {
+    if !has_changed(value, read) {
+        return Ok(());
+    }
+    Err(FormatError::Encode {
+        what,
+        name: S::name(),
+        reason: format!("it {CHANGED}"),
+    })
 }
 
 /// Reads what [`write`] wrote.
@@ -214,16 +236,17 @@ pub(super) fn value(bytes: &[u8]) -> Option<&[u8]> {
     Some(rest)
 }
 
-/// Writes a reply or an event.
-pub(super) fn write_bare<S: State>(
+/// Writes a reply or an event, and checks that it is read as it is.
+pub(super) fn write_bare<S: State, T: PartialEq + Serialize + DeserializeOwned>(
     what: &'static str,
-    value: &impl Serialize,
+    value: &T,
 ) -> Result<Vec<u8>, FormatError> {
-    rmp_serde::to_vec_named(value).map_err(|error| FormatError::Encode {
+    let bytes = rmp_serde::to_vec_named(value).map_err(|error| FormatError::Encode {
         what,
         name: S::name(),
         reason: error.to_string(),
-    })
+    })?;
+    check::<S, T>(what, value, &read_bare::<S, T>(what, &bytes)?).map(|()| bytes)
 }
 
 /// Reads a reply or an event.

@@ -5,8 +5,10 @@
 //! commands are carried out, and refuses data of another state. The [crate's page](crate) has an
 //! example.
 //!
-//! MessagePack writes `Some(None)` and `Some(())` as it writes `None`, so they come back as `None`.
-//! Use an enum where that matters. The manual's page *Your own pair* lists the other such values.
+//! Serde does not bring every value back: `Some(None)` becomes `None`, and a variant of an untagged
+//! enum becomes the first one that fits. So the pair reads what it writes, compares the result with
+//! `==`, and refuses a value that has changed. That is why the types need `PartialEq`. The manual's
+//! page *Your own pair* lists such values.
 //!
 //! # Changing the types
 //!
@@ -45,6 +47,7 @@ use crate::ledger::Retention;
 
 pub use self::client::{Elsewhere, PairClient};
 pub use self::effects::{Effects, Emits, Event};
+pub(crate) use self::format::CHANGED;
 pub use self::format::{FormatError, Previous};
 pub use self::pair::{JoinError, Pair, PairError};
 
@@ -54,13 +57,13 @@ pub use self::pair::{JoinError, Pair, PairError};
 /// command after the start of a snapshot waits for that clone. If the state is large, keep its
 /// parts behind [`Arc`](std::sync::Arc) (serde's feature `rc`) and change them with
 /// [`Arc::make_mut`](std::sync::Arc::make_mut): then a clone copies only what changes.
-pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
+pub trait State: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// A request that changes the state. It is journalled, and carried out once.
-    type Command: Serialize + DeserializeOwned + Send;
+    type Command: PartialEq + Serialize + DeserializeOwned + Send;
     /// A request that only reads the state. It is not journalled.
-    type Query: Serialize + DeserializeOwned + Send;
+    type Query: PartialEq + Serialize + DeserializeOwned + Send;
     /// The reply to commands and queries.
-    type Reply: Serialize + DeserializeOwned + Send;
+    type Reply: PartialEq + Serialize + DeserializeOwned + Send;
 
     /// Version of these types. A program refuses data of a higher version than its own.
     const VERSION: u32 = 1;

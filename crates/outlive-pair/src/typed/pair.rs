@@ -227,7 +227,10 @@ impl<S> Clone for Pair<S> {
     }
 }
 
-fn encode<S: State, T: Serialize + DeserializeOwned>(part: Part, value: &T) -> Result<Vec<u8>, PairError> {
+fn encode<S: State, T: PartialEq + Serialize + DeserializeOwned>(
+    part: Part,
+    value: &T,
+) -> Result<Vec<u8>, PairError> {
     format::encode::<S, T>(part, value).map_err(PairError::Request)
 }
 
@@ -273,10 +276,10 @@ pub enum PairError {
     /// The member refused the request, or its outcome is unknown.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The request cannot be encoded in a form that can be decoded again. It was not sent.
+    /// The request would not be decoded as it is. It was not sent.
     #[error("not sent: {0}")]
     Request(FormatError),
-    /// The request was carried out, but its reply cannot be decoded.
+    /// The request was carried out, but its reply would not be decoded as it is.
     #[error("carried out, without a reply: {0}")]
     Reply(FormatError),
     /// An event cannot be decoded, because another version of the program has emitted it.
@@ -313,11 +316,11 @@ mod tests {
     use super::*;
     use crate::Moment;
 
-    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
     struct Empty;
 
     /// Serialised without a field that deserialisation needs.
-    #[derive(Serialize, Deserialize)]
+    #[derive(PartialEq, Serialize, Deserialize)]
     struct Command {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         lines: Vec<String>,

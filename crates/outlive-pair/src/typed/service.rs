@@ -20,6 +20,8 @@ pub(super) struct Typed<S> {
     state: Arc<S>,
     /// Those of the last command.
     effects: Vec<Effect>,
+    /// In a spare: the state of the service that has offered it.
+    original: Option<Arc<S>>,
 }
 
 impl<S: State> Typed<S> {
@@ -34,7 +36,7 @@ impl<S: State> Typed<S> {
 
     /// Encodes a reply. It is empty if that fails; the log then has the reason.
     fn answer(reply: &S::Reply) -> Vec<u8> {
-        format::write_bare::<S>("reply", reply).unwrap_or_else(|why| {
+        format::write_bare::<S, _>("reply", reply).unwrap_or_else(|why| {
             error!(%why, "a request has no reply");
             Vec::new()
         })
@@ -51,7 +53,10 @@ impl<S: State> Program for Typed<S> {
     }
 
     fn blank(&self) -> Option<Self> {
-        Some(Self::default())
+        Some(Self {
+            original: Some(Arc::clone(&self.state)),
+            ..Self::default()
+        })
     }
 }
 
@@ -90,6 +95,11 @@ impl<S: State> Service for Typed<S> {
 
     fn has_stable_snapshots(&self) -> bool {
         S::STABLE_SNAPSHOTS
+    }
+
+    fn differs_from_original(&self) -> bool {
+        let original = self.original.as_deref();
+        original.is_some_and(|it| format::has_changed(it, &*self.state))
     }
 
     fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
@@ -296,32 +306,6 @@ mod tests {
             valid_since(&mut Typed::<next::Book>::default()),
             Some(Moment::default())
         );
-    }
-
-    /// The manual lists these.
-    #[test]
-    fn message_pack_changes_a_few_values() {
-        fn again<T: Serialize + serde::de::DeserializeOwned>(value: &T) -> Result<T, FormatError> {
-            format::read::<Book, T>(Part::Command, &encoded(Part::Command, value))
-        }
-        #[derive(Debug, PartialEq, Serialize, Deserialize)]
-        #[serde(tag = "kind")]
-        enum Tagged {
-            Pay { amount: u128 },
-        }
-        assert_eq!(again(&Some(None::<u8>)), Ok(None));
-        assert_eq!(again(&Some(())), Ok(None));
-        assert_eq!(again(&Some(serde_json::Value::Null)), Ok(None));
-        assert!(again(&Tagged::Pay { amount: 1 }).is_err());
-        let kept = (
-            u128::MAX,
-            i128::MIN,
-            f64::INFINITY,
-            Some(Some(0_u8)),
-            Some([0_u8; 0]),
-            'x',
-        );
-        assert_eq!(again(&kept), Ok(kept));
     }
 
     #[test]

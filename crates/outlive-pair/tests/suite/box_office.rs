@@ -52,7 +52,7 @@ async fn a_hold_expires_after_its_primary_was_killed() {
 }
 
 /// Version 1, as far as it stores bookings.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Released {
     seats: BTreeMap<u32, Value>,
 }

@@ -13,7 +13,7 @@ fn descend() {
     black_box(&mut [0_u8; 4 << 20]);
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 struct Deep(u64);
 
 impl Serialize for Deep {

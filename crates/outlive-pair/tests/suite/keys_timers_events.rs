@@ -15,12 +15,12 @@ use crate::support::{Server, config, eventually, within};
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Has room for `EVENTS` events.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Till<const EVENTS: usize = 1000> {
     total: u64,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 enum Command {
     /// Emits the amount, and replies with the total.
     Add(u64),

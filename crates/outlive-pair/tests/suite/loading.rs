@@ -366,7 +366,7 @@ async fn a_service_that_only_restores_slices_hands_a_large_state_back_and_forth(
 }
 
 /// A text whose `Deserialize` needs the whole snapshot if it `BORROWS`.
-#[derive(Clone, Default, Serialize)]
+#[derive(Clone, Default, PartialEq, Serialize)]
 struct Text<const BORROWS: bool>(String);
 
 impl<'de, const BORROWS: bool> Deserialize<'de> for Text<BORROWS> {

@@ -10,12 +10,12 @@ mod old {
     use outlive_pair::{Moment, State};
     use serde::{Deserialize, Serialize};
 
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
     pub(super) struct Stock {
         pub(super) pieces: u64,
     }
 
-    #[derive(Serialize, Deserialize)]
+    #[derive(PartialEq, Serialize, Deserialize)]
     pub(super) enum Command {
         Add { pieces: u64 },
     }
@@ -49,7 +49,7 @@ mod new {
         pub(super) pieces: u64,
     }
 
-    #[derive(Serialize, Deserialize)]
+    #[derive(PartialEq, Serialize, Deserialize)]
     pub(super) enum Command {
         Add {
             #[serde(default)]
@@ -83,7 +83,7 @@ mod other {
     use serde::{Deserialize, Serialize};
 
     /// By its fields alone, any map could be decoded as this type.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
     #[serde(default)]
     pub(super) struct Ledger {
         pub(super) entries: u64,

@@ -7,6 +7,7 @@
 
 use crate::Service;
 use crate::config::ACCEPT_REPLAY;
+use crate::deploy::basis::Dropped;
 use crate::deploy::replay::Divergence;
 use crate::guard::guard;
 
@@ -86,7 +87,27 @@ impl<S: Service> Node<S> {
 
     /// Whether the state has diverged, and no operator has accepted it.
     fn is_wrong(&self) -> bool {
-        self.replica.has_diverged() && self.accepted_replay != Some(self.replica.at_ms())
+        self.replica.has_diverged() && !self.is_accepted()
+    }
+
+    fn is_accepted(&self) -> bool {
+        self.accepted_replay == Some(self.replica.at_ms())
+    }
+
+    /// The previous code's state, if this code is about to serve without a part of it.
+    pub(super) fn dropped_state(&mut self) -> Option<Aside> {
+        let Dropped { what, state } = self.replica.basis.dropped.take()?;
+        let refusal = format!(
+            "its code would drop {what} of the previous code's state. Start the previous code again, or let \
+             this member create a region for that state. To give that part up, stop the other members and \
+             start this one with {ACCEPT_REPLAY}={}",
+            self.replica.at_ms()
+        );
+        Some(Aside {
+            why: format!("its code has dropped {what} of the previous code's state"),
+            state,
+            refusal: (!self.is_accepted()).then_some(refusal),
+        })
     }
 
     /// Whether a takeover would end in a refusal, because no final snapshot helps either.
@@ -103,7 +124,11 @@ impl<S: Service> Node<S> {
         if !std::mem::replace(&mut self.following.is_set_aside, true) {
             let (service, why) = (self.replica.service(), why.clone());
             let state = guard(|| service.payload(&service.snapshot()).to_vec());
-            self.aside = state.ok().map(|state| Aside { why, state });
+            self.aside = state.ok().map(|state| Aside {
+                why,
+                state,
+                refusal: None,
+            });
         }
         let why = format!("{why}; bring the unit's medium back, or restore a backup");
         if !is_owner {

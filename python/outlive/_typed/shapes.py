@@ -1,0 +1,368 @@
+"""Takes objects apart, and puts them together again, without running validators.
+
+An object has four parts, each of which may be None:
+
+- the *arguments* that create it,
+- its *fields* by name,
+- the *rest*, such as the names of a model's unset fields, or the items of a `deque`,
+- a *hidden* part, which is stored but not compared, such as a model's private attributes.
+"""
+
+from __future__ import annotations
+
+import copy
+import copyreg
+import dataclasses
+import sys
+from enum import Enum
+from functools import cache, cached_property
+from types import FunctionType, MemberDescriptorType
+from typing import TYPE_CHECKING, Any
+from zoneinfo import ZoneInfo
+
+from pydantic import BaseModel
+from pydantic_core import PydanticUndefined
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container
+
+    from outlive._typed.names import Names
+
+Parts = tuple[Any, dict[str, Any] | None, Any, dict[str, Any] | None]
+_NEW, _CALL = 0, 1
+_REDUCING = ("__reduce__", "__reduce_ex__")
+# The only functions that a load calls, by package and name. Their classes have no other way.
+_FUNCTIONS = {
+    ("re", "_compile"),
+    ("logging", "getLogger"),
+    ("numpy", "scalar"),
+    ("numpy", "_reconstruct"),
+}
+_set = object.__setattr__
+
+
+class Shape:
+    """The way in which the objects of one class are stored."""
+
+    usual_size: int | None = None
+    """An object with so many entries in its `__dict__` has only fields, and needs no `split`."""
+    is_model = False
+
+    def __init__(self, kind: Any, name: str) -> None:  # noqa: ANN401
+        self.kind, self.name = kind, name
+
+    def split(self, value: Any) -> Parts:  # noqa: ANN401
+        raise NotImplementedError
+
+    def create(self, arguments: Any) -> object:  # noqa: ANN401, ARG002
+        return object.__new__(self.kind)
+
+    def fill(self, value: Any, fields: dict[str, Any], rest: Any, hidden: Any) -> None:  # noqa: ANN401
+        """Complete what `create` has returned, unless the object has only arguments."""
+        raise NotImplementedError
+
+
+def shape_of(kind: Any, names: Names) -> Shape:  # noqa: ANN401
+    """Raise `TypeError` for a class whose objects cannot be stored."""
+    if not isinstance(kind, type):
+        raise _refusal(type(kind))
+    if issubclass(kind, type) or kind is FunctionType:
+        return _by_name(kind, names)
+    name = names.of(kind)
+    if issubclass(kind, Enum):
+        return _Simple(kind, name, lambda it: it.value, kind)
+    if kind in _SIMPLE:
+        return _Simple(kind, name, *_SIMPLE[kind])
+    is_ordinary = all(_definer(kind, it) is object for it in _REDUCING)
+    if is_ordinary and issubclass(kind, BaseModel) and _definer(kind, "__getstate__") is BaseModel:
+        return _Model(kind, name)
+    # A frozen dataclass with slots gets a `__getstate__` that omits the names of its fields.
+    has_state = getattr(kind.__getstate__, "__module__", "dataclasses") != "dataclasses"
+    is_record = dataclasses.is_dataclass(kind) and _definer(kind, "__new__") is object
+    return (
+        Record(kind, name)
+        if is_ordinary and is_record and not has_state
+        else _Reduced(kind, name, names)
+    )
+
+
+class _Simple(Shape):
+    """One value stands for the object."""
+
+    def __init__(
+        self, kind: type, name: str, write: Callable[[Any], object], read: Callable[[Any], object]
+    ) -> None:
+        super().__init__(kind, name)
+        self._write, self._read = write, read
+
+    def split(self, value: object) -> Parts:
+        return self._write(value), None, None, None
+
+    def create(self, arguments: object) -> object:
+        return self._read(arguments)
+
+
+def _zone(zone: ZoneInfo) -> str:
+    if zone.key is None:
+        raise _refusal(ZoneInfo)
+    return zone.key
+
+
+# MessagePack has neither integers of over 64 bits nor lone surrogates.
+_SIMPLE: dict[type, tuple[Callable[[Any], object], Callable[[Any], object]]] = {
+    int: (hex, lambda it: int(it, 16)),
+    str: (
+        lambda it: it.encode(errors="surrogatepass"),
+        lambda it: it.decode(errors="surrogatepass"),
+    ),
+    ZoneInfo: (_zone, ZoneInfo),
+}
+
+
+def _by_name(kind: type, names: Names) -> Shape:
+    """Store a class or one of the program's functions, as in a `defaultdict`."""
+
+    def checked(value: object) -> object:
+        is_own = isinstance(value, FunctionType) and not names.is_library(value)
+        if not (is_own or isinstance(value, type)):
+            raise _refusal(type(value))
+        return value
+
+    write, read = cache(lambda it: names.of(checked(it))), cache(lambda it: checked(names.find(it)))
+    return _Simple(kind, "builtins:type", write, read)
+
+
+class Record(Shape):
+    """A dataclass. A load drops the fields that the class has lost, and adds its new ones."""
+
+    def __init__(self, kind: Any, name: str) -> None:  # noqa: ANN401
+        super().__init__(kind, name)
+        self._declared = self._declarations()
+        self._omitted = _omitted(kind)
+        self._fields = self._compared() - self._omitted
+        self._is_plain = self._fields == self._declared.keys()
+        if self._is_plain and self._has_usual_size():
+            self.usual_size = len(self._fields)
+
+    def _declarations(self) -> dict[str, Any]:
+        return {it.name: it for it in dataclasses.fields(self.kind)}
+
+    def _compared(self) -> set[str]:
+        return set(self._declared)
+
+    def _has_usual_size(self) -> bool:
+        has_slots = any(getattr(it, "__slots__", None) for it in self.kind.__mro__)
+        return not has_slots and all(it.init for it in self._declared.values())
+
+    def split(self, value: object) -> Parts:
+        own = _attributes(object.__getstate__(value))
+        if own.keys() == self._fields:
+            return None, own, None, None
+        fields, hidden = self._parted(own)
+        return None, fields, frozenset(self._fields - fields.keys()) or None, hidden
+
+    def fill(self, value: object, fields: dict[str, Any], rest: Any, hidden: Any) -> None:  # noqa: ANN401
+        if hidden or not self._is_plain or fields.keys() != self._fields:
+            fields = self._completed(fields, rest or (), hidden or {})
+        if self.usual_size is None:
+            _assign(value, fields)
+        else:
+            value.__dict__.update(fields)
+
+    def _parted(self, own: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any] | None]:
+        fields = {name: it for name, it in own.items() if name in self._fields}
+        others = {
+            name: it for name, it in own.items() if name not in fields and name not in self._omitted
+        }
+        return fields, others or None
+
+    def _completed(
+        self, fields: dict[str, Any], absent: Container[str], hidden: dict[str, Any]
+    ) -> dict[str, Any]:
+        """Return all attributes. `absent` names fields that the stored object may have lacked."""
+        stored, whole = hidden | fields, {}
+        for name, declared in self._declared.items():
+            if name in stored:
+                whole[name] = stored[name]
+            elif name in absent:
+                continue
+            elif getattr(declared, "default_factory_takes_validated_data", False):
+                whole[name] = declared.default_factory(whole)
+            elif declared.default_factory not in (None, dataclasses.MISSING):
+                whole[name] = declared.default_factory()
+            elif (
+                declared.default is not dataclasses.MISSING
+                and declared.default is not PydanticUndefined
+            ):
+                whole[name] = copy.deepcopy(declared.default)
+            elif name in self._fields:
+                message = (
+                    f"the data lacks the field `{name}` of `{self.kind.__name__}`: give that a "
+                    "default, or raise VERSION and convert the state"
+                )
+                raise TypeError(message)
+        return whole | hidden
+
+
+class _Model(Record):
+    """A pydantic model. Its fields include the extra ones, and its rest names the unset ones."""
+
+    is_model = True
+
+    def __init__(self, kind: Any, name: str) -> None:  # noqa: ANN401
+        self._has_extra = kind.model_config.get("extra") == "allow"
+        self._public = set(kind.model_fields)
+        super().__init__(kind, name)
+
+    def _declarations(self) -> dict[str, Any]:
+        return {**self.kind.model_fields, **self.kind.__private_attributes__}
+
+    def _compared(self) -> set[str]:
+        return {name for name, it in self.kind.model_fields.items() if not it.exclude}
+
+    def _has_usual_size(self) -> bool:
+        return not self._has_extra
+
+    def split(self, value: Any) -> Parts:  # noqa: ANN401
+        fields, hidden = self._parted(value.__dict__ | (value.__pydantic_private__ or {}))
+        given = value.__pydantic_fields_set__ & value.__dict__.keys()
+        unset = frozenset(self._public - given - self._omitted)
+        return None, fields | (value.__pydantic_extra__ or {}), unset or None, hidden
+
+    def fill(self, value: Any, fields: dict[str, Any], rest: Any, hidden: Any) -> None:  # noqa: ANN401
+        given, extra, private = set(fields), None, None
+        if hidden or self.usual_size is None or given != self._fields:
+            if self._has_extra:
+                extra = {name: it for name, it in fields.items() if name not in self._declared}
+            fields = self._completed(fields, rest or (), hidden or {})
+            given = given.union(hidden or ()).intersection(self._public).union(extra or ())
+            if names := self.kind.__private_attributes__:
+                private = {name: fields.pop(name) for name in names if name in fields}
+        _set(value, "__dict__", fields)
+        _set(value, "__pydantic_fields_set__", given - rest if rest else given)
+        if not self.kind.__pydantic_root_model__:
+            _set(value, "__pydantic_extra__", extra)
+        if private is not None or not self.kind.__pydantic_root_model__:
+            _set(value, "__pydantic_private__", private)
+
+
+class _Reduced(Shape):
+    """Any other class, by the protocol of `copy` and `pickle`.
+
+    The data cannot choose what is called. It names only the class, and a load calls its constructor
+    only if the class itself asks for that, by its `__reduce__`.
+    """
+
+    def __init__(self, kind: Any, name: str, names: Names) -> None:  # noqa: ANN401
+        super().__init__(kind, name)
+        # Such an object would run code of the data's choice, or stands for a resource.
+        acts = any(_definer(kind, it) for it in ("__call__", "__next__", "__del__"))
+        if kind is object or (acts and names.is_library(kind)):
+            raise _refusal(kind)
+        self._omitted = _omitted(kind)
+        definers = {_definer(kind, it) for it in _REDUCING} - {object}
+        self._is_called = bool(definers) or kind in copyreg.dispatch_table
+        # A subclass's own methods may expect other arguments than its base class has stored.
+        bases = kind.__mro__
+        if all(
+            names.is_library(it) for it in definers | {_definer(kind, "__getnewargs__") or object}
+        ):
+            bases = [it for it in bases if names.is_library(it)]
+        self._methods = {
+            name: next((getattr(it, name) for it in bases if name in vars(it)), None)
+            for name in ("__new__", "__init__", "append", "__setitem__")
+        }
+        self._is_tried = False
+
+    def split(self, value: Any) -> Parts:  # noqa: ANN401
+        reducer = copyreg.dispatch_table.get(self.kind)
+        try:
+            reduced = reducer(value) if reducer else value.__reduce_ex__(4)
+        except TypeError as error:
+            raise _refusal(self.kind) from error
+        make, arguments, state, items, entries = (*reduced, None, None, None)[:5]
+        if make is self.kind:
+            arguments = (
+                (_CALL, frozenset(value))
+                if isinstance(value, set | frozenset)
+                else (_CALL, *arguments)
+            )
+        elif make is copyreg.__newobj__:  # type: ignore[attr-defined]
+            arguments = (_NEW, *arguments[1:])
+        else:
+            arguments = (
+                f"{getattr(make, '__module__', '')}:{getattr(make, '__name__', '')}",
+                *arguments,
+            )
+        if not self._is_tried or isinstance(arguments[0], str):
+            # Otherwise a snapshot could be saved that no member can load.
+            self.create(arguments)
+            self._is_tried = True
+        if state is None and items is None and entries is None:
+            return arguments, None, None, None
+        fields = None
+        if not hasattr(self.kind, "__setstate__"):
+            own, state = _attributes(state).items(), None
+            fields = {name: it for name, it in own if name not in self._omitted}
+        return arguments, fields, (state, tuple(items or ()), dict(entries or ())), None
+
+    def create(self, arguments: tuple[Any, ...]) -> object:
+        way, *given = arguments
+        if isinstance(way, str):
+            module, _, name = way.partition(":")
+            if (module.partition(".")[0], name) not in _FUNCTIONS:
+                raise _refusal(self.kind)
+            return getattr(sys.modules[module], name)(*given)
+        if not (
+            self._is_called if way == _CALL else not given or hasattr(self.kind, "__getnewargs__")
+        ):
+            raise _refusal(self.kind)
+        new, init = self._methods["__new__"], self._methods["__init__"]
+        value = new(self.kind) if new is object.__new__ else new(self.kind, *given)
+        if way == _CALL and init is not object.__init__:
+            init(value, *given)
+        return value
+
+    def fill(self, value: Any, fields: dict[str, Any], rest: Any, hidden: None) -> None:  # noqa: ANN401, ARG002
+        state, items, entries = rest
+        if state is not None:
+            value.__setstate__(state)
+        _assign(value, fields)
+        for item in items:
+            self._methods["append"](value, item)
+        for key, item in entries.items():
+            self._methods["__setitem__"](value, key, item)
+
+
+def _definer(kind: type, method: str) -> type | None:
+    return next((it for it in kind.__mro__ if method in vars(it)), None)
+
+
+def _omitted(kind: type) -> set[str]:
+    """Name the attributes that are not stored. Queries fill caches in the primary alone."""
+    members = (member for it in kind.__mro__ for member in vars(it).items())
+    caches = (name for name, it in members if isinstance(it, cached_property))
+    return {*caches, *getattr(kind, "TRANSIENT", ()), "__orig_class__"}
+
+
+def _attributes(state: Any) -> dict[str, Any]:  # noqa: ANN401
+    """Join the `__dict__` and the slots that `__getstate__` has returned."""
+    return {**(state[0] or {}), **state[1]} if isinstance(state, tuple) else state or {}
+
+
+def _assign(value: object, attributes: dict[str, Any]) -> None:
+    if not attributes:
+        return
+    kind, own = type(value), getattr(value, "__dict__", None)
+    for name, it in attributes.items():
+        if type(getattr(kind, name, None)) is MemberDescriptorType:
+            _set(value, name, it)
+        elif own is not None:
+            own[name] = it
+
+
+def _refusal(kind: type) -> TypeError:
+    return TypeError(
+        f"a `{kind.__qualname__}` cannot be stored: use plain data, or name the attribute that "
+        "holds it in its class's TRANSIENT"
+    )
