@@ -9,7 +9,8 @@ use crate::run::can_run_programs;
 use crate::upgrade::previous_release;
 
 /// What the upgrade steps change in those guides, and output that is worded otherwise now.
-const CHANGES: [(&str, &str); 2] = [
+const CHANGES: [(&str, &str); 3] = [
+    ("$(mktemp -d)", r#"$(mktemp -d -p "${TMPDIR:-/var/tmp}")"#),
     (
         "--dir $1 --user postgres",
         "--dir $1 --workdir $1 --user postgres",

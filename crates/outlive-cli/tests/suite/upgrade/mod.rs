@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 use crate::support::site::eventually;
 use crate::support::{Process, World};
 
-/// The format level of release 0.3.0.
-const PREVIOUS_LEVEL: u32 = 3;
+/// The format level of release 0.4.0.
+const PREVIOUS_LEVEL: u32 = 4;
 const NO_ACCESS: i32 = 9;
 const MEDIA_FAILED: i32 = 12;
 const FOUND: i32 = 13;

@@ -101,7 +101,7 @@ fn a_snapshot_that_brings_the_previous_release_back_loses_nothing() {
             status.matches(" in sync").count() >= 2
                 && status
                     .lines()
-                    .any(|line| line.contains(&a.ip()) && line.contains("runs 0.3.0"))
+                    .any(|line| line.contains(&a.ip()) && line.contains("runs 0.4.0"))
         });
         assert_eq!(world.ok(&["load", "orders"]), b"new");
         let append = ["--retry-for", "50s", "append", "orders", "--", "echo", "more"];
