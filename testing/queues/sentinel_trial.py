@@ -42,6 +42,8 @@ class SentinelTrial(Trial):
 
     def check(self) -> None:
         """Wait until the libraries have retried their interrupted jobs, and print the counts."""
+        # A fault may have ended a worker of RQ that held this lock, which lasts 15 minutes.
+        self.pair.execute("DEL", "rq:clean_registries:default")
         jobs = self.await_jobs()
         for library in filter(QUEUES.get, QUEUES):
             uncommitted = partial(self.uncommitted, library, jobs[library])
