@@ -25,10 +25,6 @@ class Classifier(lightning.LightningModule):
         """Print where the job goes on."""
         print(f"begins at step {self.global_step}", flush=True)
 
-    def on_train_epoch_start(self) -> None:
-        """Seed each epoch, since Lightning's checkpoints do not hold the random numbers."""
-        torch.manual_seed(self.current_epoch)
-
     def training_step(self, batch: dict[str, torch.Tensor]) -> torch.Tensor:
         """Return the loss."""
         loss = self.model(**batch).loss
@@ -56,10 +52,7 @@ def main(name: str) -> None:
         enable_progress_bar=False,
     )
     module = Classifier()
-    # With a generator of its own, the loader draws none of the model's random numbers.
-    loader = torch.utils.data.DataLoader(
-        sentences.dataset(), sentences.BATCH_SIZE, generator=torch.Generator()
-    )
+    loader = torch.utils.data.DataLoader(sentences.dataset(), sentences.BATCH_SIZE, shuffle=True)
     trainer.fit(module, loader, ckpt_path=checkpoints.latest())
     print("weights", sentences.digest(module.state_dict()))
 

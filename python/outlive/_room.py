@@ -18,6 +18,10 @@ _T = TypeVar("_T")
 _SPARE = 1.25
 # Room for a header whose numbers get longer.
 _SLACK_BYTES = 1 << 20
+# The same for a state that is saved by itself, and whose region is simply copied when it grows.
+_SMALL_SLACK_BYTES = 64 << 10
+# Room for the marks that owners leave between two saves.
+MARKS_BYTES = 256 << 10
 # Room for the notes of a run.
 NOTES_BYTES = 16 << 20
 # How long an owner that has ended may still count as alive. A restarted server expects its former
@@ -188,4 +192,4 @@ def _stop_owner(session: outlive.Session, region: outlive.RegionInfo) -> None:
 
 
 def _room(size: int) -> int:
-    return int(size * _SPARE) + _SLACK_BYTES
+    return int(size * _SPARE) + _SMALL_SLACK_BYTES

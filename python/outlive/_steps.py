@@ -99,6 +99,11 @@ def region_of(name: str, rank: int) -> str:
     return f"{name}+rank{rank}" if rank else name
 
 
+def best_of(name: str) -> str:
+    """Return the name of the region in which a Trainer's run keeps its best model."""
+    return f"{name}+trainer-best"
+
+
 def run_of(region: str) -> str:
     """Return the name of the run to which a region would belong."""
     found = _RANK_REGION.fullmatch(region)

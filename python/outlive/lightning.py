@@ -7,12 +7,16 @@
 Each checkpoint is the file that Lightning would write, since `load_from_checkpoint`, loggers and
 people read, copy and rename it without asking a plugin. A region of its own holds the same bytes,
 and the region with the run's name lists these. `latest` restores the files from there.
+
+A Trainer with this plugin also gets a callback, which keeps the random numbers and the place in
+the data.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import gc
 import importlib.util
 import inspect
@@ -35,7 +39,7 @@ import torch.distributed as dist
 
 import outlive
 from outlive import _room, _versions
-from outlive._checkpoint import _claim, _files, _shelf
+from outlive._checkpoint import _claim, _files, _fit, _shelf
 from outlive._run import _signals
 from outlive._state import _filling
 
@@ -60,7 +64,7 @@ _FULL = " full"
 _TENSORS = " tensors"
 # The checkpoint, and the one that replaces it.
 _SLOTS = 2
-# Under `AsyncCheckpointIO`, one thread saves while another removes or loads.
+# One thread may save while another removes or loads.
 _CHANGING = threading.RLock()
 # How often to load when a living job replaces the checkpoint meanwhile.
 _LOAD_ATTEMPTS = 3
@@ -70,6 +74,11 @@ _TICK_SECONDS = 0.001
 _SCRATCH = re.compile(r"\.(lr_find_.*|scale_batch_size_.*|temp)\.ckpt")
 # These strategies read and write files themselves, whatever plugin they have.
 _SHARDED = {"DeepSpeedStrategy", "FSDPStrategy", "ModelParallelStrategy"}
+_ASYNCHRONOUS = "AsyncCheckpointIO"
+_NOT_ASYNCHRONOUS = (
+    "under AsyncCheckpointIO, Lightning names, links and removes checkpoints before their saves "
+    "end, so a kill could leave none: pass outlive.lightning.CheckpointIO itself as the plugin"
+)
 
 
 class _List(NamedTuple):
@@ -118,6 +127,9 @@ class CheckpointIO(pl.plugins.CheckpointIO):
         # Where both packages are installed, the program may use `pytorch_lightning`.
         if twin := sys.modules.get("lightning_fabric.plugins"):
             twin.CheckpointIO.register(CheckpointIO)
+        for package in filter(None, (pl, sys.modules.get("pytorch_lightning"))):
+            if not _versions.is_before(package, "2.2"):
+                _equip(package.Trainer)
         if not getattr(pl.utilities.rank_zero_only, "rank", 0):
             self._claim.reserve()
 
@@ -131,13 +143,17 @@ class CheckpointIO(pl.plugins.CheckpointIO):
         Under Fabric, it is the last with an optimizer, or else the last with more than tensors.
         It first restores all files of the run that this host lacks. Where a path has another file,
         that moves into a folder beside it, with a warning.
-        It raises `outlive.Invalid` under FSDP and DeepSpeed, for which Lightning bypasses plugins.
+        It raises `outlive.Invalid` under FSDP and DeepSpeed, for which Lightning bypasses plugins,
+        and within `AsyncCheckpointIO`.
 
         If an earlier job saves between the calls of two ranks, a Trainer's load or first save
         raises, unless that was the run's first save and rank 0 is the later caller. Under Fabric,
         this check needs a `fabric.barrier()` between this call and the load.
         """
-        if bypass := self._bypass():
+        holders = self._holders()
+        if _ASYNCHRONOUS in holders:
+            raise outlive.Invalid(_NOT_ASYNCHRONOUS)
+        if bypass := self._bypass(holders):
             raise outlive.Invalid(bypass)
         with _changing():
             _restore_files(self.session, self.name, replace=True)
@@ -177,7 +193,6 @@ class CheckpointIO(pl.plugins.CheckpointIO):
         # This also raises for a name that is too long, which the run must not list either.
         if Path(key).is_dir():
             raise IsADirectoryError(errno.EISDIR, "a checkpoint needs the path of a file", key)
-        _warn_if_asynchronous()
         with _changing():
             serialized = io.BytesIO()
             torch.save(checkpoint, serialized)
@@ -255,20 +270,28 @@ class CheckpointIO(pl.plugins.CheckpointIO):
         self._claim.release()
         self._offered = None
         # `latest` may have been called before the Trainer was made, or never.
-        if bypass := self._bypass():
+        if bypass := self._bypass(self._holders()):
             warnings.warn(bypass, stacklevel=2)
 
-    def _bypass(self) -> str | None:
-        # Lightning does not tell a plugin of its strategy, which holds it directly or in a dict.
-        holders = gc.get_referrers(self)
-        for holder in holders + gc.get_referrers(*holders):
-            is_sharded = _SHARDED & {kind.__name__ for kind in type(holder).__mro__}
-            if is_sharded and vars(holder).get("_checkpoint_io") is self:
-                return (
-                    f"{type(holder).__name__} bypasses plugins, so run {self.name} cannot be "
-                    "resumed: use DDP, or outlive.torch.Run or outlive.dcp in a loop"
-                )
-        return None
+    def _holders(self) -> set[str]:
+        """Name the classes and bases of the strategies and wrappers that have this plugin."""
+        # Lightning does not tell a plugin of them. They hold it directly or in a dict.
+        near = gc.get_referrers(self)
+        return {
+            kind
+            for holder in near + gc.get_referrers(*near)
+            if (kinds := _kinds(holder)) & {*_SHARDED, _ASYNCHRONOUS}
+            and vars(holder).get("_checkpoint_io") is self
+            for kind in kinds
+        }
+
+    def _bypass(self, holders: set[str]) -> str | None:
+        if not (sharded := holders & _SHARDED):
+            return None
+        return (
+            f"{min(sharded)} bypasses plugins, so run {self.name} cannot be resumed: use DDP, or "
+            "outlive.torch.Run or outlive.dcp in a loop"
+        )
 
     def _check_ranks_agree(self, key: str | None) -> None:
         """Ranks call `latest` before they meet, and load after it. Nothing may come in between."""
@@ -403,11 +426,33 @@ class CheckpointIO(pl.plugins.CheckpointIO):
         self._claim.commit(payload, label="", slots=_SLOTS)
 
 
+class _Callback(_fit.Fit, pl.Callback):  # type: ignore[misc, unused-ignore]
+    """What a Trainer with the plugin saves and restores beside Lightning's own state."""
+
+
+@functools.cache
+def _equip(kind: Any) -> None:  # noqa: ANN401
+    """Give the callback to each new Trainer that has the plugin, which never sees its Trainer."""
+    original = kind.__init__
+
+    @functools.wraps(original)
+    def initialize(trainer: Any, *arguments: object, **options: object) -> None:  # noqa: ANN401
+        original(trainer, *arguments, **options)
+        plugin, kinds = vars(trainer.strategy).get("_checkpoint_io"), set[str]()
+        while hasattr(plugin, "_checkpoint_io"):
+            plugin, kinds = plugin._checkpoint_io, kinds | _kinds(plugin)  # noqa: SLF001
+        if isinstance(plugin, CheckpointIO):
+            if _ASYNCHRONOUS in kinds:
+                raise outlive.Invalid(_NOT_ASYNCHRONOUS)
+            trainer.callbacks.insert(0, _Callback())
+
+    kind.__init__ = initialize
+
+
 def delete(name: str, *, session: outlive.Session | None = None) -> None:
     """Delete a run's regions. Its files stay.
 
-    While a job trains it, this raises `outlive.Owned`. `AsyncCheckpointIO` does not say when a
-    job ends: after it, call the `teardown` of the plugin that it wraps.
+    While a job trains it, this raises `outlive.Owned`.
     """
     session = session or outlive.connect()
     listed = _read_list(session, name)
@@ -424,21 +469,21 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
 @contextlib.contextmanager
 def _changing() -> Iterator[None]:
     """Keep other threads out, and signal handlers: Lightning's for SLURM saves a checkpoint."""
+    _refuse_if_asynchronous()
     with _signals.deferred(interrupts=False), _CHANGING:
         yield
 
 
-def _warn_if_asynchronous() -> None:
-    # The wrapper does not tell its plugin of itself, nor of the saves that it has queued.
-    stack = traceback.walk_stack(inspect.currentframe())
-    callers = {frame.f_globals.get("__name__") for frame, _ in stack}
-    if any(str(caller).endswith(".plugins.io.async_plugin") for caller in callers):
-        message = (
-            "under AsyncCheckpointIO, Lightning names, links and removes checkpoints before their "
-            "saves end, so one may replace another, and a kill may leave none: use "
-            "outlive.lightning.CheckpointIO without it"
-        )
-        warnings.warn(message, stacklevel=3)
+def _refuse_if_asynchronous() -> None:
+    # The wrapper does not tell its plugin of itself, and only Fabric gets this far with it.
+    for frame, _ in traceback.walk_stack(inspect.currentframe()):
+        is_plugin = ".plugins.io." in frame.f_globals.get("__name__", "")
+        if is_plugin and _ASYNCHRONOUS in _kinds(frame.f_locals.get("self")):
+            raise outlive.Invalid(_NOT_ASYNCHRONOUS)
+
+
+def _kinds(value: object) -> set[str]:
+    return {kind.__name__ for kind in type(value).__mro__}
 
 
 def _read_list(session: outlive.Session, name: str) -> _List:

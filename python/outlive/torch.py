@@ -55,6 +55,7 @@ def save(  # noqa: PLR0913
     keep: int | None = None,
     copies: int = 0,
     label: str = "",
+    run: Run | None = None,
 ) -> outlive.Receipt:
     """Save a state: tensors and plain values in dictionaries, lists and tuples.
 
@@ -71,8 +72,12 @@ def save(  # noqa: PLR0913
 
     It waits some seconds for another saver, also a killed one. Then it stops one that hangs, or
     raises `outlive.Owned`.
+
+    A job that was replaced must not overwrite its successor's best model. So it raises
+    `outlive.Fenced` if another job has taken over an open run of this process on the same site.
+    With `run`, the save belongs to that run alone, and uses its session by default.
     """
-    session = session or outlive.connect()
+    session = session or (run.session if run else outlive.connect())
     _contents.refuse_reserved(name)
     _refuse_less("keep", keep, 1)
 
@@ -89,7 +94,7 @@ def save(  # noqa: PLR0913
             return _room.in_turn(
                 session,
                 name,
-                lambda: _save(session, name, parts, keep=keep, copies=copies, label=label),
+                lambda: _save(session, name, parts, keep=keep, copies=copies, label=label, run=run),
             )
 
     whole = _image.encode(state, every_name=True)
@@ -109,6 +114,7 @@ def _save(  # noqa: PLR0913
     keep: int | None,
     copies: int,
     label: str,
+    run: Run | None,
 ) -> outlive.Receipt:
     size = _image.size(parts)
     pinned, info = 0, None
@@ -123,8 +129,10 @@ def _save(  # noqa: PLR0913
     # One slot more: the last state stays until the next one is complete.
     slots = (keep or 1) + pinned + 1
     with _room.open_region(
-        session, name, size, slots=slots, updates=_room.NOTES_BYTES, copies=0 if info else copies
+        session, name, size, slots=slots, updates=_room.MARKS_BYTES, copies=0 if info else copies
     ) as region:
+        # As the region's owner: a successor that comes after this check saves after this job.
+        _refuse_if_replaced(session, run)
         if info is not None:
             _contents.refuse_updates(region)
             _room.set_copies(session, info, copies)
@@ -132,6 +140,23 @@ def _save(  # noqa: PLR0913
                 _room.reshape(session, region, slots=slots)
         _room.make_room(session, region, size)
         return region.save(*parts, label=label, copy=False)
+
+
+def _refuse_if_replaced(session: outlive.Session, run: Run | None) -> None:
+    if run is not None:
+        run.refuse_if_replaced()
+        return
+    if not any(it._may_be_replaced(session) for it in _open_runs()):  # noqa: SLF001
+        return
+    # A run that the program has dropped must not count until the collector happens to come.
+    gc.collect()
+    for other in _open_runs():
+        if other._may_be_replaced(session):  # noqa: SLF001
+            try:
+                other.refuse_if_replaced()
+            except outlive.Fenced as error:
+                error.add_note("To save all the same, close that run first, or pass another `run`.")
+                raise
 
 
 def load(
@@ -222,10 +247,11 @@ def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:
 def delete(name: str, *, session: outlive.Session | None = None) -> None:
     """Delete a run with its pinned steps and the regions of its ranks, or a saved state.
 
-    Refused while its job is alive.
+    That includes the best model of a Trainer. Refused while the run's job is alive.
     """
     session = session or outlive.connect()
-    regions = [at for at in session.regions() if _steps.run_of(_room.original_of(at.name)) == name]
+    own = (name, _steps.best_of(name))
+    regions = [at for at in session.regions() if _steps.run_of(_room.original_of(at.name)) in own]
     if not regions:
         message = f"there is no run {name}"
         raise outlive.NotFound(message)
@@ -312,6 +338,9 @@ class Run(Closing):
         warning. With `restore_random=False`, a run leaves them alone. No run loads another step
         into a part that it shares with a run before it in this order.
 
+        Each weight gets its own state of an optimizer back, in the saved dtype, also if the
+        optimizer has its weights in another order. That needs their module as a part.
+
         Opening a run overwrites its parts with the saved step. So keep a best model with
         `outlive.torch.save`, or give its run a copy, and set the copy's weights before each save.
 
@@ -341,17 +370,17 @@ class Run(Closing):
         """Whether a saved step was loaded."""
         self.notes: list[dict[str, Any]] = []
         """What was noted since the last save, if the run goes on."""
-        self._session = session or outlive.connect()
+        self.session = session or outlive.connect()
         self._parts = self._make_parts(_parts.with_scalers(parts))
         self._parts.warn_of_omissions(name)
         self._has_saved = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
-        joined = _join(self._session, name, group, self._parts, (step, abandon_pins, named))
+        joined = _join(self.session, name, group, self._parts, (step, abandon_pins, named))
         # Tests, also those of earlier releases, replace `_join` and give only ranks and a job.
         attendance = Attendance(*joined)
         region = _steps.region_of(name, attendance.rank)
-        history = History(self._session, region, attendance.job, copies)
+        history = History(self.session, region, attendance.job, copies)
         self._saver = Saver(history, attendance, named, lend=lend)
         # The last save must end neither with the interpreter nor with this object.
         self._release = weakref.finalize(self, self._saver.release_unclosed)
@@ -380,7 +409,7 @@ class Run(Closing):
     @property
     def steps(self) -> list[int]:
         """The steps from which the run can resume, oldest first. Waits for the last save."""
-        return steps(self.name, session=self._session)
+        return steps(self.name, session=self.session)
 
     @property
     def stalled_seconds(self) -> float:
@@ -436,6 +465,14 @@ class Run(Closing):
             self._saver.history.wait()
             with _signals.deferred(interrupts=False):
                 self._saver.history.note(text)
+
+    def refuse_if_replaced(self) -> None:
+        """Raise `outlive.Fenced` if another job has taken the run over. It waits for the last save.
+
+        Call it before you write files that the successor writes too.
+        """
+        with self._using():
+            self._saver.history.refuse_if_replaced()
 
     def close(self) -> None:
         """Wait for this rank's last save, and let others go on with the run.
@@ -515,10 +552,22 @@ class Run(Closing):
     def _is_beside(self, new: Run) -> bool:
         # Another server may keep a run of the same name.
         is_replaced = self.name == new.name and (
-            _context_of(self._session) == _context_of(new._session)
+            _context_of(self.session) == _context_of(new.session)
             or self._saver.history.owner in new._saver.history.predecessors
         )
         return self._saver.is_here and self._ended is None and not is_replaced
+
+    def _may_be_replaced(self, session: outlive.Session) -> bool:
+        """Tell whether this session's site has the run's name with another owner, or hides it."""
+        history = self._saver.history
+        if self._ended is not None or not self._saver.is_here:
+            return False
+        try:
+            return session.describe(history.name).owner != history.owner
+        except outlive.NotFound:
+            return False
+        except outlive.NoAccess:
+            return True
 
     def _as_sharer(self) -> _sharing.Sharer:
         step = self.step if self.resumed or self._has_saved else None

@@ -4,13 +4,13 @@
 
 A callback saves an `outlive.torch.Run` from memory while the next step is computed. Only the
 Trainer can skip the data that it has seen, and it does so only for a checkpoint in a folder. So a
-job that resumes writes the saved step to a temporary folder once, and the Trainer loads that.
+job that resumes writes the saved step to a folder once, and the Trainer loads that.
 """
 
 from __future__ import annotations
 
-import json
-import tempfile
+import contextlib
+import copy
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -22,34 +22,22 @@ from transformers import TrainerCallback, trainer_callback
 import outlive
 import outlive.torch
 from outlive import _versions
-from outlive._run import _parts
-from outlive._trainer import _base, _folder, _order
-from outlive._trainer._adapters import Adapters
-from outlive._trainer._parts import TrainerParts
+from outlive._run import _optimizers, _parts
+from outlive._trainer import _base, _files, _folder, _log, _order
+from outlive._trainer._finish import Finish
+from outlive._trainer._parts import TrainerRun
+from outlive._trainer._trained import Trained as _Trained
 
 if TYPE_CHECKING:
     import os
     from collections.abc import Callable
 
-    import torch
     from transformers import Trainer
+
 
 # Each attempt during an outage stalls the training for `retry_for`, so they get rarer, up to this
 # many steps apart. Steps are the same on all ranks, and clocks are not.
 _MAX_PAUSE_STEPS = 64
-# The methods with which a Trainer writes and reads its checkpoints.
-_CHECKPOINTING = (
-    "save_model",
-    "_save",
-    "_save_checkpoint",
-    "_save_optimizer_and_scheduler",
-    "_save_rng_state",
-    "_save_scaler",
-    "_load_from_checkpoint",
-    "_load_optimizer_and_scheduler",
-    "_load_rng_state",
-    "_load_scaler",
-)
 
 
 def resume(
@@ -58,6 +46,7 @@ def resume(
     *,
     every: int = 1,
     keep_base: bool = False,
+    keep_files: bool = True,
     **options: Any,  # noqa: ANN401
 ) -> str | None:
     """Add a callback that saves `every` so many steps. Return the `resume_from_checkpoint`.
@@ -76,9 +65,13 @@ def resume(
     While the server is away, it warns, trains on, and tries again after 1, 2, 4 and at most 64
     steps, as `every` allows. Only the last save raises `outlive.Unreachable`.
 
-    Files that a subclass or a callback adds to the Trainer's checkpoints are not saved, and it
-    warns of code that may write some. Pass their state as further parts: `ema=ema`. These are
-    loaded now, and again after `on_train_begin` and the other events that a restart repeats.
+    The run keeps the model of the Trainer's best checkpoint, and a resume writes it back. Callbacks
+    such as `EarlyStoppingCallback` get their exported attributes back.
+
+    Files that a subclass or a callback adds to a checkpoint are saved with that step, and are in
+    the returned folder. A run with such files saves only the steps of checkpoints. To save more
+    often, pass `keep_files=False`, and their state as further parts: `ema=ema`. These are loaded
+    now, and again after `on_train_begin` and the other events that a restart repeats.
     Generators of random numbers stay as given until then, so the set-up draws the same again.
 
     If the sampler has a generator of its own, pass that as a part, or the `Sampler` if it has a
@@ -94,15 +87,14 @@ def resume(
     _check_parts_stay(trainer, options)
     if _skips_data(trainer):
         _order.refuse_places(options)
-        _order.keep_epoch_when_skipping()
-    _warn_of_additions(trainer, name)
+        _order.take_over_skipping()
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
     trainer.pop_callback(_Ahead)
-    callback = _Callback(trainer, name, every, options, keep_base=keep_base)
+    callback = _Callback(trainer, name, every, options, keep_base=keep_base, keep_files=keep_files)
     trainer.callback_handler.callbacks.insert(0, _Ahead(callback))
     trainer.add_callback(callback)
-    return callback.folder.name if callback.folder else None
+    return callback.folder.name
 
 
 def export(
@@ -124,94 +116,6 @@ def export(
         warnings.warn(f"the export of run {name} {lack}", stacklevel=2)
 
 
-class _Trained:
-    """The part of the run: all that a checkpoint of the Trainer holds."""
-
-    def __init__(self, trainer: Any) -> None:  # noqa: ANN401
-        self._trainer = trainer
-        self.order = _order.Order()
-        self.adapters = Adapters(trainer)
-        self.base = _base.Base({})
-        # The optimizer is made for these. A callback may freeze some later.
-        self._trained_first = _trained_names(trainer.model)
-        self.loaded: dict[str, Any] | None = None
-        self.stopped_before = 0
-        """The number of steps that was planned, if an evaluation has stopped the run early."""
-        self.has_batches = False
-        """Whether the batches of the next step have been fetched."""
-
-    @property
-    def model(self) -> object:
-        return self._trainer.model
-
-    def state_dict(self) -> dict[str, Any]:
-        contents, trained = _folder.contents(self._trainer), _trained_names(self._trainer.model)
-        adapters = self.adapters.state(contents["model"])
-        self.base.remove_from(contents["model"], set(trained))
-        return {
-            **contents,
-            "adapters": adapters,
-            "base": self.base.checksums,
-            "trained": trained,
-            "trained_first": self._trained_first,
-            "stopped_before": self.stopped_before,
-            "has_batches": self.has_batches,
-            **self.order.state(),
-        }
-
-    def load_state_dict(self, state_dict: dict[str, Any], /) -> None:
-        """Refuse another model. The Trainer would only warn, and after the name was taken."""
-        weights, checksums = self._trainer.model.state_dict(), state_dict.get("base", {})
-        present, saved = _shapes(weights), _shapes(state_dict["model"])
-        other = {key for key, _ in present ^ saved if key not in checksums}
-        first = state_dict.get("trained_first", state_dict["trained"])
-        if set(self._trained_first) != set(state_dict["trained"]):
-            other |= set(self._trained_first) ^ set(first)
-        if other:
-            message = (
-                f"the run was saved with another model, or trained other weights of it: "
-                f"{len(other)} differ, such as {min(other)}"
-            )
-            raise outlive.Invalid(message)
-        # A run that takes over from a living job loads twice.
-        if self.base.checksums != checksums:
-            self.base = _base.Base(weights, checksums)
-        self.base.require(checksums)
-        self.adapters.load(state_dict.get("adapters", {}))
-        self.loaded, self._trained_first = state_dict, first
-        self.order.load(state_dict)
-
-    def leave_base_out(self, run: _Run) -> None:
-        """Choose the weights that a new run does not save."""
-        if not (keys := self.adapters.base_keys()):
-            return
-        if run.format_level() >= _base.FORMAT_LEVEL:
-            self.base = _base.Base(self._trainer.model.state_dict(), keys)
-            return
-        message = (
-            f"run {run.name} saves the frozen base model with every step, so that the previous "
-            "release can resume it: runs that begin after `outlive upgrade finish` leave it out"
-        )
-        warnings.warn(message, stacklevel=4)
-
-
-class _Run(outlive.torch.Run):
-    def _make_parts(self, parts: dict[str, object]) -> TrainerParts:
-        self.parts = TrainerParts(parts)
-        return self.parts
-
-    @property
-    def has_lost_rank(self) -> bool:
-        return self._saver.ranks.has_lost_one
-
-    def format_level(self) -> int:
-        return self._session.format_level()
-
-    def refuse_if_replaced(self) -> None:
-        with self._using():
-            self._saver.history.refuse_if_replaced()
-
-
 class _Callback(TrainerCallback):
     """Saves a step when the next one begins.
 
@@ -222,22 +126,33 @@ class _Callback(TrainerCallback):
     A restart repeats the events before that point, so the user's parts are loaded after each.
     """
 
-    def __init__(
-        self, trainer: Trainer, name: str, every: int, options: dict[str, Any], *, keep_base: bool
+    def __init__(  # noqa: PLR0913
+        self,
+        trainer: Trainer,
+        name: str,
+        every: int,
+        options: dict[str, Any],
+        *,
+        keep_base: bool,
+        keep_files: bool,
     ) -> None:
         self._trainer = trainer
         self._every = every
-        self._best: int | None = None
+        self._keeps_files, self._given = keep_files, list(options.values())
+        self._best_step: int | None = None
+        # What corrects the Trainer's load of its optimizer, until the training begins.
+        self._loading = contextlib.ExitStack()
         # The Trainer's methods that `_wrap` has replaced: the original and its wrapper.
         self._wrapped: dict[str, tuple[object, object]] = {}
         # The steps that are not saved, since an attempt has met an outage.
         self._pause = range(0)
-        self.folder: tempfile.TemporaryDirectory[str] | None = None
+        self.folder = _folder.Temporary(trainer.args, name)
         self._part = part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
         # The Trainer seeds its sampler from the present random numbers, and loads the saved later.
         with _parts.same_random():
-            self._run = _Run(name, trainer=part, **{"group": group, **options})
+            self._run = TrainerRun(name, trainer=part, **{"group": group, **options})
+        self._best = _files.Best(trainer, self._run, options.get("copies", 0))
         self._first_step = self._step = self._run.step
         # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
         self._retries = trainer.args.auto_find_batch_size
@@ -245,24 +160,23 @@ class _Callback(TrainerCallback):
         self._loaded_parts = sorted(self._run.parts.loaded)
         # Whether nothing but an evaluation can have stopped the training.
         self._has_evaluated = False
-        self._finish: _Finish | None = None
+        self._finish: Finish | None = None
         saved, part.loaded = part.loaded, None
         # The folder of a step that ended an epoch, until the next epoch has begun.
         self._between_epochs: str | None = None
         self._had_batches = saved is not None and saved.get("has_batches", False)
         self._left_out = set(part.base.checksums)
+        self._of_loader = {key: saved.get(key) for key in _order.LOADING} if saved else {}
+        self._exported: dict[str, Any] = {}
         try:
+            format_level = self._run.session.format_level()
+            part.log.has_stream = format_level >= _log.FORMAT_LEVEL
             if keep_base:
                 part.base = _base.Base({})
             elif saved is None:
-                part.leave_base_out(self._run)
+                part.leave_base_out(name, format_level)
             if saved is not None:
-                self._run.parts.unload_generators()
-                self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
-                _folder.write(saved, Path(self.folder.name))
-                if float(json.loads(saved["progress"])["epoch"] or 0).is_integer():
-                    self._between_epochs = self.folder.name
-                self._finish = _Finish(trainer, name, self._step, saved.get("stopped_before", 0))
+                self._prepare_resume(saved)
         except BaseException:
             self.close()
             raise
@@ -273,6 +187,29 @@ class _Callback(TrainerCallback):
         if not _skips_data(trainer):
             # Save while a part that keeps the place in the data has not passed the next batches.
             self._wrap("get_batch_samples", lambda *_, **__: self._save_if_due(has_batches=False))
+
+    def _prepare_resume(self, saved: dict[str, Any]) -> None:
+        trainer, progress, layout = self._trainer, _folder.progress_in(saved), saved.get("layout")
+        self._run.parts.unload_generators()
+        self._best.restore(progress)
+        self.folder.write(saved, progress)
+        self._exported = progress["stateful_callbacks"]
+        if float(progress["epoch"] or 0).is_integer():
+            self._between_epochs = self.folder.name
+        lacks_files = self._keeps_files and self._part.added.lacks_files_of(self._step)
+        self._finish = Finish(
+            trainer,
+            self._run.name,
+            self._step,
+            saved.get("stopped_before", 0),
+            lacks_files=lacks_files,
+        )
+
+        def correct_load(*_: object, **__: object) -> None:
+            optimizer, modules = _optimizers.innermost(trainer.optimizer), {"model": trainer.model}
+            self._loading.enter_context(_optimizers.loading(optimizer, layout, modules))
+
+        self._wrap("_load_optimizer_and_scheduler", correct_load)
 
     def _wrap(self, method: str, first: Callable[..., None]) -> None:
         """Call `first` before a method of the Trainer that has no event, until `close`."""
@@ -292,6 +229,7 @@ class _Callback(TrainerCallback):
     def before_training(self) -> None:
         """Get behind the callbacks that were added since, also by the Trainer's own load."""
         self._trainer.add_callback(self._trainer.pop_callback(self) or self)
+        self._loading.close()
         self._part.order.begin_training(self._run.name)
 
     def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -309,10 +247,15 @@ class _Callback(TrainerCallback):
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
-        self._best = state.best_global_step
-        _look_for_best(self._trainer, self._run.name)
+        self._best_step = state.best_global_step
+        self._best.begin_training()
+        self._part.added.begin_training(self._run, self._given, keeps=self._keeps_files)
+        if self._part.batches:
+            self._part.batches.close()
+        if _skips_data(self._trainer):
+            self._part.batches = _order.follow_loader(self._trainer, self._of_loader)
         self._load_parts_again()
-        if self._finish and self._finish.skipped_epochs and self.folder:
+        if self._finish and self._finish.skipped_epochs and self.folder.name:
             state.num_train_epochs = self._finish.skipped_epochs
             self._trainer._load_rng_state(self.folder.name)  # noqa: SLF001
         elif step:
@@ -328,6 +271,8 @@ class _Callback(TrainerCallback):
 
     def before_step(self) -> None:
         self._epoch_has_steps = True
+        if self._part.batches:
+            self._part.batches.end_replay()
         self._part.order.end_skipping(self._run.name, self._run.parts)
         if self._had_batches and self._trainer.state.global_step == self._first_step:
             self._run.parts.load_changed()
@@ -360,10 +305,17 @@ class _Callback(TrainerCallback):
         is_candidate = self._trainer.args.save_strategy == "best"
         self._guard_folder(will_save=self._trainer.control.should_save or is_candidate)
 
+    def on_save(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        if not self._is_closed:
+            self._best.note_checkpoint()
+            self._part.added.take_from_checkpoint(self._run)
+
     def _guard_folder(self, *, will_save: bool) -> None:
         """Stop a replaced job before the Trainer overwrites or rotates its successor's files."""
         if will_save and not (self._is_closed or self._pause):
-            self._run.refuse_if_replaced()
+            # The next save reports an outage.
+            with contextlib.suppress(outlive.Unreachable):
+                self._run.refuse_if_replaced()
 
     def before_decision(self, *, is_evaluation: bool) -> None:
         """Note at which event the other callbacks may now stop the training."""
@@ -385,19 +337,20 @@ class _Callback(TrainerCallback):
                 "ignore that: the Trainer finds the place itself"
             )
             raise outlive.Invalid(message)
-        if self._is_within_epoch():
+        if self._is_within_epoch() and self._part.added.allows(state.global_step):
             self._save()
 
     def on_log(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         # The last event before other callbacks end the training, which a restart repeats.
         # Not the event's `logs`, from which earlier callbacks remove keys.
-        if any(map(_folder.SUMMARY.issubset, self._trainer.state.log_history[-1:])):
+        if any(map(_log.SUMMARY.issubset, self._trainer.state.log_history[-1:])):
             self._save_last()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         # A subclass of the Trainer may keep its logs from the callbacks.
         self._save_last()
         self.close()
+        self._best.refuse_if_lost()
 
     def close(self) -> None:
         self._is_closed = True
@@ -407,6 +360,9 @@ class _Callback(TrainerCallback):
         finish, self._finish = self._finish, None
         if finish is not None:
             finish.remove()
+        self._loading.close()
+        if self._part.batches:
+            self._part.batches.close()
         self._drop_loaded()
         self._run.close()
 
@@ -415,11 +371,13 @@ class _Callback(TrainerCallback):
 
     def _load_parts_again(self) -> None:
         if self._trainer.state.global_step == self._first_step:
+            _load_exported(self._trainer, self._exported, self._given)
             self._run.parts.load_again()
 
     def _save_if_due(self, *, has_batches: bool) -> None:
-        step = self._trainer.state.global_step
-        if step % self._every or step in self._pause:
+        step, added = self._trainer.state.global_step, self._part.added
+        is_due = added.has_files_of(step) or (not step % self._every and added.allows(step))
+        if not is_due or step in self._pause:
             return
         try:
             self._save(has_batches=has_batches)
@@ -437,27 +395,31 @@ class _Callback(TrainerCallback):
             self._pause = range(0)
 
     def _save_last(self) -> None:
-        if self._has_evaluated and self._trainer.control.should_training_stop:
-            self._part.stopped_before = self._trainer.state.max_steps
-        self._save()
+        state = self._trainer.state
+        is_stopped = self._has_evaluated and self._trainer.control.should_training_stop
+        if is_stopped:
+            self._part.stopped_before = state.max_steps
+        is_finished = is_stopped or state.global_step >= state.max_steps
+        if is_finished or self._part.added.allows(state.global_step):
+            self._save()
 
     def _save(self, *, has_batches: bool = False) -> None:
         step = self._trainer.state.global_step
         # An evaluation after an interruption may find a better model, and delete the former best.
         best = self._trainer.state.best_global_step
-        is_new = step > self._step or best != self._best
+        is_new = step > self._step or best != self._best_step
         # Half a step of accumulated gradients has changed buffers and random numbers.
         if is_new and not (self._is_closed or self._is_within_step):
             self._trainer.store_flos()
             self._part.has_batches = has_batches
+            self._best.store()
             self._run.save(step)
-            self._step, self._best = step, best
+            self._step, self._best_step = step, best
 
     def _drop_loaded(self) -> None:
         self._run.parts.loaded.clear()
-        folder, self.folder = self.folder, None
-        if folder is not None:
-            folder.cleanup()
+        self._exported, self._of_loader = {}, {}
+        self.folder.remove()
 
 
 class _Ahead(TrainerCallback):
@@ -488,31 +450,6 @@ class _Ahead(TrainerCallback):
         self._callback.before_epoch_ends()
 
 
-class _Finish:
-    """Leaves the Trainer of a finished run no epoch: callbacks can stop it only after a step."""
-
-    def __init__(self, trainer: Any, name: str, step: int, stopped_before: int) -> None:  # noqa: ANN401
-        self._trainer = trainer
-        self._plan = trainer.set_initial_training_values
-        self.skipped_epochs = 0
-
-        def plan(*arguments: object, **options: object) -> tuple[Any, ...]:
-            epochs, *others, steps = self._plan(*arguments, **options)
-            if step < steps <= stopped_before:
-                message = (
-                    f"an evaluation has stopped run {name} at step {step}, so it trains no "
-                    f"further: to go on, plan more than {stopped_before} steps, or go back"
-                )
-                warnings.warn(message, stacklevel=2)
-            self.skipped_epochs = epochs if steps <= max(step, stopped_before) else 0
-            return epochs - self.skipped_epochs, *others, steps
-
-        trainer.set_initial_training_values = plan
-
-    def remove(self) -> None:
-        self._trainer.set_initial_training_values = self._plan
-
-
 def _check_is_replicated(trainer: Any) -> None:  # noqa: ANN401
     is_sharded = any(hasattr(weight, "placements") for weight in trainer.model.parameters())
     if is_sharded or trainer.is_fsdp_enabled or trainer.is_deepspeed_enabled:
@@ -540,53 +477,18 @@ def _check_parts_stay(trainer: Any, options: dict[str, Any]) -> None:  # noqa: A
             raise outlive.Invalid(message)
 
 
-def _warn_of_additions(trainer: Any, name: str) -> None:  # noqa: ANN401
-    """Name the code that may add to a checkpoint's folder: a run is saved without one."""
-    hooks = [(trainer, method) for method in _CHECKPOINTING]
-    hooks += [(callback, "on_save") for callback in trainer.callback_handler.callbacks]
-    added = [
-        f"{type(owner).__name__}.{method}"
-        for owner, method in hooks
-        if hasattr(owner, method) and not _is_standard(getattr(owner, method))
-    ]
-    if added:
-        message = (
-            f"run {name} does not keep what {', '.join(added)} may add to a checkpoint: if the "
-            "training depends on that, pass it as a part with `state_dict` and `load_state_dict`, "
-            "as in `resume(trainer, name, ema=ema)`"
-        )
-        warnings.warn(message, stacklevel=3)
-
-
-def _look_for_best(trainer: Any, name: str) -> None:  # noqa: ANN401
-    best, step = trainer.state.best_model_checkpoint, trainer.state.best_global_step
-    if not best and step and trainer.args.load_best_model_at_end:
-        # Some versions of the Trainer have dropped the missing path by now.
-        best = Path(trainer.args.output_dir, f"checkpoint-{step}")
-        trainer.state.best_model_checkpoint = str(best) if best.exists() else None
-    if best and trainer.args.should_save and not Path(best).exists():
-        message = (
-            f"the best model of run {name} so far was in {best}, which this host lacks: put it "
-            "there, or `load_best_model_at_end` may give the last weights"
-        )
-        warnings.warn(message, stacklevel=3)
+def _load_exported(trainer: Any, exported: dict[str, Any], parts: list[object]) -> None:  # noqa: ANN401
+    """Give callbacks their saved attributes. Their arguments stay as the program has set them."""
+    for kind, states in exported.items():
+        callbacks = [it for it in trainer.callback_handler.callbacks if type(it).__name__ == kind]
+        listed = states if isinstance(states, list) else [states]
+        for callback, state in zip(callbacks, listed, strict=False):
+            if not any(callback is part for part in parts):
+                for key, value in state.get("attributes", {}).items():
+                    setattr(callback, key, copy.deepcopy(value))
 
 
 def _skips_data(trainer: Any) -> bool:  # noqa: ANN401
     # A subclass may skip nothing, because its sampler knows its own place.
     skip = getattr(trainer, "get_resumed_dataloader", None)
-    return not trainer.args.ignore_data_skip and (not skip or _is_standard(skip))
-
-
-def _is_standard(method: object) -> bool:
-    # Not `__module__`, which `functools.wraps` copies.
-    module = getattr(method, "__globals__", {}).get("__name__", "")
-    return module.partition(".")[0] in ("transformers", "outlive")
-
-
-def _trained_names(model: torch.nn.Module) -> list[str]:
-    return [name for name, weight in model.named_parameters() if weight.requires_grad]
-
-
-def _shapes(state: dict[str, Any]) -> set[tuple[str, tuple[int, ...]]]:
-    return {(key, tuple(getattr(value, "shape", ()))) for key, value in state.items()}
+    return not trainer.args.ignore_data_skip and (not skip or _files.is_standard(skip))

@@ -78,6 +78,14 @@ impl Reader {
         Ok(found.map(SnapshotInfo::from))
     }
 
+    /// The state as `load` gives it, without the bytes of its snapshot.
+    #[pyo3(name = "_outline")]
+    fn outline(&self, py: Python<'_>) -> PyResult<(Option<SnapshotInfo>, Vec<Set>)> {
+        let outline = self.with(py, Backup::outline)?;
+        let updates = outline.updates.into_iter().map(Set::from).collect();
+        Ok((outline.snapshot.map(SnapshotInfo::from), updates))
+    }
+
     /// Fills buffers with the bytes of a snapshot, and verifies them. Each range is an offset in
     /// the snapshot and a buffer. Little else of the snapshot is transferred. After an exception
     /// the content of the buffers is not valid.

@@ -497,6 +497,76 @@ def export():
     outlive.torch.delete(NAME)
 
 
+def trainer_files():
+    import safetensors.torch  # noqa: PLC0415
+    import transformers  # noqa: PLC0415
+    from trainer.support import Crash, Model  # noqa: PLC0415
+
+    import outlive.transformers  # noqa: PLC0415
+
+    class Adds(transformers.TrainerCallback):
+        def on_save(self, args, state, control, **_):
+            Path(args.output_dir, f"checkpoint-{state.global_step}", "added").touch()
+
+    def fit(rank, host, crash):
+        os.environ.update(RANK=str(rank), LOCAL_RANK=str(rank), MASTER_ADDR="127.0.0.1")
+        os.environ.update(WORLD_SIZE="2", LOCAL_WORLD_SIZE="2")
+        options = {"eval_strategy": "steps", "eval_steps": 2, "save_steps": 2, "max_steps": 6}
+        best = {"load_best_model_at_end": True, "metric_for_best_model": "step"}
+        arguments = transformers.TrainingArguments(
+            f"{FOLDER}/{host}", use_cpu=True, greater_is_better=False, **options, **best
+        )
+        data = [{"x": torch.ones(4), "labels": 1.0}] * 32
+        # Only one rank has the callback that adds files.
+        callbacks = [Crash(crash), *[Adds()] * (rank == 0)]
+        trainer = transformers.Trainer(Model(4), arguments, None, data, data, callbacks=callbacks)
+        trainer.evaluate = lambda **_: {"eval_step": trainer.state.global_step}
+        folder = outlive.transformers.resume(trainer, NAME)
+        with contextlib.suppress(InterruptedError):
+            trainer.train(folder)
+        if not crash:
+            first = safetensors.torch.load_file(f"{FOLDER}/first/checkpoint-2/model.safetensors")
+            torch.testing.assert_close(trainer.model.state_dict(), first, rtol=0, atol=0)
+
+    assert job(fit, "first", 6) == [0, 0]
+    assert outlive.torch.steps(NAME) == [2, 4]
+    assert job(fit, "second", None) == [0, 0]
+    outlive.torch.delete(NAME)
+
+
+def with_lightning():
+    import lightning  # noqa: PLC0415
+    from loaders import Noisy  # noqa: PLC0415
+    from test_lightning_resume import Module  # noqa: PLC0415
+
+    import outlive.lightning  # noqa: PLC0415
+
+    def fit(rank, name, crash_at):
+        os.environ.update(LOCAL_RANK=str(rank), PL_GLOBAL_SEED="1")
+        plugin = outlive.lightning.CheckpointIO(name)
+        saving = lightning.pytorch.callbacks.ModelCheckpoint(
+            f"{FOLDER}/{name}", every_n_train_steps=1
+        )
+        options = {"accelerator": "cpu", "devices": 2, "strategy": "ddp", "logger": False}
+        trainer = lightning.Trainer(plugins=plugin, callbacks=saving, max_epochs=2, **options)
+        module, loader = Module(crash_at), torch.utils.data.DataLoader(Noisy(8), shuffle=True)
+        module.on_train_start = lambda: torch.manual_seed(rank)
+        with contextlib.suppress(InterruptedError):
+            trainer.fit(module, loader, ckpt_path=plugin.latest())
+        Path(FOLDER, f"{name}-{rank}").write_text(str(module.seen[-2:]))
+
+    for name, crash_at in ((f"{NAME}-calm", None), (NAME, 6), (NAME, None)):
+        assert job(fit, name, crash_at) == [0, 0]
+    calm, resumed = (
+        [Path(FOLDER, f"{name}-{rank}").read_text() for rank in range(2)]
+        for name in (f"{NAME}-calm", NAME)
+    )
+    assert calm == resumed
+    assert calm[0] != calm[1]
+    for name in (f"{NAME}-calm", NAME):
+        outlive.lightning.delete(name)
+
+
 # The first optimizer imports much, which each rank would do again.
 torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
 SCENARIOS = {
@@ -511,5 +581,7 @@ SCENARIOS = {
     "changed_groups": changed_groups,
     "wrapped": wrapped,
     "export": export,
+    "trainer_files": trainer_files,
+    "lightning": with_lightning,
 }
 SCENARIOS.get(SCENARIO, killed)()

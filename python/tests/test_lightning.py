@@ -397,21 +397,32 @@ def test_an_export_of_fabric_is_not_the_latest(make, tmp_path, has_optimizer):
         assert checkpoints.latest() == str(tmp_path / "full")
 
 
-def test_an_asynchronous_save_warns_and_makes_its_folder_first(make, tmp_path, monkeypatch):
+def test_a_save_makes_its_folder_first(make, tmp_path, monkeypatch):
     save, had_folder = _shelf.save, []
 
     def watching(*arguments, **options):
         had_folder.append((tmp_path / "new").is_dir())
         return save(*arguments, **options)
 
-    wrapper = lightning.pytorch.plugins.AsyncCheckpointIO(make())
+    checkpoints = make()
     monkeypatch.setattr(_shelf, "save", watching)
-    wrapper.checkpoint_io.save_checkpoint({"step": 1}, tmp_path / "new/a.ckpt")
+    checkpoints.save_checkpoint({"step": 1}, tmp_path / "new/a.ckpt")
     assert had_folder[0]
-    with pytest.warns(UserWarning, match="AsyncCheckpointIO"):  # noqa: PT031
-        wrapper.save_checkpoint({"step": 2}, tmp_path / "new/a.ckpt")
-        wrapper.teardown()
-    assert wrapper.load_checkpoint(tmp_path / "new/a.ckpt") == {"step": 2}
+
+
+def test_the_asynchronous_wrapper_is_refused_before_it_changes_anything(make, tmp_path):
+    checkpoints, path = make(), tmp_path / "a.ckpt"
+    checkpoints.save_checkpoint({"step": 1}, path)
+    wrapper = lightning.pytorch.plugins.AsyncCheckpointIO(checkpoints)
+    for call in (
+        lambda: lightning.Trainer(plugins=[wrapper], accelerator="cpu", logger=False),
+        checkpoints.latest,
+        lambda: wrapper.remove_checkpoint(path),
+        lambda: (wrapper.save_checkpoint({"step": 2}, path), wrapper.teardown()),
+    ):
+        with pytest.raises(outlive.Invalid, match="AsyncCheckpointIO"):
+            call()
+    assert checkpoints.load_checkpoint(path) == {"step": 1}
 
 
 @pytest.mark.skipif(_versions.is_before(lightning, "2.3"), reason="it lacks this strategy")

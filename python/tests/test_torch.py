@@ -1,4 +1,5 @@
 import collections
+import contextlib
 import os
 import signal
 import subprocess
@@ -10,6 +11,8 @@ import pytest
 import outlive
 
 torch = pytest.importorskip("torch")
+
+from run_support import elsewhere  # noqa: E402
 
 import outlive.torch  # noqa: E402
 import outlive.weights  # noqa: E402
@@ -307,6 +310,62 @@ def test_a_save_goes_on_if_another_replaces_the_region(session, name, monkeypatc
     monkeypatch.setattr("outlive._contents.refuse_unless_plain", overtaken)
     outlive.torch.save(2, name, session=session)
     assert outlive.torch.load(name, session=session) == 2
+
+
+def test_a_small_state_takes_little_room_and_can_grow(session, name):
+    for _ in range(3):
+        outlive.torch.save(torch.ones(256), name, session=session)
+    assert session.describe(name).size < 1 << 20
+    outlive.torch.save(torch.ones(1 << 20), name, session=session)
+    assert len(outlive.torch.load(name, session=session)) == 1 << 20
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_replaced_job_does_not_overwrite_the_best_model(session, name, has_ended):
+    best, other = f"{name}-best", f"{name}-other"
+    old, second = (outlive.torch.Run(it, session=session) for it in (name, other))
+    old.save(1)
+    outlive.torch.save("old", best, session=session)
+    old.settle()
+    with elsewhere():
+        new = outlive.torch.Run(name, session=session)
+        outlive.torch.save("new", best, session=session)
+        if has_ended:
+            new.close()
+    for options in ({"session": session}, {"run": old}):
+        with pytest.raises(outlive.Fenced):
+            outlive.torch.save("old", best, **options)
+    assert outlive.torch.load(best, session=session) == "new"
+    outlive.torch.save("of the second run", best, run=second)
+    for run in (old, second, new):
+        with contextlib.suppress(outlive.Fenced):
+            run.close()
+    outlive.torch.save("without a run", best, session=session)
+    for region in (best, other):
+        session.delete(region)
+
+
+RESUME = """
+import sys, torch, outlive.torch
+def peak():
+    return int(open("/proc/self/status").read().split("VmHWM:")[1].split()[0]) << 10
+model = torch.nn.ParameterList(torch.ones(1 << 21) for _ in range(8))
+before = peak()
+with outlive.torch.Run(sys.argv[1], model=model) as run:
+    print(run.step, run.notes[0]["loss"], (peak() - before) / (64 << 20))
+"""
+
+
+def test_a_resume_holds_one_copy_of_the_state(server, session, name):
+    model = torch.nn.ParameterList(torch.ones(1 << 21) for _ in range(8))
+    with outlive.torch.Run(name, session=session, model=model, keep=1, older=0) as run:
+        run.save(1)
+        run.note(loss=3)
+    environment = {**os.environ, "OUTLIVE_CONTEXT": str(server.context)}
+    output = subprocess.check_output([sys.executable, "-c", RESUME, name], env=environment)
+    step, loss, copies = map(float, output.split())
+    assert (step, loss) == (1, 3)
+    assert copies < 1.6
 
 
 def test_weights_that_other_tools_would_miss_are_named(session, name, recwarn):

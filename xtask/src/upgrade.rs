@@ -28,7 +28,12 @@ const COMMIT: &str = "8794acb7";
 /// Where its sources are unpacked. The tests look there for its guides, and for its command.
 const FOLDER: &str = "target/previous-release";
 /// Its Python tests that expect a wrong result, each with what has corrected it.
-const INTENDED_DIFFERENCES: &[&str] = &[];
+const INTENDED_DIFFERENCES: &[&str] = &[
+    // The run keeps the best model, so no host lacks it.
+    "tests/trainer/test_resume.py::test_a_best_model_that_this_host_lacks_is_named",
+    // The wrapper could lose checkpoints, and is refused.
+    "tests/test_lightning.py::test_an_asynchronous_save_warns_and_makes_its_folder_first",
+];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
     let (heading, folder) = ("the previous release", root().join(FOLDER));

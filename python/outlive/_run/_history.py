@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import outlive
 from outlive import _contents, _room, _steps
 from outlive._run import _signals
+from outlive._state import _filling
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Sequence
 
     from outlive._state._staging import Staged
     from outlive._steps import Kept
@@ -83,9 +84,28 @@ class History:
             self._reader = None
         return self._look(self._info, goes_back=goes_back)
 
-    def read(self, kept: Kept | None) -> outlive.State:
-        """Return a step, or the newest one with its notes."""
-        return self._read().load(sequence=kept.sequence if kept else None)
+    def image(self, kept: Kept) -> outlive.Set | None:
+        """Return the bytes of a step."""
+        return self._read().load(sequence=kept.sequence).snapshot
+
+    def state(self, kept: Kept | None, meshes: Sequence[Any]) -> Any:  # noqa: ANN401
+        """Return a step or the newest one. Its tensors are the only copy that this makes."""
+
+        def read(reader: outlive.Reader) -> object:
+            wanted = (kept.sequence if kept else None, None, None)
+            snapshot = _contents.find(self._session, reader, self.name, wanted)
+            return _filling.load_state(reader, snapshot, meshes=meshes)
+
+        # A living job may overwrite its newest step meanwhile.
+        for _ in range(0 if kept else _contents.ATTEMPTS - 1):
+            with contextlib.suppress(outlive.NotFound):
+                return read(self._read())
+            self._reader = None
+        return read(self._read())
+
+    def notes(self) -> list[bytes]:
+        """Return the notes of the newest step."""
+        return list(map(bytes, self._read()._outline()[1]))  # noqa: SLF001
 
     def compare(self, kept: Kept, parts: object) -> tuple[bool, bool]:
         """Tell whether a step has the tensors of these parts, and whether their other values."""
@@ -148,15 +168,16 @@ class History:
             self._refuse_unless(info, f"{_OWNER} {self._job},")
 
     def refuse_if_replaced(self) -> None:
-        """Raise `outlive.Fenced` if another job has the run. The next save reports other errors."""
+        """Raise `outlive.Fenced` if another job has the run, or had it since this one took it."""
         self.wait()
-        try:
+        # The next save makes a region that is gone again.
+        with contextlib.suppress(outlive.NotFound):
             self._reopen()
-            self.kept()
-        except outlive.Fenced:
-            raise
-        except outlive.Error:
-            self._reader = None
+            info = self._session.describe(self.name)
+            if info.generation > self._owned().generation and info.owner != self.owner:
+                error = outlive.Fenced(f"another job has taken run {self.name} over")
+                error.generation = info.generation
+                raise error
 
     def follow_copies(self) -> None:
         """Give an existing region the number of copies that was asked for, or raise."""

@@ -13,6 +13,7 @@ import numpy as np
 import torch
 
 import outlive
+from outlive._run import _optimizers
 from outlive._state import _image, _shards, _staging
 
 if TYPE_CHECKING:
@@ -34,13 +35,24 @@ class Parts:
         self._parts = {name: _stateful(name, part) for name, part in parts.items()}
         self._given = dict(parts)
         self._meshes: list[Any] = []
+        # The optimizers that load the parts' states, and their layouts now and in the loaded step.
+        self._loading = {
+            name: (optimizer, _optimizers.Layout())
+            for name, part in self._parts.items()
+            if isinstance(optimizer := _loading_optimizer(part), torch.optim.Optimizer)
+        }
+        self._layouts: dict[str, str] = {}
         self.changed: list[str] = []
         """The parts that were given a saved state, also if they refused it."""
 
     def state(self) -> dict[str, Any]:
         """Return the state. Its tensors are those of the parts."""
         parts = {name: part.state_dict() for name, part in self._parts.items()}
-        return {"parts": parts, "random": get_random()}
+        modules = self.targets()
+        layouts = {
+            name: it.of(optimizer, modules) for name, (optimizer, it) in self._loading.items()
+        }
+        return {"parts": parts, "random": get_random(), "layouts": layouts}
 
     def check(self) -> None:
         """Refuse what cannot be saved, as far as asking for it cannot change the training.
@@ -110,21 +122,23 @@ class Parts:
         theirs = {at for part in other.targets().values() for at in _identities(part)}
         return [name for name, part in self.targets().items() if _identities(part) & theirs]
 
-    def load(self, name: str, image: outlive.Set) -> dict[str, Any]:
-        """Give the parts their states from an image of this run, and return all that it holds."""
+    def read(self, step: Callable[..., dict[str, Any]]) -> dict[str, Any]:
+        """Return the state that `step` reads when it is given the parts' `meshes`."""
         for module in self._modules():
             if _is_fsdp2(module):
                 module.reshard()
         # Detached as in a `state_dict`: a weight's attributes may be any objects.
         sharded = [weight.detach() for weight in self._weights() if hasattr(weight, "device_mesh")]
         self._meshes = self._meshes or _image.meshes(sharded)
-        state: dict[str, Any] = {}
         with contextlib.suppress(_shards.NoMesh):
-            state = _image.decode(image, own=True, meshes=self._meshes)
-        if not state:
-            # A part may wrap a sharded model. The load undoes what asking it sets off.
-            self._meshes += _image.meshes(self.state())
-            state = _image.decode(image, own=True, meshes=self._meshes)
+            return step(meshes=self._meshes)
+        # A part may wrap a sharded model. The load undoes what asking it sets off.
+        self._meshes += _image.meshes(self.state())
+        return step(meshes=self._meshes)
+
+    def load(self, name: str, state: dict[str, Any]) -> None:
+        """Give the parts their states from a step of this run."""
+        self._layouts = state.get("layouts", {})
         other = self._parts.keys() ^ state["parts"].keys()
         if other:
             message = f"run {name} was saved with other parts; the difference: {sorted(other)}"
@@ -133,24 +147,25 @@ class Parts:
             if key not in self.changed:
                 self.changed.append(key)
             self.give(key, state["parts"][key])
-        return state
 
     def give(self, key: str, state: object) -> None:
         """Let one part load its state."""
-        self._parts[key].load_state_dict(state)
+        with contextlib.ExitStack() as loading:
+            if key in self._loading:
+                optimizer, layout = self._loading[key][0], self._layouts.get(key)
+                loading.enter_context(_optimizers.loading(optimizer, layout, self.targets()))
+            self._parts[key].load_state_dict(state)
 
     def state_in(self, image: outlive.Set) -> dict[str, Any]:
         """Return what `state` gave when the image that was loaded was saved."""
         saved = _image.decode(image, meshes=self._meshes)
-        return {"parts": saved["parts"], "random": saved["random"]}
+        return {key: saved[key] for key in ("parts", "random", "layouts") if key in saved}
 
     def optimizers(self) -> list[torch.optim.Optimizer]:
         """Return the optimizers, without wrappers such as accelerate's."""
         found = []
         for part in self._parts.values():
-            inner = part
-            while (wrapped := _wrapped_optimizer(inner)) is not None:
-                inner = wrapped
+            inner = _optimizers.innermost(part)
             if isinstance(inner, torch.optim.Optimizer) and inner not in found:
                 found.append(inner)
         return found
@@ -242,11 +257,11 @@ def _identities(part: object) -> set[int]:
     return {id(part), *(id(weight) for weight in weights if weight.requires_grad)}
 
 
-def _wrapped_optimizer(part: object) -> object:
-    """Return the optimizer within one of accelerate's wrappers, or of torch's for local SGD."""
-    name = "optim" if type(part).__name__ == "PostLocalSGDOptimizer" else "optimizer"
-    wrapped = getattr(part, name, None)
-    return wrapped if isinstance(wrapped, torch.optim.Optimizer) else None
+def _loading_optimizer(part: object) -> object:
+    if isinstance(part, _OptimizerShard):
+        return part.optimizer.optim
+    # A scheduler has an optimizer too, and loads none of its state.
+    return _optimizers.innermost(part) if isinstance(part, torch.optim.Optimizer) else None
 
 
 def _is_fsdp(module: object) -> bool:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import warnings
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import outlive
 from outlive import _steps
+from outlive._state import _image
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -92,7 +94,7 @@ class Start:
                 return False, False
             damage = first.damage
             try:
-                notes.extend(map(bytes, self._history.read(None).updates))
+                notes.extend(self._history.notes())
             except outlive.Corrupt as error:
                 damage = error
             if damage:
@@ -185,14 +187,17 @@ class Start:
         # The notes follow the newest snapshot, and may be what is damaged.
         has_notes = step is None and wanted is not None and wanted.save == found.kept[-1].save
         try:
-            state = self._history.read(None if has_notes else wanted)
+            notes = self._history.notes() if has_notes else []
+            # The former job may overwrite a step before this one has gone back to it.
+            image = self._history.image(wanted) if wanted and step is not None else None
+            read: Callable[..., Any] = functools.partial(self._history.state, wanted)
+            if image is not None:
+                read = functools.partial(_image.decode, image, own=True)
+            loaded = self._parts.read(read)
         except outlive.Corrupt as error:
             self._name_the_way_back(error)
-        if state.snapshot is not None:
-            loaded = self._parts.load(self._name, state.snapshot)
-            notes = [bytes(update) for update in state.updates if step is None]
-            image = None if step is None else state.snapshot
-            self.resumed = Resumed(loaded["step"], loaded["random"], notes, image)
+        self._parts.load(self._name, loaded)
+        self.resumed = Resumed(loaded["step"], loaded["random"], notes, image)
 
     def _name_the_way_back(self, damage: outlive.Corrupt) -> NoReturn:
         others = [kept.save.step for kept in self.steps if kept.sequence != damage.sequence]

@@ -5,10 +5,13 @@ from __future__ import annotations
 import contextlib
 import copy
 import dataclasses
+import hashlib
 import json
 import random
+import shutil
+import tempfile
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import numpy as np
 import torch
@@ -19,7 +22,7 @@ import outlive
 import outlive.torch
 from outlive import _contents, _room, _steps, _versions
 from outlive._state import _filling
-from outlive._trainer import _adapters, _pretrained
+from outlive._trainer import _adapters, _files, _log, _pretrained
 
 # The files of a Trainer's checkpoint that `torch.save` writes, by the part of the state.
 _FILES = {
@@ -28,11 +31,50 @@ _FILES = {
     "scheduler": "scheduler.pt",
     "scaler": "scaler.pt",
 }
-# Only the line that the Trainer logs when a training ends has all of these keys.
-SUMMARY = frozenset(("train_runtime", "train_loss", "total_flos"))
 
 
-def contents(trainer: Any) -> dict[str, Any]:  # noqa: ANN401
+class Temporary:
+    """The folder from which one rank resumes, of which a killed job leaves next to nothing.
+
+    Its large files are links to temporary files without a name, which end with the process. The
+    folder itself is in the Trainer's output folder, where the run's next job removes it.
+    """
+
+    def __init__(self, args: Any, run: str) -> None:  # noqa: ANN401
+        """Note what earlier jobs have left. Once the run is taken, there may be a successor's."""
+        self.name: str | None = None
+        self._parent = Path(args.output_dir).absolute()
+        # `push_to_hub` leaves names with this first character out.
+        digest = hashlib.sha256(run.encode()).hexdigest()[:16]
+        self._prefix = f"_outlive-{digest}-{args.process_index}-"
+        self._left = list(self._parent.glob(f"{self._prefix}*"))
+        self._folder: tempfile.TemporaryDirectory[str] | None = None
+        self._unnamed: list[IO[bytes]] = []
+
+    def write(self, saved: dict[str, Any], progress: dict[str, Any]) -> None:
+        """Make the folder, and remove those of earlier jobs."""
+        for left in self._left:
+            shutil.rmtree(left, ignore_errors=True)
+        self._parent.mkdir(parents=True, exist_ok=True)
+        self._folder = tempfile.TemporaryDirectory(prefix=self._prefix, dir=self._parent)
+        self.name = self._folder.name
+        for key in _FILES.keys() & saved.keys():
+            self._unnamed.append(file := tempfile.TemporaryFile())  # noqa: SIM115
+            Path(self.name, _FILES[key]).symlink_to(f"/proc/self/fd/{file.fileno()}")
+        write(saved, progress, Path(self.name))
+
+    def remove(self) -> None:
+        """Remove the folder, if there is one."""
+        folder, self._folder, self.name = self._folder, None, None
+        if folder is not None:
+            folder.cleanup()
+        while self._unnamed:
+            with self._unnamed.pop() as file:
+                # A loader's forked workers keep it open.
+                file.truncate(0)
+
+
+def contents(trainer: Any, log: _log.Log) -> dict[str, Any]:  # noqa: ANN401
     """Return what `write` and `export` need. Its tensors are those of the Trainer."""
     parts = {
         "model": trainer.model,
@@ -40,27 +82,37 @@ def contents(trainer: Any) -> dict[str, Any]:  # noqa: ANN401
         "scheduler": trainer.lr_scheduler,
         "scaler": getattr(trainer.accelerator, "scaler", None),
     }
+    stream, lines = log.split(trainer.state.log_history)
     return {
         **{key: part.state_dict() for key, part in parts.items() if part is not None},
         "config": _config(trainer.model),
         "generation_config": _generation_config(trainer.model),
-        "has_tokenizer": _has_tokenizer(trainer),
-        "progress": _progress(trainer),
+        "has_tokenizer": _files.processor_of(trainer) is not None,
+        "progress": _progress(trainer, lines),
+        "log": stream,
         "ranks": trainer.args.world_size,
         "random_file": _random_file(trainer.args),
         "random": _random(is_distributed=trainer.args.world_size > 1),
     }
 
 
-def write(saved: dict[str, Any], folder: Path) -> None:
+def progress_in(saved: dict[str, Any]) -> dict[str, Any]:
+    """Return the Trainer's state with its whole log."""
+    progress: dict[str, Any] = json.loads(saved["progress"])
+    progress["log_history"][:0] = _log.lines_in(saved.get("log", b""))
+    return progress
+
+
+def write(saved: dict[str, Any], progress: dict[str, Any], folder: Path) -> None:
     """Write the files from which one rank resumes."""
+    _files.write(saved.get("files", {}), folder)
     for key, file in {**_FILES, "random": Path(saved["random_file"]).name}.items():
         if key in saved:
             torch.save(saved[key], folder / file)
     for key in ("config", "generation_config"):
         if saved.get(key) is not None:
             (folder / f"{key}.json").write_text(saved[key], encoding="utf-8")
-    (folder / "trainer_state.json").write_text(saved["progress"], encoding="utf-8")
+    (folder / "trainer_state.json").write_text(json.dumps(progress), encoding="utf-8")
 
 
 def renew_random(args: Any, folder: Path) -> None:  # noqa: ANN401
@@ -77,7 +129,7 @@ def export(session: outlive.Session, name: str, step: int | None, folder: Path) 
         # Its weights might be preferred to the exported ones.
         message = f"{folder} is not empty"
         raise FileExistsError(message)
-    write(saved, folder)
+    write(saved, progress_in(saved), folder)
     _adapters.write(saved.get("adapters", {}), folder)
     for file, state in randoms.items():
         torch.save(state, folder / file)
@@ -159,12 +211,6 @@ def _random_of(
     return _room.read(session, _steps.region_of(name, rank), read)
 
 
-def _has_tokenizer(trainer: Any) -> bool:  # noqa: ANN401
-    """Tell whether the Trainer's own checkpoints have one, or another processor."""
-    of_collator = getattr(trainer.data_collator, "tokenizer", None)
-    return trainer.processing_class is not None or of_collator is not None
-
-
 def _config(model: Any) -> str | None:  # noqa: ANN401
     """Return the configuration with what `save_pretrained` adds to it."""
     # With the base model's configuration, the weights of adapters would load as random ones.
@@ -190,17 +236,15 @@ def _generation_config(model: Any) -> str | None:  # noqa: ANN401
     return str(config.to_json_string())
 
 
-def _progress(trainer: Any) -> str:  # noqa: ANN401
-    """Return the Trainer's state as its own checkpoints have it."""
+def _progress(trainer: Any, lines: list[dict[str, Any]]) -> str:  # noqa: ANN401
+    """Return the Trainer's state as its own checkpoints have it, with these lines as its log."""
     callbacks = [*trainer.callback_handler.callbacks, trainer.control]
     stateful: Any = [it for it in callbacks if isinstance(it, trainer_callback.ExportableState)]
     progress = {
         field.name: getattr(trainer.state, field.name) for field in dataclasses.fields(TrainerState)
     }
     progress["stateful_callbacks"] = TrainerState(stateful_callbacks=stateful).stateful_callbacks
-    # A job that resumes logs its own.
-    progress["log_history"] = [it for it in progress["log_history"] if not SUMMARY.issubset(it)]
-    return json.dumps(progress)
+    return json.dumps({**progress, "log_history": lines})
 
 
 def _random_file(args: Any) -> str:  # noqa: ANN401

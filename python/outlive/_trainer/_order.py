@@ -18,10 +18,13 @@ from torch.utils.data import DataLoader, IterableDataset
 
 import outlive
 from outlive import _versions
-from outlive._run import _parts
+from outlive._run import _batches, _parts
 
 if TYPE_CHECKING:
     from outlive._trainer._parts import TrainerParts
+
+LOADING = ("batches", "has_batches", "random")
+"""What `follow_loader` needs of a step."""
 
 
 def refuse_places(parts: dict[str, object]) -> None:
@@ -36,25 +39,57 @@ def refuse_places(parts: dict[str, object]) -> None:
             raise outlive.Invalid(message)
 
 
-@functools.cache
-def keep_epoch_when_skipping() -> None:
-    """Make the Trainers of this process shuffle the rest of a resumed epoch like its beginning.
+def follow_loader(
+    trainer: Any,  # noqa: ANN401
+    saved: dict[str, Any],
+) -> _batches.Batches | None:
+    """Follow the draws of the Trainer's loader, unless it is of an unknown kind.
 
-    Transformers 4 gives the epoch's number to its loader, and then makes another loader that skips.
-    Before accelerate 1.15, that one begins at epoch 0. No event or method of the Trainer gets it.
+    `saved` has the keys `LOADING` of the step that was loaded, if any.
     """
-    if not _versions.is_before(transformers, "5.0"):
-        return
+    loader, args = _inner(trainer.callback_handler.train_dataloader), trainer.args
+    # The Trainer skips a stream by loading it, so its workers make all their draws again.
+    if not _batches.is_plain(loader) or (_batches.is_stream(loader) and loader.num_workers):
+        return None
+    # Accelerate loads one batch ahead. Of a stream, rank 0 may load the batches of all ranks.
+    ranks = args.world_size if _batches.is_stream(loader) else 1
+    batches = _batches.Batches(
+        saved.get("batches"), ahead=(args.gradient_accumulation_steps + 1) * ranks
+    )
+    if saved and not saved["has_batches"]:
+        batches.next_random = [saved["random"][key] for key in ("cpu", "python", "numpy")]
+    batches.follow(loader)
+    return batches
+
+
+@functools.cache
+def take_over_skipping() -> None:
+    """Let the Trainers of this process leave the skipping of batches to `follow_loader`.
+
+    A Trainer makes another loader that skips, and in transformers 4 no event or method gets it.
+    Before accelerate 1.15, that loader would also shuffle as in epoch 0.
+    """
     module: Any = importlib.import_module("transformers.trainer")
     original = module.skip_first_batches
 
-    def skip_first_batches(dataloader: object, num_batches: int = 0) -> object:
+    def skip_first_batches(dataloader: Any, num_batches: int = 0) -> object:  # noqa: ANN401
+        if batches := _batches.of(_inner(dataloader)):
+            batches.go_on_at(num_batches)
+            if not _batches.is_stream(dataloader):
+                return dataloader
         rest = original(dataloader, num_batches)
         if hasattr(dataloader, "iteration"):
             rest.iteration = dataloader.iteration
+        if batches:
+            batches.follow(_inner(rest))
         return rest
 
     module.skip_first_batches = skip_first_batches
+
+
+def _inner(loader: object) -> Any:  # noqa: ANN401
+    """Return torch's loader within accelerate's."""
+    return getattr(loader, "base_dataloader", loader)
 
 
 def warn_of_lost_place(trainer: Any, name: str) -> None:  # noqa: ANN401

@@ -1,14 +1,37 @@
-"""The parts of a Trainer's run, which a restart must load more than once."""
+"""A Trainer's run, and its parts, which a restart must load more than once."""
 
 from __future__ import annotations
 
 import contextlib
 import copy
+from typing import TYPE_CHECKING, TypeVar
 
 from torch.utils.data import Sampler
 
+import outlive.torch
 from outlive._run import _loaders, _parts
 from outlive._state import _image
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_T = TypeVar("_T")
+
+
+class TrainerRun(outlive.torch.Run):
+    """A run whose callback also needs its parts and its ranks."""
+
+    def _make_parts(self, parts: dict[str, object]) -> TrainerParts:
+        self.parts = TrainerParts(parts)
+        return self.parts
+
+    @property
+    def has_lost_rank(self) -> bool:
+        return self._saver.ranks.has_lost_one
+
+    def together(self, call: str, act: Callable[[], _T]) -> list[_T]:
+        """Return what `act` returns on each rank. If it raises on one, raise on all."""
+        return self._saver.ranks.together(call, act)
 
 
 class TrainerParts(_parts.Parts):

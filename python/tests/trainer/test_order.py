@@ -1,11 +1,13 @@
 """A Trainer that resumes gets the same batches."""
 
+import contextlib
 import warnings
 
 import numpy as np
 import pytest
 import torch
 import transformers
+from loaders import Noisy, NoisyStream
 
 import outlive
 import outlive.torch
@@ -27,6 +29,40 @@ def test_batches_that_are_grouped_by_length_keep_their_order(make, train):
         with pytest.raises(InterruptedError):
             train(grouping(Crash(step)))
     assert_same(train(grouping()), expected)
+
+
+@pytest.mark.parametrize(
+    ("kind", "workers", "persistent"),
+    [(Noisy, 0, False), (Noisy, 3, False), (Noisy, 2, True), (NoisyStream, 0, False)],
+)
+def test_loading_draws_as_in_an_undisturbed_run(make, train, kind, workers, persistent):
+    class Stops(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **kwargs):
+            control.should_training_stop = state.global_step == 6
+
+    def noisy(*callbacks):
+        options = {"dataloader_num_workers": workers, "dataloader_persistent_workers": persistent}
+        trainer = make(*callbacks, eval_strategy="no", **options)
+        trainer.train_dataset = Noisy(15) if kind is Noisy else kind()
+        return trainer
+
+    def job(*callbacks, train=train):
+        trainer = noisy(*callbacks)
+        with contextlib.suppress(InterruptedError):
+            train(trainer)
+        # Persistent workers take seconds to end if that is left to the collector.
+        trainer.callback_handler.train_dataloader.base_dataloader._iterator = None  # noqa: SLF001
+        return trainer
+
+    expected = job(train=transformers.Trainer.train)
+    # Four steps are an epoch.
+    for crash in (2, 4, 5, 6):
+        assert job(Crash(crash)).state.global_step == crash
+    job(Stops())
+    last = job()
+    assert_same(last, expected)
+    if (kind, workers) == (Noisy, 0):
+        assert last.train_dataset.loaded == 7
 
 
 class Shuffler(torch.utils.data.SubsetRandomSampler):

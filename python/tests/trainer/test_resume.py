@@ -1,10 +1,12 @@
 """A Trainer ends as if nothing had interrupted it."""
 
+import json
 from pathlib import Path
 
 import pytest
 import torch
 import transformers
+from optimizers import Mixed
 
 import outlive
 import outlive.torch
@@ -332,15 +334,79 @@ def test_a_best_model_that_an_interruption_finds_stays_the_best(make, train):
     torch.testing.assert_close(resumed.model.state_dict(), best.model.state_dict(), rtol=0, atol=0)
 
 
-def test_a_best_model_that_this_host_lacks_is_named(make, train, tmp_path):
-    options = {"save_strategy": "steps", "save_steps": 2, "load_best_model_at_end": True}
+@pytest.mark.parametrize("eval_on_start", [False, True])
+def test_early_stopping_keeps_its_patience(make, train, eval_on_start):
+    def stopping(*callbacks):
+        early = transformers.EarlyStoppingCallback(3, early_stopping_threshold=100)
+        return make(
+            early,
+            *callbacks,
+            metric_for_best_model="loss",
+            eval_on_start=eval_on_start,
+            max_steps=20,
+        )
+
+    expected = stopping()
+    expected.train()
     with pytest.raises(InterruptedError):
-        train(make(Crash(4), **options))
-    (tmp_path / "output").rename(tmp_path / "other-host")
-    with pytest.warns(UserWarning, match="checkpoint-2, which this host lacks"):
-        train(make(**options))
-    (tmp_path / "other-host/checkpoint-2").rename(tmp_path / "output/checkpoint-2")
-    assert train(make(**options)).state.best_model_checkpoint
+        train(stopping(Crash(6)))
+    assert train(stopping()).state.global_step == expected.state.global_step == 8
+
+
+def test_master_weights_keep_their_precision_and_their_weight(make, train):
+    def mixed(order, *callbacks):
+        trainer = make(*callbacks)
+        layer = trainer.model.layers[0].bfloat16()
+        layer.register_forward_pre_hook(lambda _, x: x[0].bfloat16())
+        layer.register_forward_hook(lambda _, __, out: out.float())
+        trainer.optimizer = Mixed(list(trainer.model.parameters())[::order], lr=1e-3)
+        return trainer
+
+    expected = mixed(1)
+    expected.train()
+    with pytest.raises(InterruptedError):
+        train(mixed(1, Crash(5)))
+    resumed = train(mixed(-1))
+    assert_same(resumed, expected)
+    masters = [it.optimizer.state[it.model.layers[0].weight] for it in (resumed, expected)]
+    torch.testing.assert_close(*masters, rtol=0, atol=0)
+
+
+@pytest.mark.parametrize("format_level", [4, 5])
+def test_a_step_encodes_only_the_end_of_a_long_log(make, session, name, format_level):
+    class Logs(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **_):
+            state.log_history += [{"at": at, "step": state.global_step} for at in range(500)]
+            if state.global_step == 3:
+                del state.log_history[7]
+
+    class Site:
+        def __getattr__(self, name):
+            return getattr(session, name)
+
+        def __reduce__(self):
+            return session.__reduce__()
+
+        def format_level(self):
+            return format_level
+
+    def job(*callbacks):
+        trainer = make(Logs(), *callbacks)
+        trainer.train(outlive.transformers.resume(trainer, name, session=Site()))
+        return trainer.state.log_history[:-1]
+
+    def without_times(lines):
+        return [(it["step"], it.get("at"), it.get("loss")) for it in lines]
+
+    expected = make(Logs())
+    expected.train()
+    with pytest.raises(InterruptedError):
+        job(Crash(6))
+    saved = outlive.torch.load(name, session=session)["parts"]["trainer"]
+    lines = len(json.loads(saved["progress"])["log_history"])
+    # Release 0.4.0 looks for the whole log there.
+    assert lines > 2500 if format_level == 4 else lines < 64
+    assert without_times(job()) == without_times(expected.state.log_history[:-1])
 
 
 @pytest.mark.parametrize("strategy", ["steps", "best"])
