@@ -43,6 +43,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     // Test-only. The reason is at the top of each file.
     "testing/chaos/src/disk/loop_device.rs",
     "testing/costs/tests/costs/ptrace.rs",
+    "crates/outlive-run/tests/suite/the_mount_is_like_ext4/calls.rs",
     "crates/outlive-c/src/arguments.rs",
     "crates/outlive-c/src/groups.rs",
     "crates/outlive-c/src/heaps.rs",

@@ -21,12 +21,14 @@
 
 mod check;
 mod time;
+mod touch;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error as ThisError;
 
 pub use self::check::NAME_BYTES;
 pub use self::time::Time;
+pub(crate) use self::touch::Touch;
 
 /// Begins each set: three letters and the version of the format.
 const HEADER: [u8; 4] = *b"OLD\x01";
@@ -109,7 +111,7 @@ pub enum Change<'a> {
         kind: Kind<'a>,
         /// Who may do what.
         permissions: Permissions,
-        /// When this happened.
+        /// When this happened. It is the file's time of birth, also in a snapshot.
         time: Time,
     },
     /// A name that did not exist is a file that has another name, too.
@@ -229,7 +231,7 @@ pub fn is_followed_attribute(name: &[u8]) -> bool {
 }
 
 /// Compares slices, which is many times as fast as a loop over bytes.
-pub(crate) fn is_zero(bytes: &[u8]) -> bool {
+pub fn is_zero(bytes: &[u8]) -> bool {
     const ZEROS: &[u8] = &[0; 512];
     bytes.chunks(ZEROS.len()).all(|piece| ZEROS.starts_with(piece))
 }

@@ -569,7 +569,7 @@ impl Follower {
         let lost = self.replica.exclusively(change, || {
             self.replica.admit(change)?;
             let span = self.replica.span_after(change)?;
-            self.replica.make(change)?;
+            self.replica.follow(change)?;
             let lost = self.replica.note(change)?;
             if let Some((file, offset, bytes)) = span {
                 self.replica.note_span(file, offset, &bytes);

@@ -108,7 +108,7 @@ impl History {
 
     /// The first owner. It tells directories of one region apart, so it must not change: the
     /// region's snapshot may be older than every other owner that is remembered.
-    pub(crate) fn origin(&self) -> Option<u64> {
+    pub fn origin(&self) -> Option<u64> {
         self.origin.or(self.owners.first().map(|first| first.owner))
     }
 

@@ -79,7 +79,7 @@ pub use replica::{NOT_KEPT, is_expendable};
 pub use surroundings::{Chooser, Surroundings, Workdir, enclosure_of};
 
 // For a file system.
-pub use change::{NAME_BYTES, WRITE_BYTES, is_followed_attribute};
+pub use change::{NAME_BYTES, WRITE_BYTES, is_followed_attribute, is_zero};
 pub use lease::Lease;
 pub use recorder::Recorder;
 pub use reserved::{RELEASE, RESERVE, interim_name, is_interim, range_value};

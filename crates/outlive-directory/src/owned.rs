@@ -525,6 +525,7 @@ fn history_change(history: &[u8]) -> Change<'_> {
 }
 
 fn record_findings(recorder: &Recorder, watched: &Watched) -> io::Result<()> {
+    recorder.record_accesses();
     let mut new_ports = lock(&watched.new_ports);
     if let Some(ports) = new_ports.take() {
         // They are only a hint, which a full region does without.

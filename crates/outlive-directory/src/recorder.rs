@@ -1,5 +1,7 @@
 //! Makes changes in a directory and records them, in one step.
 
+mod times;
+
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -194,6 +196,7 @@ impl Recorder {
         let reserved = self.journal.reserve(change.record_bytes(), chunks)?;
         let is_much = self.replica.exclusively(change, || {
             let made = self.stall.during(|| {
+                self.replica.tree().check_portable(change)?;
                 self.replica.admit(change)?;
                 self.replica.keep_open(change)?;
                 make()

@@ -7,6 +7,7 @@
 mod aside;
 mod checked;
 mod create;
+mod descent;
 mod discard;
 mod fetch;
 mod folders;
@@ -21,6 +22,8 @@ mod scan;
 mod spans;
 mod stamps;
 mod survey;
+mod sweep;
+mod unfit;
 mod unswept;
 mod write_back;
 mod writers;
@@ -28,10 +31,12 @@ mod writers;
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::discard::Expendable;
 pub use self::links::{NOT_KEPT, is_expendable};
-pub(crate) use self::stamps::{ALTERED, Sweep};
+pub(crate) use self::stamps::ALTERED;
 pub(crate) use self::survey::Surveyed;
+pub(crate) use self::sweep::Sweep;
 pub(crate) use self::writers::Writers;
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -48,7 +53,7 @@ use rustix::io::Errno;
 
 use self::checked::Checked;
 use self::discard::Discard;
-use self::handles::Handles;
+use self::handles::{Handles, LANDMARK_EVERY};
 use self::unswept::Slots;
 use crate::change::{Change, Entry, FileId, Permissions, Time};
 use crate::chunks::Table;
@@ -222,6 +227,16 @@ impl Replica {
     pub(crate) fn note(&self, change: &Change<'_>) -> Result<Option<FileId>, Refusal> {
         let lost = write(&self.tree).apply(change)?;
         Ok(lost.inspect(|file| self.drop_stamp(*file)))
+    }
+
+    /// See [`Tree::note_access`].
+    pub(crate) fn note_access(&self, file: FileId, time: Time) {
+        write(&self.tree).note_access(file, time);
+    }
+
+    /// See [`Tree::take_accessed`].
+    pub(crate) fn take_accessed(&self) -> HashSet<FileId> {
+        write(&self.tree).take_accessed()
     }
 
     /// See [`Tree::mark_from`].
@@ -427,7 +442,7 @@ impl Replica {
         *tree = tree.emptied()?;
         drop(tree);
         self.cover()?;
-        Discard::new(self, expendable).contents(&self.root, Path::new(""), &is_reserved_name)?;
+        Discard::new(self, expendable).contents(&self.root, PathBuf::new, &is_reserved_name)?;
         self.cover()?;
         self.end_restore()
     }
@@ -459,7 +474,7 @@ impl Replica {
             closed.push((at, name, node.is_folder(), node.permissions));
             at = folder;
         };
-        while let Some((file, name, is_folder, permissions)) = closed.pop() {
+        for (step, (file, name, is_folder, permissions)) in (1..).zip(closed.into_iter().rev()) {
             // Opening changes the mode for a moment, if it must.
             if permissions.mode & 0o600 != 0o600 {
                 self.cover()?;
@@ -468,7 +483,10 @@ impl Replica {
             let opened = reaching(&open, || create::open(&open, &name, is_folder, permissions));
             self.verify_at(file, &open, &name)?;
             open = Arc::new(opened?);
-            lock(&self.handles).insert(file, Arc::clone(&open));
+            match step % LANDMARK_EVERY {
+                0 => lock(&self.handles).insert_landmark(file, Arc::clone(&open)),
+                _ => lock(&self.handles).insert(file, Arc::clone(&open)),
+            }
         }
         Ok(open)
     }

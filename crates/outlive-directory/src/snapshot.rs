@@ -23,7 +23,7 @@ use std::sync::Arc;
 use outlive::{RawChunk, RawFormat};
 use serde::{Deserialize, Serialize};
 
-use crate::change::{BadRecord, Change, Entry, FileId, Permissions};
+use crate::change::{BadRecord, Change, Entry, FileId, Permissions, Touch};
 use crate::chunks::{Chunk, LEAST_CHUNK_BYTES, MOST_CHUNK_BYTES, Table, runs, sum};
 use crate::reserved::{RESERVE, range_value};
 use crate::tree::{Content, Marking, Node, Occupied, Tree};
@@ -110,6 +110,8 @@ impl Outline {
                 &mut outline.names,
                 &Part::Change(Change::Permissions { file, permissions }),
             );
+            let born = Touch::Born(root.born).name();
+            encode(&mut outline.names, &Part::Change(Touch::record(file, &born)));
             outline.attributes(file, root);
         }
         while let Some(folder) = folders.pop() {
@@ -139,7 +141,7 @@ impl Outline {
             file,
             kind: node.kind(),
             permissions: node.permissions,
-            time,
+            time: node.born,
         };
         encode(&mut self.names, &Part::Change(create));
         if let Content::File { size: size @ 1.., .. } = node.content {
@@ -178,6 +180,8 @@ impl Outline {
             modified: node.modified,
         };
         encode(&mut self.times, &Part::Change(times));
+        let changed = Touch::Changed(node.changed).name();
+        encode(&mut self.times, &Part::Change(Touch::record(file, &changed)));
     }
 
     /// Writes the snapshot, which refers to the chunks of `table`.
@@ -406,7 +410,7 @@ mod tests {
             parser.finish().map(|chunk_bytes| (chunk_bytes, parts))
         };
         let whole = parse(&bytes, bytes.len()).expect("it is whole");
-        assert_eq!((whole.0, whole.1.len()), (16 << 10, 9));
+        assert_eq!((whole.0, whole.1.len()), (16 << 10, 13));
         (1..bytes.len()).for_each(|size| assert_eq!(parse(&bytes, size).as_ref(), Ok(&whole)));
         assert!(parse(&bytes[..bytes.len() - 1], 7).is_err());
     }

@@ -7,13 +7,17 @@
 //! may have it open. No follower needs to know of it.
 
 mod changed;
+mod names;
 mod node;
 mod occupied;
 mod written;
 
 use std::collections::{HashMap, HashSet};
+use std::ffi::OsStr;
 use std::io;
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustix::io::Errno;
@@ -23,8 +27,13 @@ pub use self::node::{BLOCK_BYTES, Content, Node};
 pub(crate) use self::node::{Footprint, Marking, Stamp};
 pub(crate) use self::occupied::Occupied;
 
-use crate::change::{Change, Entry, FileId, Kind, Permissions, Time};
+use crate::change::{Change, Entry, FileId, Kind, Permissions, Time, Touch};
 use crate::reserved::{is_interim, is_reserved};
+
+/// Most names of one file on ext4, which allows fewer than other file systems.
+const MOST_NAMES: usize = 65_000;
+/// The size of the largest file on ext4.
+const MOST_FILE_BYTES: u64 = (16 << 40) - BLOCK_BYTES;
 
 /// A name. Both the folder and the file refer to it.
 pub type Name = Arc<[u8]>;
@@ -40,6 +49,8 @@ pub struct Tree {
     size: Footprint,
     /// Files whose times were changed here, but not yet in the directory.
     stale_times: HashSet<FileId>,
+    /// Files whose time of access is not recorded yet.
+    accessed: HashSet<FileId>,
 }
 
 /// Why a change is impossible.
@@ -62,6 +73,10 @@ pub enum Refusal {
     Reserved,
     #[error("it is not a regular file")]
     NotFile,
+    #[error("it has more than 65,000 names")]
+    TooManyNames,
+    #[error("it has 16 TiB or more")]
+    TooLarge,
 }
 
 impl From<Refusal> for io::Error {
@@ -74,6 +89,8 @@ impl From<Refusal> for io::Error {
             Refusal::NotEmpty => Errno::NOTEMPTY,
             Refusal::IntoItself | Refusal::NotFile => Errno::INVAL,
             Refusal::Reserved => Errno::PERM,
+            Refusal::TooManyNames => Errno::MLINK,
+            Refusal::TooLarge => Errno::FBIG,
         };
         errno.into()
     }
@@ -90,6 +107,7 @@ impl Tree {
             marking,
             written: 0,
             stale_times: HashSet::new(),
+            accessed: HashSet::new(),
         }
     }
 
@@ -187,6 +205,13 @@ impl Tree {
         names.join(&b'/')
     }
 
+    /// The path below the directory of a name in a folder, or of the file itself.
+    pub(crate) fn inside(&self, file: FileId, name: &[u8]) -> PathBuf {
+        let inside = self.path(file);
+        let parts = [&*inside, name].into_iter().filter(|part| !part.is_empty());
+        parts.map(OsStr::from_bytes).collect()
+    }
+
     /// The names that mean nothing to another run of the program: those of sockets, and those that
     /// files without a name have meanwhile.
     pub(crate) fn transient_names(&self) -> Vec<(FileId, Name)> {
@@ -279,6 +304,20 @@ impl Tree {
         }
     }
 
+    /// Whether the disk of every host can make the change. Only an owner asks this.
+    pub(crate) fn check_portable(&self, change: &Change<'_>) -> Result<(), Refusal> {
+        let end = match *change {
+            Change::Link { file, .. } if self.node(file)?.names.len() >= MOST_NAMES => {
+                return Err(Refusal::TooManyNames);
+            }
+            Change::Write { offset, bytes, .. } => offset.saturating_add(bytes.len() as u64),
+            Change::Zero { offset, length, .. } => offset.saturating_add(length),
+            Change::Size { size, .. } => size,
+            _ => 0,
+        };
+        (end <= MOST_FILE_BYTES).then_some(()).ok_or(Refusal::TooLarge)
+    }
+
     fn check_vacant(&self, at: Entry<'_>) -> Result<(), Refusal> {
         if is_reserved(at) {
             return Err(Refusal::Reserved);
@@ -296,7 +335,13 @@ impl Tree {
         if is_reserved(to) {
             return Err(Refusal::Reserved);
         }
-        if self.is_within(to.folder, moved) {
+        // Only a folder that changes its parent can get into itself.
+        let contains = |file, folder| {
+            from.folder != to.folder
+                && self.node(file).is_ok_and(Node::is_folder)
+                && self.is_within(folder, file)
+        };
+        if contains(moved, to.folder) {
             return Err(Refusal::IntoItself);
         }
         let replaced = match self.entry(to) {
@@ -305,7 +350,7 @@ impl Tree {
             Err(refusal) => return Err(refusal),
         };
         if exchange {
-            return match self.is_within(from.folder, replaced) {
+            return match contains(replaced, from.folder) {
                 true => Err(Refusal::IntoItself),
                 false => Ok(()),
             };
@@ -333,6 +378,10 @@ impl Tree {
     /// Applies a change. Returns the file that has no name any more, if one lost its last.
     pub(crate) fn apply(&mut self, change: &Change<'_>) -> Result<Option<FileId>, Refusal> {
         self.check(change)?;
+        if let (Some(file), Some(touch)) = (change.file(), Touch::of(change)) {
+            self.measure(file, |node| node.touch(touch));
+            return Ok(None);
+        }
         match *change {
             Change::Create {
                 at,
@@ -389,38 +438,53 @@ impl Tree {
     /// Gives the file this name.
     fn enter(&mut self, at: Entry<'_>, file: FileId, time: Time) {
         let name = Name::from(at.name);
+        let is_folder = self.alter(file, |node| {
+            node.add_name(at.folder, &name);
+            node.changed = time;
+            node.is_folder()
+        });
         self.alter(at.folder, |folder| {
             if let Content::Folder(entries) = &mut folder.content {
-                entries.insert(Arc::clone(&name), file);
+                entries.insert(name, file);
             }
-            folder.modified = time;
-            folder.changed = time;
-        });
-        self.alter(file, |node| {
-            node.names.push((at.folder, Arc::clone(&name)));
-            node.changed = time;
+            folder.subfolders += u32::from(is_folder == Some(true));
+            if !is_interim(at, file) {
+                (folder.modified, folder.changed) = (time, time);
+            }
         });
     }
 
     /// Takes the name away. Returns the file if it was its last.
     fn leave(&mut self, at: Entry<'_>, time: Time) -> Option<FileId> {
-        let mut left = None;
+        let file = self.entry(at).ok()?;
+        let (is_folder, is_lost) = self.alter(file, |node| {
+            node.remove_name(at);
+            node.changed = time;
+            (node.is_folder(), node.names.is_empty())
+        })?;
         self.alter(at.folder, |folder| {
             if let Content::Folder(entries) = &mut folder.content {
-                left = entries.remove(at.name);
+                entries.remove(at.name);
             }
-            folder.modified = time;
-            folder.changed = time;
-        });
-        let file = left?;
-        let mut is_lost = false;
-        self.alter(file, |node| {
-            node.names
-                .retain(|(folder, name)| (*folder, &**name) != (at.folder, at.name));
-            node.changed = time;
-            is_lost = node.names.is_empty();
+            folder.subfolders -= u32::from(is_folder);
+            if !is_interim(at, file) {
+                (folder.modified, folder.changed) = (time, time);
+            }
         });
         is_lost.then_some(file)
+    }
+
+    /// Sets a file's time of access, which is recorded later.
+    pub(crate) fn note_access(&mut self, file: FileId, time: Time) {
+        if let Some(node) = self.files.get_mut(&file) {
+            node.accessed = time;
+            self.accessed.insert(file);
+        }
+    }
+
+    /// The files that were accessed since the last call.
+    pub(crate) fn take_accessed(&mut self) -> HashSet<FileId> {
+        std::mem::take(&mut self.accessed)
     }
 
     /// Removes a file that has no name any more.

@@ -62,7 +62,7 @@ impl Unpacker {
             return Ok(());
         }
         self.replica.tree().check(&change)?;
-        self.replica.make(&change)?;
+        self.replica.follow(&change)?;
         if let Some(file) = self.replica.note(&change)? {
             self.replica.forget(file);
         }
@@ -148,6 +148,10 @@ impl Unpacker {
         self.replica.settle()?;
         if let Some(what) = self.replica.damage() {
             return Err(io::Error::other(what));
+        }
+        // Only errors are shown by default.
+        for remark in self.replica.take_remarks() {
+            tracing::error!("{remark}");
         }
         syncfs(self.replica.root())?;
         Ok(self.has_changed_owners)

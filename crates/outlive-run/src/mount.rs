@@ -8,32 +8,32 @@
 mod allocator;
 mod attributes;
 mod cache;
+mod changes;
 mod filesystem;
+mod holes;
+mod known;
 mod listings;
 mod numbers;
 mod sync_forecast;
 mod writers;
 
-use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, RwLockReadGuard};
+use std::sync::{Arc, Mutex, RwLockReadGuard, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fuser::{
-    BackgroundSession, Config, FileAttr, MountOption, Owner, ReplyEmpty, Request, Session, SessionACL,
-};
-use outlive_directory::{
-    Change, Entry, FileId, Kind, Lease, Owned, OwnerOptions, Permissions, RELEASE, RESERVE, Recorder, Time,
-    Tree, WRITE_BYTES, interim_name, lock, range_value,
-};
-use rustix::fs::{FallocateFlags, fallocate};
+use fuser::{BackgroundSession, Config, FileAttr, MountOption, ReplyEmpty, Request, Session, SessionACL};
+use outlive_directory::{FileId, Lease, Owned, OwnerOptions, Recorder, Tree};
 
 pub(crate) use self::writers::Writers;
 
 use self::cache::Cache;
+use self::holes::Holes;
+use self::known::Known;
 use self::listings::Listings;
 use self::numbers::Numbers;
 use self::sync_forecast::SyncForecast;
@@ -47,12 +47,6 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const HELD_BACK: Duration = Duration::from_secs(10);
 /// Interval between two looks for that lease.
 const LEASE_LOOK: Duration = Duration::from_millis(20);
-/// Mode bit: the file runs with its owner's rights.
-const SET_USER: u32 = 0o4000;
-/// Mode bit: the file runs with its group's rights, or new files in the folder get its group.
-const SET_GROUP: u32 = 0o2000;
-/// Mode bit: the group may execute the file.
-const GROUP_RUNS: u32 = 0o0010;
 
 /// Tells whether a change by this thread waits for its commit, because nothing else would keep the
 /// thread from confirming it too early.
@@ -66,9 +60,16 @@ pub(crate) type OnLoss = Box<dyn Fn() + Send + Sync>;
 /// connection, where it was mounted.
 pub struct Mounted {
     session: BackgroundSession,
+    known: Weak<Known>,
 }
 
 impl Mounted {
+    /// Makes the next read of each cached file renew its time of access, if that is due. This also
+    /// happens by itself, four times a day.
+    pub fn reveal_reads(&self) {
+        self.known.upgrade().inspect(|known| known.reveal_reads());
+    }
+
     /// Waits until the file system is no longer mounted.
     ///
     /// # Errors
@@ -125,6 +126,8 @@ pub(crate) fn serve(
     // While one thread waits for a commit, another one serves reads.
     config.n_threads = Some(options.threads.max(2));
     let cache = Cache::default();
+    let numbers = Arc::new(Numbers::new(directory.history().origin().unwrap_or_default())?);
+    let known = Known::start(&recorder, &numbers, &cache)?;
     let files = Files {
         cache: cache.clone(),
         recorder,
@@ -134,8 +137,10 @@ pub(crate) fn serve(
         writers,
         must_wait,
         on_loss,
-        numbers: Numbers::random(),
-        lookups: Mutex::default(),
+        numbers,
+        known: Arc::clone(&known),
+        holes: Holes::default(),
+        opens_folders_alone: false,
         listings: Listings::default(),
         forecast: Mutex::default(),
     };
@@ -143,6 +148,7 @@ pub(crate) fn serve(
     cache.connect(session.notifier());
     Ok(Mounted {
         session: session.spawn()?,
+        known: Arc::downgrade(&known),
     })
 }
 
@@ -156,9 +162,11 @@ struct Files {
     writers: Arc<Writers>,
     must_wait: MustWait,
     on_loss: OnLoss,
-    numbers: Numbers,
-    /// How often the kernel was told of each file. It forgets them by the same number.
-    lookups: Mutex<HashMap<FileId, u64>>,
+    numbers: Arc<Numbers>,
+    known: Arc<Known>,
+    holes: Holes,
+    /// The kernel can open folders without asking.
+    opens_folders_alone: bool,
     listings: Listings,
     forecast: Mutex<SyncForecast>,
 }
@@ -171,19 +179,22 @@ impl Files {
     }
 
     fn attributes(&self, file: FileId) -> io::Result<FileAttr> {
-        attributes_of(&self.recorder, self.numbers, file)
+        attributes_of(&self.recorder, &self.numbers, file)
     }
 
-    /// Answers a thread with a file's attributes once the owner has a lease again. The program of
-    /// another manager waits without a limit: it is frozen, and must not find an error afterwards.
+    /// Answers a thread with a file's attributes once the owner has a lease. The program of another
+    /// manager waits without a limit: it is frozen, and must not find an error afterwards.
     fn when_leased(
         &self,
         thread: u32,
         file: FileId,
         answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static,
     ) {
+        if !self.lease.holds_back(thread) {
+            return answer(self.attributes(file));
+        }
         let (recorder, lease, began) = (Arc::clone(&self.recorder), self.lease.clone(), Instant::now());
-        let numbers = self.numbers;
+        let numbers = Arc::clone(&self.numbers);
         let patience = if self.writers.is_programs(thread) {
             Duration::MAX
         } else {
@@ -195,7 +206,7 @@ impl Files {
                     return answer(Err(rustix::io::Errno::TIMEDOUT.into()));
                 }
             }
-            answer(attributes_of(&recorder, numbers, file));
+            answer(attributes_of(&recorder, &numbers, file));
         });
     }
 
@@ -208,207 +219,39 @@ impl Files {
     /// The attributes of a file that the kernel is told of.
     fn enter(&self, file: FileId) -> io::Result<FileAttr> {
         let attributes = self.attributes(file)?;
-        *lock(&self.lookups).entry(file).or_default() += 1;
+        self.known.add(file);
         Ok(attributes)
     }
 
     fn forget(&self, file: FileId, count: u64) {
-        let mut lookups = lock(&self.lookups);
-        let Some(left) = lookups.get_mut(&file) else {
-            return;
-        };
-        *left = left.saturating_sub(count);
-        if *left == 0 {
-            lookups.remove(&file);
-            drop(lookups);
+        if self.known.remove(file, count) {
+            self.listings.forget(file);
+            self.holes.forget(file);
             // The next owner removes the name if this fails.
             let _ = self.end_interim(file);
             self.recorder.replica.forget(file);
         }
     }
 
-    /// Creates a file, and tells the kernel of it.
-    fn create(&self, at: Entry<'_>, kind: Kind<'_>, mode: u32, owner: Owner) -> io::Result<FileAttr> {
-        self.create_as(self.recorder.new_file(), at.folder, at, kind, mode, owner)
-    }
-
-    /// Creates a file that has no name for the program, as if it were in this folder.
-    fn create_unnamed(&self, folder: FileId, mode: u32, owner: Owner) -> io::Result<FileAttr> {
-        let file = self.recorder.new_file();
-        let at = Entry {
-            folder: FileId::ROOT,
-            name: &interim_name(file),
-        };
-        self.create_as(file, folder, at, Kind::File, mode, owner)
-    }
-
-    /// Takes away the name that such a file has meanwhile, if this is one.
-    fn end_interim(&self, file: FileId) -> io::Result<()> {
-        let at = Entry {
-            folder: FileId::ROOT,
-            name: &interim_name(file),
-        };
-        if self.recorder.replica.tree().entry(at) != Ok(file) {
-            return Ok(());
-        }
-        self.recorder.change(&Change::Remove {
-            at,
-            time: Time::now(),
-        })
-    }
-
-    /// The file gets its group from `parent`, if that says so.
-    fn create_as(
+    /// Offers `add` the names of a folder after a position, each with its own position and its
+    /// attributes, until that returns that the reply is full.
+    fn list(
         &self,
-        file: FileId,
-        parent: FileId,
-        at: Entry<'_>,
-        kind: Kind<'_>,
-        mode: u32,
-        owner: Owner,
-    ) -> io::Result<FileAttr> {
-        let parent = self.recorder.replica.tree().node(parent)?.permissions;
-        let mut permissions = Permissions {
-            mode: mode & 0o7777,
-            uid: owner.uid,
-            gid: owner.gid,
-        };
-        if parent.mode & SET_GROUP != 0 {
-            permissions.gid = parent.gid;
-            if kind == Kind::Folder {
-                permissions.mode |= SET_GROUP;
-            }
-        }
-        self.recorder.change(&Change::Create {
-            at,
-            file,
-            kind,
-            permissions,
-            time: Time::now(),
-        })?;
-        self.recorder.replica.remark_on_link(file);
-        self.enter(file)
-    }
-
-    /// Writes what a program writes, or what the kernel had gathered.
-    fn write(&self, file: FileId, offset: u64, bytes: &[u8], is_gathered: bool) -> io::Result<usize> {
-        // A kernel that gathers writes also keeps the times, and sets them itself.
-        let time = match is_gathered && self.options.writeback_cache {
-            true => self.recorder.replica.tree().node(file)?.modified,
-            false => Time::now(),
-        };
-        let mut written = 0;
-        for bytes in bytes.chunks(WRITE_BYTES) {
-            let offset = offset + written as u64;
-            match self.recorder.write(&Change::Write {
-                file,
-                offset,
-                bytes,
-                time,
-            }) {
-                Err(error) if written == 0 || is_gathered => return Err(error),
-                Err(_) => break,
-                Ok(count) => written += count,
-            }
-            if !written.is_multiple_of(WRITE_BYTES) {
+        folder: FileId,
+        position: u64,
+        mut add: impl FnMut(u64, &OsStr, &FileAttr) -> bool,
+    ) -> io::Result<()> {
+        self.usage.note();
+        self.recorder.note_access(folder);
+        let tree = self.tree()?;
+        let listing = self.listings.of(&tree, folder, position)?;
+        for (position, name, file) in listing.after(&tree, folder, position) {
+            let attributes = attributes::of(&self.numbers, file, tree.node(file)?, tree.chunk_bytes());
+            if add(position, OsStr::from_bytes(name), &attributes) {
                 break;
             }
         }
-        // The kernel ignores the count, and would take all of its pages for written.
-        if is_gathered && written < bytes.len() {
-            return Err(rustix::io::Errno::NOSPC.into());
-        }
-        if lock(&self.forecast).note_write(file) {
-            // An error has ended the owner, which the sync reports.
-            drop(self.recorder.journal.sync_within(Duration::ZERO));
-        }
-        Ok(written)
-    }
-
-    /// Ends the program and tells a person, because pages that the kernel had gathered are lost.
-    fn report_lost_pages(&self, file: FileId, error: &io::Error) {
-        // An owner that has ended says so itself.
-        let Ok(path) = self.tree().map(|tree| tree.path(file)) else {
-            return;
-        };
-        self.recorder.lost_pages.note(&path, error);
-        (self.on_loss)();
-    }
-
-    fn allocate(&self, file: FileId, mode: FallocateFlags, offset: u64, length: u64) -> io::Result<()> {
-        let (time, end) = (Time::now(), offset + length);
-        let mut size = self.recorder.replica.tree().node(file)?.size();
-        let kind = mode - FallocateFlags::KEEP_SIZE;
-        let value = range_value(&(offset..end));
-        let on_range = |name| Change::Attribute {
-            file,
-            name,
-            value: Some(&value),
-        };
-        if kind.is_empty() || kind == FallocateFlags::ZERO_RANGE {
-            // In the region, and on the disk below. Followers need to know of the first only.
-            let handle = self.recorder.replica.handle(file)?;
-            self.recorder.change_by(&on_range(RESERVE), || {
-                match fallocate(&*handle, FallocateFlags::KEEP_SIZE, offset, length) {
-                    Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(on_range(RESERVE)),
-                    Err(error) => Err(error.into()),
-                }
-            })?;
-        }
-        if kind.is_empty() {
-            // The kernel lets no write change the size meanwhile.
-            let grows = end > size && !mode.contains(FallocateFlags::KEEP_SIZE);
-            return if grows {
-                self.recorder.change(&Change::Size {
-                    file,
-                    size: end,
-                    time,
-                })
-            } else {
-                Ok(())
-            };
-        }
-        if kind == FallocateFlags::PUNCH_HOLE {
-            self.recorder.change(&on_range(RELEASE))?;
-        }
-        if kind == FallocateFlags::PUNCH_HOLE || kind == FallocateFlags::ZERO_RANGE {
-            if !mode.contains(FallocateFlags::KEEP_SIZE) {
-                size = size.max(end);
-            }
-            let length = end.min(size).saturating_sub(offset);
-            // A record of no bytes beyond the end would still enlarge the file.
-            if length == 0 {
-                return Ok(());
-            }
-            return self.recorder.change(&Change::Zero {
-                file,
-                offset,
-                length,
-                time,
-            });
-        }
-        Err(rustix::io::Errno::OPNOTSUPP.into())
-    }
-
-    /// A changed file no longer runs with the rights of its owner or group.
-    fn drop_privileges(&self, file: FileId) -> io::Result<()> {
-        let (mut permissions, is_folder) = {
-            let tree = self.recorder.replica.tree();
-            let node = tree.node(file)?;
-            (node.permissions, node.is_folder())
-        };
-        if is_folder {
-            return Ok(());
-        }
-        let before = permissions.mode;
-        permissions.mode &= !SET_USER;
-        if before & GROUP_RUNS != 0 {
-            permissions.mode &= !SET_GROUP;
-        }
-        if permissions.mode == before {
-            return Ok(());
-        }
-        self.recorder.change(&Change::Permissions { file, permissions })
+        Ok(())
     }
 
     /// Answers the request that has made a change, at once unless its thread [must wait](MustWait).
@@ -468,7 +311,7 @@ fn empty(reply: ReplyEmpty) -> impl FnOnce(io::Result<()>) + Send {
     }
 }
 
-fn attributes_of(recorder: &Recorder, numbers: Numbers, file: FileId) -> io::Result<FileAttr> {
+fn attributes_of(recorder: &Recorder, numbers: &Numbers, file: FileId) -> io::Result<FileAttr> {
     recorder.journal.check()?;
     let tree = recorder.replica.tree();
     Ok(attributes::of(

@@ -18,9 +18,10 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::create::{self, look_up};
+use super::create::look_up;
+use super::descent::Descent;
 use super::{Replica, mounts, permissions};
-use crate::change::{Entry, FileId, Time};
+use crate::change::{Entry, FileId};
 use crate::error::{RunError, naming};
 use crate::files::{changed, modified, names_in, reaching};
 use crate::marker::now_us;
@@ -244,8 +245,7 @@ impl Replica {
     }
 
     pub(super) fn walk_changed(&self, time_us: u64, visit: &mut Visit<'_>) -> Result<(), RunError> {
-        let walked = walk(self.root(), Path::new(""), time_us, visit);
-        walked.map(drop).map_err(|error| RunError::at(self.dir(), error))
+        walk(self.root(), time_us, visit).map_err(|error| RunError::at(self.dir(), error))
     }
 }
 
@@ -259,41 +259,47 @@ pub(super) fn has_file(region: &Tree, inside: &Path, found: &Stat) -> bool {
     })
 }
 
-/// Visits what was changed after a time, in a folder and below.
-fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io::Result<ControlFlow<()>> {
-    let is_later = |time: Time| time.may_be_after(time_us);
-    let stat = rustix::fs::fstat(folder)?;
+/// Visits what was changed after a time, in the directory and its folders.
+fn walk(root: &File, time_us: u64, visit: &mut Visit<'_>) -> io::Result<()> {
     // A folder whose names are the same has lost nothing. Start scripts often set its owner.
-    let has_other_names = is_later(changed(&stat)) && is_later(modified(&stat));
-    if has_other_names && visit(folder, b"", inside, true)?.is_break() {
-        return Ok(ControlFlow::Break(()));
+    let has_other_names =
+        |stat: &Stat, time_us| changed(stat).may_be_after(time_us) && modified(stat).may_be_after(time_us);
+    let is_changed = has_other_names(&rustix::fs::fstat(root)?, time_us);
+    if is_changed && visit(root, b"", Path::new(""), true)?.is_break() {
+        return Ok(());
     }
-    for name in names_in(folder)? {
-        if inside.as_os_str().is_empty() && is_reserved_name(&name) {
-            continue;
-        }
-        let Some(stat) = look_up(folder, &name)? else {
+    let mut names = names_in(root)?;
+    names.retain(|name| !is_reserved_name(name));
+    let mut descent = Descent::new(root, PathBuf::new(), names, (time_us, is_changed))?;
+    while let Some(name) = descent.next_name()? {
+        let Some(stat) = look_up(descent.folder(), &name)? else {
             continue;
         };
-        let path = inside.join(OsStr::from_bytes(&name));
+        let (time_us, is_folder_changed) = *descent.state();
+        let is_later = changed(&stat).may_be_after(time_us);
         let flow = match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
-                let inner = reaching(folder, || create::open(folder, &name, true, permissions(&stat)))
-                    .map_err(|error| naming(&path, error))?;
+                let inner = descent.open(&name, &stat)?;
                 // A folder that was moved here has changed, though the files in it have not.
-                let is_moved = has_other_names && is_later(changed(&stat));
-                walk(&inner, &path, if is_moved { 0 } else { time_us }, visit)?
+                let time_us = if is_folder_changed && is_later { 0 } else { time_us };
+                let is_changed = has_other_names(&rustix::fs::fstat(&inner)?, time_us);
+                let names = names_in(&inner)?;
+                descent.enter(&name, inner, names, (time_us, is_changed))?;
+                if !is_changed {
+                    continue;
+                }
+                visit(descent.folder(), b"", descent.path(), true)?
             }
-            FileType::RegularFile | FileType::Symlink if is_later(changed(&stat)) => {
-                visit(folder, &name, &path, false)?
+            FileType::RegularFile | FileType::Symlink if is_later => {
+                visit(descent.folder(), &name, &descent.path_of(&name), false)?
             }
             _ => continue,
         };
         if flow.is_break() {
-            return Ok(flow);
+            break;
         }
     }
-    Ok(ControlFlow::Continue(()))
+    Ok(())
 }
 
 fn make_folders(below: &File, path: &Path) -> io::Result<File> {

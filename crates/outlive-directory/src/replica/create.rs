@@ -10,7 +10,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use crate::change::{Kind, Permissions};
+use crate::change::{Kind, Permissions, Time};
 use crate::files::{OPEN, reaching};
 
 /// Creates a file. Returns it open if it is a regular file or a folder.
@@ -74,11 +74,25 @@ pub(super) fn look_up(folder: &File, name: &[u8]) -> io::Result<Option<Stat>> {
     })
 }
 
-/// Whether `chattr` has closed a file to writes, which a region does not keep.
-pub(super) fn is_immutable(folder: &File, name: &[u8]) -> bool {
+/// When a file was created, if its file system knows.
+pub(super) fn born(folder: &File, name: &[u8]) -> Option<Time> {
+    let found = statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BTIME).ok()?;
+    let time = Time {
+        seconds: found.stx_btime.tv_sec,
+        nanoseconds: found.stx_btime.tv_nsec,
+    };
+    (found.stx_mask & StatxFlags::BTIME.bits() != 0 && time != Time::default()).then_some(time)
+}
+
+/// Fails if `chattr` has closed a file to writes, which a region does not keep.
+pub(super) fn refuse_immutable(folder: &File, name: &[u8]) -> io::Result<()> {
     let closed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
     let found = statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
-    found.is_ok_and(|found| found.stx_attributes.intersects(closed))
+    if found.is_ok_and(|found| found.stx_attributes.intersects(closed)) {
+        let advice = "it is immutable or append-only, so the program cannot use it: run `chattr -ia` on it";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, advice));
+    }
+    Ok(())
 }
 
 /// Opens a regular file or a folder for everything. Fails if something else is mounted there.

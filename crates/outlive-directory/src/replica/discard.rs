@@ -5,21 +5,20 @@
 //! vouched for it. Any other file is set aside.
 
 use std::collections::HashSet;
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::PathBuf;
 
 use rustix::fs::{AtFlags, FileType, Stat, unlinkat};
 
+use super::Replica;
 use super::aside::Aside;
-use super::create::{self, look_up};
+use super::create::look_up;
+use super::descent::{Descent, Step};
 use super::stamps::stamp;
-use super::{Replica, permissions};
 use crate::error::{RunError, naming};
-use crate::files::{changed, names_in, with_access};
+use crate::files::{changed, names_in, reaching};
 use crate::tree::Stamp;
 
 /// The stamps of the files that may be deleted or overwritten.
@@ -96,39 +95,50 @@ impl<'a> Discard<'a> {
         });
     }
 
-    /// Takes a name out of a folder, which has the path `inside` below the directory. Fails at a
+    /// Takes names out of a folder, which has the path `inside` below the directory. Fails at a
     /// mount.
-    pub(super) fn name(&mut self, folder: &File, inside: &Path, name: &[u8]) -> io::Result<()> {
-        let Some(stat) = look_up(folder, name)? else {
-            return Ok(());
-        };
-        let path = inside.join(OsStr::from_bytes(name));
-        if self.is_foreign(&stat) {
-            return self.aside.take(folder, name, &path);
+    pub(super) fn names(&mut self, folder: &File, inside: PathBuf, names: Vec<Vec<u8>>) -> io::Result<()> {
+        let mut descent = Descent::new(folder, inside, names, ())?;
+        while let Some(step) = descent.step()? {
+            let (name, flags) = match step {
+                Step::Left(name) => (name, AtFlags::REMOVEDIR),
+                Step::Name(name) => match look_up(descent.folder(), &name)? {
+                    None => continue,
+                    Some(stat) if self.is_foreign(&stat) => {
+                        self.aside
+                            .take(descent.folder(), &name, &descent.path_of(&name))?;
+                        continue;
+                    }
+                    Some(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
+                        let inner = descent.open(&name, &stat)?;
+                        let names = names_in(&inner)?;
+                        descent.enter(&name, inner, names, ())?;
+                        continue;
+                    }
+                    Some(_) => (name, AtFlags::empty()),
+                },
+            };
+            self.replica.cover()?;
+            reaching(descent.folder(), || {
+                Ok(unlinkat(descent.folder(), &*name, flags)?)
+            })
+            .map_err(|error| naming(&descent.path_of(&name), error))?;
         }
-        let flags = if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-            let inner =
-                create::open(folder, name, true, permissions(&stat)).map_err(|error| naming(&path, error))?;
-            self.contents(&inner, &path, &|_| false)?;
-            AtFlags::REMOVEDIR
-        } else {
-            AtFlags::empty()
-        };
-        self.replica.cover()?;
-        unlinkat(folder, name, flags).map_err(|error| naming(&path, error.into()))
+        Ok(())
     }
 
     /// Takes all names out of a folder, except where `keep` says so.
     pub(super) fn contents(
         &mut self,
         folder: &File,
-        inside: &Path,
+        inside: impl FnOnce() -> PathBuf,
         keep: &dyn Fn(&[u8]) -> bool,
     ) -> io::Result<()> {
-        with_access(folder, || {
-            let names = names_in(folder)?;
-            let mut unwanted = names.iter().filter(|name| !keep(name));
-            unwanted.try_for_each(|name| self.name(folder, inside, name))
-        })
+        let mut names = names_in(folder)?;
+        names.retain(|name| !keep(name));
+        match names.is_empty() {
+            true => Ok(()),
+            false => self.names(folder, inside(), names),
+        }
     }
 }

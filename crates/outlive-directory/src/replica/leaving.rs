@@ -6,7 +6,7 @@
 use std::io;
 
 use super::Replica;
-use super::stamps::Sweep;
+use super::sweep::Sweep;
 use crate::marker::dividing_us;
 
 /// Most sweeps at the end. One that sets something aside is a change, and needs another one.

@@ -1,25 +1,24 @@
 //! What is mounted inside the directory. It belongs to no region, so it is neither kept nor
 //! deleted.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use rustix::fs::{AtFlags, FileType, StatxAttributes, StatxFlags, fstat, statat, statx};
+use rustix::fs::{AtFlags, FileType, StatxAttributes, StatxFlags, fstat, statx};
 use rustix::io::Errno;
 
-use super::create;
-use super::{Replica, permissions};
-use crate::error::{RunError, naming};
-use crate::files::{names_in, with_access};
+use super::Replica;
+use super::create::look_up;
+use super::descent::Descent;
+use crate::error::RunError;
+use crate::files::{names_in, reaching};
 use crate::reserved::is_reserved_name;
 
 impl Replica {
     /// Fails if something is mounted inside the directory. Ask this before anything is deleted.
     pub(crate) fn refuse_mounts(&self) -> Result<(), RunError> {
-        match find(self.root(), &is_reserved_name) {
+        match find(self.root()) {
             Ok(None) => Ok(()),
             Ok(Some(below)) => Err(RunError::at(self.dir().join(below), refusal())),
             Err(error) => Err(RunError::at(self.dir(), error)),
@@ -48,27 +47,26 @@ pub(super) fn is_mounted(folder: &File, name: &[u8]) -> io::Result<bool> {
     }
 }
 
-/// The first path below a folder at which something is mounted.
-fn find(folder: &File, skip: &dyn Fn(&[u8]) -> bool) -> io::Result<Option<PathBuf>> {
-    with_access(folder, || {
-        let device = fstat(folder)?.st_dev;
-        for name in names_in(folder)?.iter().filter(|name| !skip(name)) {
-            let at = Path::new(OsStr::from_bytes(name));
-            let stat = statat(folder, &**name, AtFlags::SYMLINK_NOFOLLOW)?;
-            let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-            // Some file systems give their files other devices than their folders.
-            if is_mounted(folder, name)? || is_folder && stat.st_dev != device {
-                return Ok(Some(at.to_owned()));
-            }
-            if !is_folder {
-                continue;
-            }
-            let inner = create::open(folder, name, true, permissions(&stat));
-            let below = inner.and_then(|inner| find(&inner, &|_| false));
-            if let Some(below) = below.map_err(|error| naming(at, error))? {
-                return Ok(Some(at.join(below)));
-            }
+/// The first path below the directory at which something is mounted.
+fn find(root: &File) -> io::Result<Option<PathBuf>> {
+    let (device, mut names) = (fstat(root)?.st_dev, names_in(root)?);
+    names.retain(|name| !is_reserved_name(name));
+    let mut descent = Descent::new(root, PathBuf::new(), names, ())?;
+    while let Some(name) = descent.next_name()? {
+        let folder = descent.folder();
+        let Some(stat) = look_up(folder, &name)? else {
+            continue;
+        };
+        let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        // Some file systems give their files other devices than their folders.
+        if reaching(folder, || is_mounted(folder, &name))? || is_folder && stat.st_dev != device {
+            return Ok(Some(descent.path_of(&name)));
         }
-        Ok(None)
-    })
+        if is_folder {
+            let inner = descent.open(&name, &stat)?;
+            let names = names_in(&inner)?;
+            descent.enter(&name, inner, names, ())?;
+        }
+    }
+    Ok(None)
 }

@@ -6,7 +6,6 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::sync::Arc;
 
 use outlive::RawRegion;
@@ -161,7 +160,7 @@ impl Replica {
             let restored = with_access(&handle, || {
                 found
                     .discard
-                    .contents(&handle, &self.inside(folder, b""), &is_wanted)?;
+                    .contents(&handle, || self.inside(folder, b""), &is_wanted)?;
                 for (name, file) in &entries {
                     self.check_stop()?;
                     self.cover()?;
@@ -192,7 +191,9 @@ impl Replica {
                 return Ok(false);
             }
             if there.is_some() {
-                found.discard.name(folder, &self.inside(at, b""), name)?;
+                found
+                    .discard
+                    .names(folder, self.inside(at, b""), vec![name.to_vec()])?;
             }
             let first = self.open_named(placed.folder)?;
             linkat(first, &*placed.name, folder, &**name, AtFlags::empty())?;
@@ -218,12 +219,12 @@ impl Replica {
             stat
         } else {
             if there.is_some() {
-                let inside = tree.path(at);
                 found
                     .discard
-                    .name(folder, Path::new(OsStr::from_bytes(&inside)), name)?;
+                    .names(folder, tree.inside(at, b""), vec![name.to_vec()])?;
             }
-            create::create(folder, name, node.kind(), permissions)?;
+            let create = |kind| create::create(folder, name, kind, permissions).map(drop);
+            self.create_fitting(node.kind(), create, || tree.inside(at, name))?;
             let stat = statat(folder, &**name, AtFlags::SYMLINK_NOFOLLOW)?;
             if is_file && stat.st_size > 0 {
                 // Another process has written to it already.
@@ -267,7 +268,7 @@ impl Replica {
                 .iter()
                 .any(|(found, has)| (&**found, &**has) == (&**name, &**value))
             {
-                self.set_attribute(file, name, Some(value))?;
+                self.follow_attribute(file, name, value)?;
             }
         }
         Ok(())

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::ffi::OsStrExt;
 
 use rustix::fs::{
     FileType, FlockOperation, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query,
@@ -12,11 +11,11 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::create::look_up;
+use super::create::{born, look_up, refuse_immutable};
 use super::{Replica, mounts, permissions};
-use crate::change::{Change, Entry, FileId, Kind, is_followed_attribute};
+use crate::change::{Change, Entry, FileId, Kind, Time, Touch, is_followed_attribute};
 use crate::error::RunError;
-use crate::files::{accessed, modified, names_in, reaching};
+use crate::files::{accessed, changed, modified, names_in, reaching};
 use crate::locks::write;
 use crate::reserved::{MARKER, is_reserved_name};
 
@@ -58,6 +57,7 @@ impl Replica {
                 {
                     return Err(failed(mounts::refusal()));
                 }
+                refuse_immutable(&handle, &name).map_err(failed)?;
                 if let Some(file) = self.found(at, &handle, &stat, &mut linked).map_err(failed)? {
                     self.stamp(file, &handle, &name).map_err(failed)?;
                     times.push(self::times(file, &stat));
@@ -72,8 +72,14 @@ impl Replica {
             }
         }
         // After all names, since each of them changes the time of its folder.
-        for change in times {
-            self.note(&change)
+        for (file, [accessed, modified, changed]) in times {
+            let times = Change::Times {
+                file,
+                accessed,
+                modified,
+            };
+            self.note(&times)
+                .and_then(|_| self.note(&Touch::record(file, &Touch::Changed(changed).name())))
                 .map_err(|refusal| RunError::at(self.dir(), refusal.into()))?;
         }
         write(&self.tree).take_stale_times();
@@ -90,7 +96,7 @@ impl Replica {
     ) -> io::Result<Option<FileId>> {
         let time = modified(stat);
         if let Some(file) = linked.get(&stat.st_ino) {
-            self.note(&Change::Link {
+            self.note_portable(&Change::Link {
                 at,
                 file: *file,
                 time,
@@ -117,11 +123,11 @@ impl Replica {
             file,
             kind,
             permissions: permissions(stat),
-            time,
+            time: born(folder, at.name).unwrap_or(time),
         })?;
         if kind == Kind::File {
             let (size, blocks) = (stat.st_size.unsigned_abs(), stat.st_blocks.unsigned_abs());
-            self.note(&Change::Size { file, size, time })?;
+            self.note_portable(&Change::Size { file, size, time })?;
             let data = match blocks * STAT_BLOCK_BYTES >= size {
                 true => Vec::from_iter(Some(0..size)),
                 false => data_in(&*self.handle(file)?, size)?,
@@ -141,7 +147,19 @@ impl Replica {
         Ok(Some(file))
     }
 
+    /// Adds a change, unless another host's disk might refuse it.
+    fn note_portable(&self, change: &Change<'_>) -> io::Result<()> {
+        let checked = self.tree().check_portable(change);
+        checked.map_err(|refusal| {
+            io::Error::other(format!(
+                "{refusal}, so another host might not take it: move it out of the directory"
+            ))
+        })?;
+        Ok(self.note(change).map(drop)?)
+    }
+
     /// Fails for an access control list. Without it, the group would get the rights of its mask.
+    /// Also fails for capabilities, which the kernel ignores in the mount.
     fn find_attributes(&self, file: FileId) -> io::Result<()> {
         let handle = self.handle(file)?;
         let names = reaching(&handle, || attribute_names(&handle))?;
@@ -150,6 +168,11 @@ impl Replica {
                 "a region cannot keep its access control list, and nothing was touched: grant those rights by owner, group and mode, and remove the lists with `setfacl -R -b {}`",
                 self.dir().display()
             )));
+        }
+        if names.iter().any(|name| name == b"security.capability") {
+            return Err(io::Error::other(
+                "a region cannot keep its capabilities, and nothing was touched: move the file out of the directory, or remove them with `setcap -r`",
+            ));
         }
         for (name, value) in reaching(&handle, || kept_attributes(&handle, &names))? {
             self.note(&Change::Attribute {
@@ -166,11 +189,9 @@ impl Replica {
         RunError::at(self.dir().join(self.inside(file, name)), source)
     }
 
-    /// The path below the directory of a name in a folder, or of the file itself.
+    /// See [`Tree::inside`](crate::tree::Tree::inside).
     pub(crate) fn inside(&self, file: FileId, name: &[u8]) -> std::path::PathBuf {
-        let inside = self.tree().path(file);
-        let parts = [&*inside, name].into_iter().filter(|part| !part.is_empty());
-        parts.map(std::ffi::OsStr::from_bytes).collect()
+        self.tree().inside(file, name)
     }
 }
 
@@ -226,10 +247,6 @@ fn kept_attributes(file: &File, names: &[Vec<u8>]) -> io::Result<Vec<(Vec<u8>, V
     with_value.collect()
 }
 
-fn times(file: FileId, stat: &Stat) -> Change<'static> {
-    Change::Times {
-        file,
-        accessed: accessed(stat),
-        modified: modified(stat),
-    }
+fn times(file: FileId, stat: &Stat) -> (FileId, [Time; 3]) {
+    (file, [accessed(stat), modified(stat), changed(stat)])
 }

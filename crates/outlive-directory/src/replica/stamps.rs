@@ -4,7 +4,6 @@
 //! about it: its *stamp*. Any write changes that. The stamp is checked before the file is opened or
 //! changed again, and by a sweep over all files. So a takeover need not look at each file.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
@@ -12,15 +11,12 @@ use rustix::fs::{AtFlags, FileType, Stat, Timestamps, futimens, utimensat};
 use rustix::io::Errno;
 
 use super::aside::{Aside, FOREIGN};
-use super::checked::Checked;
-use super::create::{is_immutable, look_up};
+use super::create::{look_up, refuse_immutable};
 use super::{Replica, write_back};
-use crate::change::{Change, Entry, FileId};
+use crate::change::{Change, Entry, FileId, Touch};
 use crate::chunks::sum;
-use crate::error::naming;
 use crate::files::{modified, names_in, reaching};
 use crate::locks::{lock, read, write};
-use crate::reserved::is_reserved;
 use crate::tree::{Content, Stamp};
 
 /// The stamp of a file that was found changed. No file has it.
@@ -34,15 +30,6 @@ pub(crate) const ALTERED: &str = "changed by a failing disk, or by another proce
 pub(super) const UNREADABLE: &str = "not readable, since the disk is failing";
 const NOT_WRITTEN: &str = "not written whole, since the disk is failing or its storage is full";
 
-/// The files that one look at all of them has still to come to.
-#[derive(Default)]
-pub(crate) struct Sweep {
-    left: Vec<FileId>,
-    began: Checked,
-    /// The symbolic links that it has come to.
-    pub(crate) links: Vec<FileId>,
-}
-
 impl Replica {
     /// What was found changed or missing, in words. Only a comparison with the region repairs that.
     pub(crate) fn damage(&self) -> Option<&str> {
@@ -53,6 +40,10 @@ impl Replica {
     /// left it. Run this [exclusively](Self::exclusively), right before the change.
     pub(crate) fn admit(&self, change: &Change<'_>) -> io::Result<()> {
         self.tree().check(change)?;
+        // Only the tree gets these times.
+        if Touch::of(change).is_some() {
+            return Ok(());
+        }
         self.cover()?;
         for file in self.renamed_by(change).into_iter().flatten() {
             self.keep_stamp(file, self.stamp_of(file));
@@ -150,19 +141,6 @@ impl Replica {
         self.verify_at(file, &folder, &name)
     }
 
-    /// Like [`verify`](Self::verify), also at the names by which the file is never opened. Another
-    /// process may have put something else there.
-    fn verify_all_names(&self, file: FileId) -> io::Result<()> {
-        let _names = read(&self.names);
-        let names = self.tree().node(file).map(|node| node.names.clone());
-        let mut verified = Ok(());
-        for (folder, name) in names.into_iter().flatten() {
-            let folder = self.open_named(folder);
-            verified = verified.and(folder.and_then(|folder| self.verify_at(file, &folder, &name)));
-        }
-        verified
-    }
-
     /// The inode of a file that [verifies](Self::verify).
     pub(super) fn verified_inode(&self, file: FileId) -> Option<u64> {
         self.verify(file).ok().map(|()| self.stamp_of(file).inode)
@@ -181,10 +159,8 @@ impl Replica {
             self.spoil_for(NOT_WRITTEN, file, folder, name)?;
             return Err(Errno::IO.into());
         }
-        if of_its_kind.is_some_and(|it| self.is_unchecked(it)) && is_immutable(folder, name) {
-            let advice =
-                "it is immutable or append-only, so the program cannot use it: run `chattr -ia` on it";
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, advice));
+        if of_its_kind.is_some_and(|it| self.is_unchecked(it)) {
+            refuse_immutable(folder, name)?;
         }
         // Another thread may have begun to change it meanwhile.
         if of_its_kind.map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
@@ -212,7 +188,7 @@ impl Replica {
     }
 
     /// Records that a file was changed or removed, and sets aside what is there.
-    fn spoil(&self, file: FileId, folder: &File, name: &[u8], is_there: bool) -> io::Result<()> {
+    pub(super) fn spoil(&self, file: FileId, folder: &File, name: &[u8], is_there: bool) -> io::Result<()> {
         self.note_damage(file, b"", if is_there { "changed" } else { "removed" });
         self.give_up(file, is_there.then_some((folder, name)), FOREIGN)
     }
@@ -246,7 +222,7 @@ impl Replica {
         Ok(())
     }
 
-    fn note_damage(&self, file: FileId, name: &[u8], how: &str) {
+    pub(super) fn note_damage(&self, file: FileId, name: &[u8], how: &str) {
         let path = self.dir().join(self.inside(file, name));
         self.damage
             .get_or_init(|| format!("{} was {how} by another process", path.display()));
@@ -284,10 +260,10 @@ impl Replica {
         let names = self.tree().node(file)?.names.clone();
         let mut aside = Aside::new(self);
         aside.why = why;
-        for (at, name) in names {
-            let folder = self.open_named(at)?;
-            if inode(&folder, &name)? == Some(changed) {
-                aside.take(&folder, &name, &self.inside(at, &name))?;
+        for (at, name) in names.iter() {
+            let folder = self.open_named(*at)?;
+            if inode(&folder, name)? == Some(changed) {
+                aside.take(&folder, name, &self.inside(*at, name))?;
             }
         }
         Ok(())
@@ -373,86 +349,6 @@ impl Replica {
     /// Has every file checked again when it is next used.
     pub(crate) fn close_files(&self) {
         lock(&self.handles).clear();
-    }
-
-    /// Checks every file.
-    pub(super) fn sweep_all(&self) -> io::Result<()> {
-        let settled = self.settle();
-        self.sweep_some(&mut Sweep::default(), usize::MAX).and(settled)
-    }
-
-    /// Looks at up to `most` files. Returns whether the sweep has come to its end; the next call
-    /// then begins another one.
-    pub(crate) fn sweep_some(&self, sweep: &mut Sweep, most: usize) -> io::Result<bool> {
-        if sweep.left.is_empty() {
-            sweep.began = self.begin_check();
-            sweep.links.clear();
-            sweep.left.extend(self.tree().files().map(|(file, _)| file));
-            if self.marker.get().is_some_and(|marker| !marker.is_there()) {
-                self.damage.get_or_init(|| {
-                    format!(
-                        "the marker in {} was removed by another process",
-                        self.dir().display()
-                    )
-                });
-            }
-        }
-        for file in sweep.left.split_off(sweep.left.len().saturating_sub(most)) {
-            let is_folder = self.tree().node(file).is_ok_and(|node| {
-                if matches!(node.content, Content::Symlink(_)) {
-                    sweep.links.push(file);
-                }
-                node.is_folder()
-            });
-            let looked = self.verify_all_names(file).and_then(|()| {
-                if is_folder {
-                    self.compare_names(file)
-                } else {
-                    Ok(())
-                }
-            });
-            // The program may have removed it meanwhile.
-            let is_there = || file == FileId::ROOT || self.tree().place(file).is_ok();
-            if looked.is_err() && self.damage().is_none() && is_there() {
-                self.fail_check();
-                looked.map_err(|error| naming(&self.inside(file, b""), error))?;
-            }
-        }
-        if sweep.left.is_empty() {
-            self.end_check(sweep.began)?;
-        }
-        Ok(sweep.left.is_empty())
-    }
-
-    /// Sets aside the files that were added to a folder, and finds those that are missing.
-    fn compare_names(&self, folder: FileId) -> io::Result<()> {
-        let handle = self.handle(folder)?;
-        let found: BTreeSet<_> = names_in(&handle)?.into_iter().collect();
-        let mut differing: Vec<_> = {
-            let tree = self.tree();
-            let known = tree.node(folder)?.entries()?.keys();
-            known
-                .filter(|name| !found.contains(&***name))
-                .map(|name| name.to_vec())
-                .collect()
-        };
-        differing.extend(found.into_iter().filter(|name| {
-            let at = Entry { folder, name };
-            !is_reserved(at) && self.tree().entry(at).is_err()
-        }));
-        let mut aside = Aside::new(self);
-        for name in differing {
-            // Names have changed while they were read.
-            let _names = read(&self.names);
-            let known = self.tree().entry(Entry { folder, name: &name });
-            match (known, look_up(&handle, &name)?) {
-                (Ok(file), None) => self.spoil(file, &handle, &name, false)?,
-                (Err(_), Some(_)) if self.is_only_copy() => self.note_damage(folder, &name, "added"),
-                (Err(_), Some(_)) => aside.take(&handle, &name, &self.inside(folder, &name))?,
-                _ => {}
-            }
-        }
-        Ok(())
     }
 }
 

@@ -4,20 +4,22 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
 
 use outlive::{Error, RawRegion};
 use rustix::fs::{FileType, Mode, OFlags, fstat, openat};
 
 use super::Replica;
 use super::create::look_up;
+use super::descent::{Descent, names_of};
 use super::discard::Expendable;
 use super::fetch::{FETCH_BYTES, Local, Unchanged, read_chunk};
 use super::stamps::stamp;
-use crate::change::FileId;
+use crate::change::{Entry, FileId};
 use crate::chunks::{Chunk, Table, sum};
 use crate::error::RunError;
 use crate::outcome::Outcome;
-use crate::tree::{Content, Stamp};
+use crate::tree::Stamp;
 
 /// The chunks that files were found to have, so that the restore need not read them again.
 #[derive(Default)]
@@ -64,7 +66,7 @@ impl Replica {
             lacking: Vec::new(),
         };
         let failed = |error| RunError::at(self.dir(), error);
-        survey.folder(FileId::ROOT, Some(self.root())).map_err(failed)?;
+        survey.folders().map_err(failed)?;
         survey.lacking.sort_unstable_by_key(|chunk| chunk.place);
         survey.lacking.dedup();
         let chunk_bytes = usize::try_from(outcome.tree.chunk_bytes()).unwrap_or(usize::MAX);
@@ -81,28 +83,42 @@ impl Replica {
 }
 
 impl Survey<'_> {
-    /// `there` is what the directory has in the folder's place.
-    fn folder(&mut self, folder: FileId, there: Option<&File>) -> io::Result<()> {
+    fn folders(&mut self) -> io::Result<()> {
         let tree = &self.outcome.tree;
-        for (name, file) in tree.node(folder)?.entries()? {
+        let names = names_of(tree.node(FileId::ROOT)?)?;
+        let mut descent = Descent::new(self.replica.root(), PathBuf::new(), names, FileId::ROOT)?;
+        let mut missing = Vec::new();
+        while let Some(name) = descent.next_name()? {
             self.replica.check_stop()?;
-            let open = |kind| there.and_then(|there| open(there, name, kind));
-            let node = tree.node(*file)?;
-            match node.content {
-                Content::Folder(_) => self.folder(*file, open(FileType::Directory).as_ref())?,
-                Content::File { size, .. } if self.outcome.sources.table.files.contains_key(file) => {
-                    self.file(*file, size, node.names.len() > 1, open(FileType::RegularFile))?;
-                }
-                _ => {}
+            let (folder, name) = (*descent.state(), &*name);
+            let file = tree.entry(Entry { folder, name })?;
+            if !tree.node(file)?.is_folder() {
+                self.file(file, || open(descent.folder(), name, FileType::RegularFile))?;
+            } else if let Some(there) = open(descent.folder(), name, FileType::Directory) {
+                descent.enter(name, there, names_of(tree.node(file)?)?, file)?;
+            } else {
+                missing.push(file);
+            }
+        }
+        while let Some(file) = missing.pop() {
+            match tree.node(file)?.entries() {
+                Ok(entries) => missing.extend(entries.values()),
+                Err(_) => self.file(file, || None)?,
             }
         }
         Ok(())
     }
 
-    fn file(&mut self, file: FileId, size: u64, has_links: bool, there: Option<File>) -> io::Result<()> {
+    /// `there` opens what the directory has in the file's place.
+    fn file(&mut self, file: FileId, there: impl FnOnce() -> Option<File>) -> io::Result<()> {
+        if !self.outcome.sources.table.files.contains_key(&file) {
+            return Ok(());
+        }
+        let node = self.outcome.tree.node(file)?;
+        let (size, has_links) = (node.size(), node.names.len() > 1);
         let chunk_bytes = self.outcome.tree.chunk_bytes();
         let recipe = self.outcome.sources.recipe(file, chunk_bytes);
-        let Some(there) = there else {
+        let Some(there) = there() else {
             self.lacking.extend(recipe.kept.iter().chain(recipe.bases()));
             return Ok(());
         };

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::changed::Changed;
+use super::names::Names;
 use super::occupied::Occupied;
 use super::written::Written;
 use super::{Name, Refusal};
-use crate::change::{Change, FileId, Kind, Permissions, Time};
-use crate::reserved::{HISTORY, RELEASE, RESERVE, range_in};
+use crate::change::{Change, Entry, FileId, Kind, Permissions, Time, Touch};
+use crate::reserved::{HISTORY, RELEASE, RESERVE, is_interim, range_in};
 
 /// The block size that programs are told.
 pub const BLOCK_BYTES: u64 = 4096;
@@ -21,6 +22,8 @@ const NAME_BYTES: u64 = 48;
 pub(super) const CHUNK_BYTES: u64 = 40;
 /// Most bytes of a snapshot for a range that is reserved.
 const RESERVATION_BYTES: u64 = 48;
+/// A read renews a time of access that is this old.
+const DAY_SECONDS: i64 = 24 * 3600;
 
 /// A file, folder or link.
 #[derive(Clone, Debug)]
@@ -29,14 +32,19 @@ pub struct Node {
     pub content: Content,
     /// Its mode and owner.
     pub permissions: Permissions,
+    /// When it was created.
+    pub born: Time,
     /// When it was last read.
     pub accessed: Time,
     /// When its contents last changed.
     pub modified: Time,
     /// Time of the last change of anything, which no program can set.
     pub changed: Time,
-    /// The folders and names under which it is found. A folder has one, the root none.
-    pub names: Vec<(FileId, Name)>,
+    pub(crate) names: Names,
+    /// Folders that have a name in this one.
+    pub(super) subfolders: u32,
+    /// Most bytes that a snapshot takes for its names and attributes.
+    listed_bytes: u64,
     /// Its extended attributes.
     pub attributes: BTreeMap<Name, Box<[u8]>>,
     pub(crate) changed_chunks: Changed,
@@ -188,10 +196,13 @@ impl Node {
                 Kind::Socket => Content::Socket,
             },
             permissions,
+            born: time,
             accessed: time,
             modified: time,
             changed: time,
-            names: Vec::new(),
+            names: Names::default(),
+            subfolders: 0,
+            listed_bytes: 0,
             attributes: BTreeMap::new(),
             changed_chunks: Changed::default(),
             written: Written::default(),
@@ -222,6 +233,50 @@ impl Node {
         }
     }
 
+    /// Its number of links as `stat` gives it. `file` is its own number.
+    pub fn links(&self, file: FileId) -> usize {
+        match self.names.first() {
+            None if file != FileId::ROOT => 0,
+            _ if self.is_folder() => 2 + self.subfolders as usize,
+            Some((folder, name))
+                if is_interim(
+                    Entry {
+                        folder: *folder,
+                        name,
+                    },
+                    file,
+                ) =>
+            {
+                self.names.len() - 1
+            }
+            _ => self.names.len(),
+        }
+    }
+
+    /// Whether a read renews the time of access, by the rule of `relatime`.
+    pub fn is_access_due(&self, now: Time) -> bool {
+        self.accessed <= self.modified.max(self.changed)
+            || now.seconds.saturating_sub(self.accessed.seconds) >= DAY_SECONDS
+    }
+
+    pub(super) fn add_name(&mut self, folder: FileId, name: &Name) {
+        self.names.insert(folder, name);
+        self.listed_bytes += NAME_BYTES + name.len() as u64;
+    }
+
+    pub(super) fn remove_name(&mut self, at: Entry<'_>) {
+        self.names.remove(at);
+        self.listed_bytes -= NAME_BYTES + at.name.len() as u64;
+    }
+
+    pub(super) fn touch(&mut self, touch: Touch) {
+        match touch {
+            Touch::Born(time) => self.born = time,
+            Touch::Accessed(time) => self.accessed = time,
+            Touch::Changed(time) => self.changed = time,
+        }
+    }
+
     /// As it is written into a snapshot.
     pub(crate) fn kind(&self) -> Kind<'_> {
         match &self.content {
@@ -241,7 +296,8 @@ impl Node {
     }
 
     /// Applies a change of contents or attributes. Returns how many chunks may have got data that
-    /// they did not have since `marking` began.
+    /// they did not have since `marking` began. A record without a time counts as made now, until a
+    /// [`Touch`] gives the owner's time.
     pub(super) fn apply(&mut self, change: &Change<'_>, marking: Marking) -> u64 {
         let mut written = 0;
         match *change {
@@ -314,16 +370,24 @@ impl Node {
                     occupied.clear(&(covered.start.max(size.div_ceil(marking.chunk_bytes))..covered.end));
                 });
             }
-            Change::Attribute { name, value, .. } => {
-                match value {
-                    Some(value) => self.attributes.insert(name.into(), value.into()),
-                    None => self.attributes.remove(name),
-                };
-                self.changed = Time::now();
-            }
+            Change::Attribute { name, value, .. } => self.set_attribute(name, value),
             Change::Create { .. } | Change::Link { .. } | Change::Remove { .. } | Change::Rename { .. } => {}
         }
         written
+    }
+
+    fn set_attribute(&mut self, name: &[u8], value: Option<&[u8]>) {
+        let before = match value {
+            Some(value) => self.attributes.insert(name.into(), value.into()),
+            None => self.attributes.remove(name),
+        };
+        // Programs do not see the history, and room for it is kept free.
+        if name != HISTORY {
+            let weight = |value: &[u8]| NAME_BYTES + (name.len() + value.len()) as u64;
+            self.listed_bytes += value.map_or(0, weight);
+            self.listed_bytes -= before.as_deref().map_or(0, weight);
+            self.changed = Time::now();
+        }
     }
 
     fn resize(&mut self, new: u64, time: Time) {
@@ -353,14 +417,13 @@ impl Node {
         self.occupied().map_or(0, Occupied::count)
     }
 
-    /// Bytes that it takes, as programs are told.
+    /// Bytes that it takes, as programs are told. `tar` does not read a file without any, although
+    /// the kernel may hold pages that were written through a mapping.
     pub fn stored_bytes(&self, chunk_bytes: u64) -> u64 {
         let blocks = self.size().next_multiple_of(BLOCK_BYTES);
         match &self.content {
-            Content::File { occupied, .. } if occupied.reserved().next().is_some() => {
-                occupied.count() * chunk_bytes
-            }
-            Content::File { occupied, .. } => blocks.min(occupied.count() * chunk_bytes),
+            Content::File { occupied, .. } if occupied.reservations() > 0 => occupied.count() * chunk_bytes,
+            Content::File { occupied, .. } => blocks.min((occupied.count() * chunk_bytes).max(BLOCK_BYTES)),
             Content::Folder(_) => blocks,
             _ => 0,
         }
@@ -368,23 +431,14 @@ impl Node {
 
     /// Most bytes that a snapshot takes for it.
     fn weight(&self) -> u64 {
-        let names: u64 = self
-            .names
-            .iter()
-            .map(|(_, name)| name.len() as u64 + NAME_BYTES)
-            .sum();
-        let attributes = self.attributes.iter().filter(|(name, _)| &***name != HISTORY);
-        let attributes: u64 = attributes
-            .map(|(name, value)| (name.len() + value.len()) as u64 + NAME_BYTES)
-            .sum();
         let content = match &self.content {
             // Each chunk may need a record of its own.
             Content::File { occupied, .. } => {
-                occupied.count() * CHUNK_BYTES + occupied.reserved().count() as u64 * RESERVATION_BYTES
+                occupied.count() * CHUNK_BYTES + occupied.reservations() as u64 * RESERVATION_BYTES
             }
             Content::Symlink(target) => target.len() as u64,
             _ => 0,
         };
-        FILE_BYTES + names + attributes + content
+        FILE_BYTES + self.listed_bytes + content
     }
 }

@@ -27,6 +27,11 @@ impl Occupied {
         self.sparse.iter().flat_map(|sparse| sparse.reserved.iter())
     }
 
+    /// The number of ranges that are reserved.
+    pub(super) fn reservations(&self) -> usize {
+        self.sparse.as_ref().map_or(0, |sparse| sparse.reserved.len())
+    }
+
     /// How many of these chunks are not occupied.
     pub(super) fn lacks(&self, chunks: &Range<u64>) -> u64 {
         match &self.sparse {

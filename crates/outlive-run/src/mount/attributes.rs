@@ -3,41 +3,25 @@
 use std::time::SystemTime;
 
 use fuser::{FileAttr, FileType, INodeNo};
-use outlive_directory::{Content, Entry, FileId, Node, is_interim};
+use outlive_directory::{Content, FileId, Node};
 
 use super::numbers::Numbers;
 
 /// Bytes of the blocks that `stat` counts.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-pub(super) fn of(numbers: Numbers, file: FileId, node: &Node, chunk_bytes: u64) -> FileAttr {
-    let modified = node.modified.into();
+pub(super) fn of(numbers: &Numbers, file: FileId, node: &Node, chunk_bytes: u64) -> FileAttr {
     FileAttr {
         ino: numbers.of(file),
         size: node.size(),
         blocks: node.stored_bytes(chunk_bytes) / STAT_BLOCK_BYTES,
         atime: node.accessed.into(),
-        mtime: modified,
+        mtime: node.modified.into(),
         ctime: node.changed.into(),
-        crtime: modified,
+        crtime: node.born.into(),
         kind: kind(node),
         perm: u16::try_from(node.permissions.mode & 0o7777).unwrap_or(0),
-        // For a folder, one means that nobody counted its subfolders.
-        nlink: match node.content {
-            Content::Folder(_) => 1,
-            _ => {
-                let names = node.names.iter().filter(|(folder, name)| {
-                    !is_interim(
-                        Entry {
-                            folder: *folder,
-                            name,
-                        },
-                        file,
-                    )
-                });
-                u32::try_from(names.count()).unwrap_or(u32::MAX)
-            }
-        },
+        nlink: u32::try_from(node.links(file)).unwrap_or(u32::MAX),
         uid: node.permissions.uid,
         gid: node.permissions.gid,
         rdev: 0,
@@ -67,7 +51,7 @@ pub(super) fn of_nothing() -> FileAttr {
     }
 }
 
-pub(super) fn kind(node: &Node) -> FileType {
+fn kind(node: &Node) -> FileType {
     match node.content {
         Content::File { .. } => FileType::RegularFile,
         Content::Folder(_) => FileType::Directory,

@@ -46,14 +46,14 @@ impl Cache {
     }
 
     /// Waits for locked pages, and so for other requests. No thread that serves those may call it.
-    fn drop_pages(&self, file: INodeNo, bytes: Range<u64>) {
+    pub(super) fn drop_pages(&self, file: INodeNo, bytes: Range<u64>) {
         // To the kernel, a length of zero means the rest of the file.
         let Some(notifier) = self.0.get().filter(|_| !bytes.is_empty()) else {
             return;
         };
         let (offset, length) = (bytes.start.cast_signed(), (bytes.end - bytes.start).cast_signed());
         if let Err(error) = notifier.inval_inode(file, offset, length) {
-            tracing::warn!(%error, "the kernel may keep the bytes of a refused write");
+            tracing::warn!(%error, "the kernel keeps pages that it was to drop");
         }
     }
 }

@@ -9,16 +9,17 @@ use std::time::{Duration, SystemTime};
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
-    Request, TimeOrNow, WriteFlags,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite,
+    ReplyXattr, Request, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use outlive_directory::{
     BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
     is_followed_attribute, lock,
 };
-use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
+use rustix::fs::{FallocateFlags, FileType, fstatvfs};
 
-use super::{Files, Lease, READ_BYTES, attributes, empty, listings};
+use super::changes::Settings;
+use super::{Files, Lease, READ_BYTES, attributes, empty};
 
 /// The kernel keeps names and attributes for so long. It is told of every change, since it makes
 /// them all.
@@ -70,19 +71,6 @@ fn with_entry(lease: &Lease, reply: ReplyEntry) -> impl FnOnce(io::Result<FileAt
     }
 }
 
-fn with_created(reply: ReplyCreate) -> impl FnOnce(io::Result<FileAttr>) + Send {
-    |result| match result {
-        Ok(made) => reply.created(
-            &KEPT_FOR,
-            &made,
-            ONLY,
-            FileHandle(0),
-            FopenFlags::FOPEN_KEEP_CACHE,
-        ),
-        Err(error) => reply.error(error.into()),
-    }
-}
-
 fn with_attributes(lease: &Lease, reply: ReplyAttr) -> impl FnOnce(io::Result<FileAttr>) + Send + use<> {
     let lease = lease.clone();
     move |result| match result {
@@ -108,11 +96,14 @@ impl Filesystem for Files {
         let mut wanted = InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_ASYNC_DIO
+            // Else the kernel looks up each name that it has just read.
+            | InitFlags::FUSE_DO_READDIRPLUS
             // Else the kernel asks for an attribute before each write.
             | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
         if self.options.writeback_cache {
             wanted |= InitFlags::FUSE_WRITEBACK_CACHE;
         }
+        self.opens_folders_alone = config.capabilities().contains(InitFlags::FUSE_NO_OPENDIR_SUPPORT);
         let missing = |flags| io::Error::other(format!("the kernel's FUSE lacks {flags:?}"));
         config
             .add_capabilities(wanted & config.capabilities())
@@ -141,11 +132,27 @@ impl Filesystem for Files {
     }
 
     fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        let answer = with_attributes(&self.lease, reply);
-        if self.lease.holds_back(request.pid()) {
-            return self.when_leased(request.pid(), self.id(file), answer);
-        }
-        answer(self.attributes(self.id(file)));
+        self.when_leased(request.pid(), self.id(file), with_attributes(&self.lease, reply));
+    }
+
+    fn statx(
+        &self,
+        request: &Request,
+        file: INodeNo,
+        _: Option<FileHandle>,
+        _: u32,
+        _: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        let lease = self.lease.clone();
+        self.when_leased(request.pid(), self.id(file), move |result| match result {
+            Ok(attributes) => {
+                let mut with_birth = StatxAttr::from(attributes);
+                with_birth.btime = Some(attributes.crtime);
+                reply.statx(&kept_for(&lease, &attributes), &with_birth);
+            }
+            Err(error) => reply.error(error.into()),
+        });
     }
 
     fn setattr(
@@ -169,46 +176,21 @@ impl Filesystem for Files {
     ) {
         let file = self.id(file);
         self.usage.note();
-        let set = || -> io::Result<_> {
-            let time = Time::now();
-            if let Some(size) = size {
-                self.recorder.change(&Change::Size { file, size, time })?;
-            }
-            // A new owner gets no more than the file's contents, either.
-            if drops_privileges || (mode.is_none() && (uid.is_some() || gid.is_some())) {
-                self.drop_privileges(file)?;
-            }
-            let mut permissions = self.recorder.replica.tree().node(file)?.permissions;
-            if mode.is_some() || uid.is_some() || gid.is_some() {
-                permissions.mode = mode.map_or(permissions.mode, |mode| mode & 0o7777);
-                permissions.uid = uid.unwrap_or(permissions.uid);
-                permissions.gid = gid.unwrap_or(permissions.gid);
-                self.recorder.change(&Change::Permissions { file, permissions })?;
-            }
-            if accessed.is_some() || modified.is_some() {
-                let at = |asked, before| match asked {
-                    Some(TimeOrNow::SpecificTime(time)) => time.into(),
-                    Some(TimeOrNow::Now) => time,
-                    None => before,
-                };
-                let (was_accessed, was_modified) = {
-                    let tree = self.recorder.replica.tree();
-                    let node = tree.node(file)?;
-                    (node.accessed, node.modified)
-                };
-                let (accessed, modified) = (at(accessed, was_accessed), at(modified, was_modified));
-                self.recorder.change(&Change::Times {
-                    file,
-                    accessed,
-                    modified,
-                })?;
-            }
-            self.attributes(file)
+        let settings = Settings {
+            mode,
+            uid,
+            gid,
+            size,
+            accessed,
+            modified,
+            drops_privileges,
         };
-        self.answer_change(request, set(), with_attributes(&self.lease, reply));
+        let set = self.set(file, settings).and_then(|()| self.attributes(file));
+        self.answer_change(request, set, with_attributes(&self.lease, reply));
     }
 
     fn readlink(&self, _: &Request, file: INodeNo, reply: ReplyData) {
+        self.recorder.note_access(self.id(file));
         let target = || match &self.tree()?.node(self.id(file))?.content {
             Content::Symlink(target) => Ok(target.clone()),
             _ => Err(io::Error::from(rustix::io::Errno::INVAL)),
@@ -231,7 +213,10 @@ impl Filesystem for Files {
         reply: ReplyEntry,
     ) {
         let kind = match FileType::from_raw_mode(mode) {
-            FileType::RegularFile => Kind::File,
+            FileType::RegularFile => {
+                self.writers.note(request.pid());
+                Kind::File
+            }
             FileType::Fifo => Kind::Fifo,
             FileType::Socket => Kind::Socket,
             // A device of this host means something else on another one.
@@ -335,21 +320,20 @@ impl Filesystem for Files {
         reply.error(Errno::ENOSYS);
     }
 
+    /// The kernel then creates files with `mknod`, and does not report their close.
     fn create(
         &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
+        _: &Request,
+        _: INodeNo,
+        _: &OsStr,
+        _: u32,
         _: u32,
         _: i32,
         _: bool,
-        owner: Owner,
+        _: Owner,
         reply: ReplyCreate,
     ) {
-        self.writers.note(request.pid());
-        let made = Self::create(self, self.entry(parent, name), Kind::File, mode, owner);
-        self.answer_change(request, made, with_created(reply));
+        reply.error(Errno::ENOSYS);
     }
 
     fn tmpfile(
@@ -364,7 +348,16 @@ impl Filesystem for Files {
         reply: ReplyCreate,
     ) {
         self.usage.note();
-        with_created(reply)(self.create_unnamed(self.id(parent), mode, owner));
+        match self.create_unnamed(self.id(parent), mode, owner) {
+            Ok(made) => reply.created(
+                &KEPT_FOR,
+                &made,
+                ONLY,
+                FileHandle(0),
+                FopenFlags::FOPEN_KEEP_CACHE,
+            ),
+            Err(error) => reply.error(error.into()),
+        }
     }
 
     fn read(
@@ -374,16 +367,23 @@ impl Filesystem for Files {
         _: FileHandle,
         offset: u64,
         size: u32,
-        _: OpenFlags,
+        opened: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let Recorder { journal, replica, .. } = &*self.recorder;
+        let file = self.id(file);
         match journal
             .check()
-            .and_then(|()| replica.read(self.id(file), offset, size as usize))
+            .and_then(|()| replica.read(file, offset, size as usize))
         {
-            Ok(bytes) => reply.data(&bytes),
+            Ok(bytes) => {
+                self.holes.note_cached(file, offset, &bytes);
+                if opened.0 & nix::libc::O_NOATIME == 0 {
+                    self.recorder.note_access(file);
+                }
+                reply.data(&bytes);
+            }
             Err(error) => reply.error(error.into()),
         }
     }
@@ -471,46 +471,56 @@ impl Filesystem for Files {
     }
 
     fn lseek(&self, _: &Request, file: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        let offset = offset.unsigned_abs();
-        let to = match whence {
-            SEEK_DATA => SeekFrom::Data(offset),
-            SEEK_HOLE => SeekFrom::Hole(offset),
-            _ => return reply.error(Errno::EINVAL),
+        // The kernel then takes all for data. It has not asked for the pages that it has gathered.
+        if self.options.writeback_cache {
+            return reply.error(Errno::ENOSYS);
+        }
+        let file = self.id(file);
+        let find = || {
+            let offset = u64::try_from(offset).map_err(|_| rustix::io::Errno::NXIO)?;
+            let size = self.tree()?.node(file)?.size();
+            let local = self.recorder.replica.handle(file)?;
+            match whence {
+                SEEK_DATA => self.holes.next_data(file, &local, size, offset),
+                SEEK_HOLE => self.holes.next_hole(file, &local, size, offset),
+                _ => Err(rustix::io::Errno::INVAL.into()),
+            }
         };
-        match self
-            .recorder
-            .replica
-            .handle(self.id(file))
-            .and_then(|handle| Ok(seek(&*handle, to)?))
-        {
+        match find() {
             Ok(found) => reply.offset(i64::try_from(found).unwrap_or(i64::MAX)),
             Err(error) => reply.error(error.into()),
         }
     }
 
+    /// The kernel then opens and closes folders without asking, and keeps their names.
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        reply.opened(self.listings.open(), FopenFlags::empty());
-    }
-
-    fn readdir(
-        &self,
-        _: &Request,
-        folder: INodeNo,
-        handle: FileHandle,
-        offset: u64,
-        mut reply: ReplyDirectory,
-    ) {
-        self.usage.note();
-        let list = || Ok(listings::list(&*self.tree()?, self.numbers, self.id(folder))?);
-        match self.listings.read(handle, offset, list, &mut reply) {
-            Ok(()) => reply.ok(),
-            Err(error) => reply.error(error.into()),
+        match self.opens_folders_alone {
+            true => reply.error(Errno::ENOSYS),
+            false => reply.opened(FileHandle(0), FopenFlags::empty()),
         }
     }
 
-    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.listings.close(handle);
-        reply.ok();
+    fn readdirplus(
+        &self,
+        _: &Request,
+        folder: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectoryPlus,
+    ) {
+        let listed = self.list(self.id(folder), offset, |position, name, attributes| {
+            let kept_for = kept_for(&self.lease, attributes);
+            let is_full = reply.add(attributes.ino, position, name, &kept_for, attributes, ONLY);
+            // The kernel counts each name as a lookup, except these two.
+            if !is_full && name != "." && name != ".." {
+                self.known.add(self.id(attributes.ino));
+            }
+            is_full
+        });
+        match listed {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(error.into()),
+        }
     }
 
     /// The file system is as large as the region can grow, or as the disk below if that is smaller.
@@ -555,15 +565,7 @@ impl Filesystem for Files {
         match (flags, exists) {
             (XATTR_CREATE, true) => reply.error(Errno::EEXIST),
             (XATTR_REPLACE, false) => reply.error(Errno::ENODATA),
-            _ => self.answer_change(
-                request,
-                self.recorder.change(&Change::Attribute {
-                    file,
-                    name,
-                    value: Some(value),
-                }),
-                empty(reply),
-            ),
+            _ => self.answer_change(request, self.set_attribute(file, name, Some(value)), empty(reply)),
         }
     }
 
@@ -580,14 +582,16 @@ impl Filesystem for Files {
         reply_xattr(reply, size, value());
     }
 
-    fn listxattr(&self, _: &Request, file: INodeNo, size: u32, reply: ReplyXattr) {
+    fn listxattr(&self, request: &Request, file: INodeNo, size: u32, reply: ReplyXattr) {
+        // Other users cannot read these, and `cp -a` would fail for them.
+        let is_shown = |name: &[u8]| request.uid() == Some(0) || !name.starts_with(b"trusted.");
         let names = || {
             let tree = self.tree()?;
             let names = tree
                 .node(self.id(file))?
                 .attributes
                 .keys()
-                .filter(|name| is_followed_attribute(name));
+                .filter(|name| is_followed_attribute(name) && is_shown(name));
             Ok(names.flat_map(|name| [name, &b"\0"[..]].concat()).collect())
         };
         reply_xattr(reply, size, names());
@@ -598,14 +602,6 @@ impl Filesystem for Files {
         if !is_followed_attribute(name) || !self.has_attribute(file, name) {
             return reply.error(Errno::ENODATA);
         }
-        self.answer_change(
-            request,
-            self.recorder.change(&Change::Attribute {
-                file,
-                name,
-                value: None,
-            }),
-            empty(reply),
-        );
+        self.answer_change(request, self.set_attribute(file, name, None), empty(reply));
     }
 }

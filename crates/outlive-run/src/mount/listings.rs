@@ -1,89 +1,73 @@
-//! Folders that programs are reading.
+//! The order in which programs read a folder.
 //!
-//! A program may delete what it has read while it reads on. So each gets the list of names as it
-//! was when it began.
+//! The kernel opens folders without asking, and keeps what it has read of them. A program may also
+//! delete names while it reads on. So a name keeps its position for as long as the kernel knows its
+//! folder, and new names come last.
 
-use std::collections::HashMap;
-use std::ffi::OsStr;
-use std::io;
-use std::os::unix::ffi::OsStrExt;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
-use fuser::{FileHandle, FileType, INodeNo, ReplyDirectory};
 use outlive_directory::{Entry, FileId, Name, Refusal, Tree, is_interim, lock};
 
-use super::attributes;
-use super::numbers::Numbers;
-
-type List = Vec<(INodeNo, FileType, Name)>;
+/// The positions of `.` and `..` are 1 and 2.
+const LAST_DOT: u64 = 2;
 
 #[derive(Default)]
-pub(super) struct Listings(Mutex<Open>);
+pub(super) struct Listings(Mutex<HashMap<FileId, Arc<Listing>>>);
 
+/// A folder's names as of the last time that a program began to read it, by their positions.
 #[derive(Default)]
-struct Open {
-    last: u64,
-    lists: HashMap<u64, Arc<List>>,
+pub(super) struct Listing {
+    names: Vec<(u64, Name)>,
+    /// The number of positions that were given out.
+    given: u64,
 }
 
 impl Listings {
-    pub(super) fn open(&self) -> FileHandle {
-        let mut open = lock(&self.0);
-        open.last += 1;
-        FileHandle(open.last)
-    }
-
-    /// Answers with the names from `offset` on. The list is made again at the beginning.
-    pub(super) fn read(
-        &self,
-        handle: FileHandle,
-        offset: u64,
-        list: impl FnOnce() -> io::Result<List>,
-        reply: &mut ReplyDirectory,
-    ) -> io::Result<()> {
-        let known = if offset == 0 {
-            None
-        } else {
-            lock(&self.0).lists.get(&handle.0).cloned()
+    /// The listing for a program that reads on after this position.
+    pub(super) fn of(&self, tree: &Tree, folder: FileId, position: u64) -> Result<Arc<Listing>, Refusal> {
+        let entries = tree.node(folder)?.entries()?;
+        let mut listings = lock(&self.0);
+        let before = match listings.get(&folder) {
+            Some(known) if position > 0 => return Ok(Arc::clone(known)),
+            known => known.cloned().unwrap_or_default(),
         };
-        let list = match known {
-            Some(list) => list,
-            None => {
-                let list = Arc::new(list()?);
-                lock(&self.0).lists.insert(handle.0, Arc::clone(&list));
-                list
-            }
-        };
-        let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (next, (number, kind, name)) in (1..).zip(&*list).skip(from) {
-            if reply.add(*number, next, *kind, OsStr::from_bytes(name)) {
-                break;
+        let mut names = before.names.clone();
+        names.retain(|(_, name)| entries.contains_key(name));
+        let listed: HashSet<_> = before.names.iter().map(|(_, name)| name).collect();
+        let mut given = before.given;
+        for (name, file) in entries {
+            if !listed.contains(name) && !is_interim(Entry { folder, name }, *file) {
+                given += 1;
+                names.push((LAST_DOT + given, Arc::clone(name)));
             }
         }
-        Ok(())
+        let listing = Arc::new(Listing { names, given });
+        listings.insert(folder, Arc::clone(&listing));
+        Ok(listing)
     }
 
-    pub(super) fn close(&self, handle: FileHandle) {
-        lock(&self.0).lists.remove(&handle.0);
+    pub(super) fn forget(&self, folder: FileId) {
+        lock(&self.0).remove(&folder);
     }
 }
 
-/// All names in a folder, with its own and its parent's.
-pub(super) fn list(tree: &Tree, numbers: Numbers, folder: FileId) -> Result<List, Refusal> {
-    let parent = tree.place(folder).map_or(folder, |(parent, _)| parent);
-    let mut list = vec![
-        (numbers.of(folder), FileType::Directory, Name::from(&b"."[..])),
-        (numbers.of(parent), FileType::Directory, Name::from(&b".."[..])),
-    ];
-    for (name, file) in tree.node(folder)?.entries()? {
-        if is_interim(Entry { folder, name }, *file) {
-            continue;
-        }
-        list.push((
-            numbers.of(*file),
-            attributes::kind(tree.node(*file)?),
-            Arc::clone(name),
-        ));
+impl Listing {
+    /// The names after a position that still exist, each with its position and its file.
+    pub(super) fn after<'a>(
+        &'a self,
+        tree: &'a Tree,
+        folder: FileId,
+        position: u64,
+    ) -> impl Iterator<Item = (u64, &'a [u8], FileId)> {
+        let parent = tree.place(folder).map_or(folder, |(parent, _)| parent);
+        let dots = [(1, &b"."[..], folder), (LAST_DOT, &b".."[..], parent)];
+        let names = &self.names[self.names.partition_point(|(at, _)| *at <= position)..];
+        let names = names
+            .iter()
+            .filter_map(move |(at, name)| Some((*at, &**name, tree.entry(Entry { folder, name }).ok()?)));
+        dots.into_iter()
+            .filter(move |(at, ..)| *at > position)
+            .chain(names)
     }
-    Ok(list)
 }

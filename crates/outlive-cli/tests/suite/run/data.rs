@@ -434,16 +434,29 @@ fn what_is_set_aside_below_the_mount_is_where_status_says() {
 }
 
 #[test]
-fn a_file_has_another_inode_number_in_each_mount_so_that_sqlite_notices_a_stale_one() {
+fn a_file_keeps_its_inode_number_unless_a_stale_writer_such_as_sqlite_must_notice_the_new_mount() {
     let Some(hosts) = Hosts::new() else { return };
-    let script = format!(r#"touch db; stat -c %i db >> "$OUT/inodes"; {IDLES}"#);
-    for mounts in 1..=2 {
+    let script = format!(r#"touch db log; echo $(stat -c %i db log) >> "$OUT/inodes"; {IDLES}"#);
+    let mut stale = None;
+    for mounts in 1..=3 {
         let host = hosts.host("a", &script);
         eventually(|| hosts.read("inodes").matches('\n').count() == mounts);
+        let open = |name, writes| {
+            let path = hosts.world.path("a").join(name);
+            fs::File::options().read(true).write(writes).open(path).unwrap()
+        };
+        stale = (mounts == 1).then(|| [open("db", true), open("log", false)]);
         host.end();
     }
+    drop(stale);
     let inodes = hosts.read("inodes");
-    assert_ne!(inodes.lines().next(), inodes.lines().last());
+    let [db, log, other_db, second_log, last_db, last_log] =
+        inodes.split_whitespace().collect::<Vec<_>>()[..]
+    else {
+        panic!("{inodes}");
+    };
+    assert_ne!(db, other_db);
+    assert_eq!([second_log, last_db, last_log], [log, db, log]);
 }
 
 #[test]

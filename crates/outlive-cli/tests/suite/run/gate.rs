@@ -375,7 +375,9 @@ fn a_write_of_another_process_waits_but_not_that_of_an_entered_command() {
         ];
         let mut entered = hosts.world.command(enter);
         entered.args(["--", "sh", "-c", script]);
-        assert_eq!(crate::support::Process::start(entered).line(), "written");
+        // It cannot be killed while it waits for its commit, so it stays until the unit is back.
+        let entered = crate::support::Process::start(entered);
+        assert_eq!(entered.line(), "written");
 
         let (ours, theirs) = UnixStream::pair().unwrap();
         let mut other = Command::new("sh");

@@ -72,6 +72,10 @@ impl<'a> Mount<'a> {
             mounted: Some(owned.serve(device).expect("a kernel with FUSE")),
         }
     }
+
+    pub(crate) fn reveal_reads(&self) {
+        self.mounted.as_ref().inspect(|mounted| mounted.reveal_reads());
+    }
 }
 
 impl Drop for Mount<'_> {
