@@ -78,6 +78,15 @@ pub(crate) fn pack(folder: &Path, files: u32) -> Result<()> {
     .map(drop)
 }
 
+/// Makes `headers.tar` in a folder, from the files in this part of `/usr/include`. Returns their
+/// number.
+pub(crate) fn pack_headers(folder: &Path, part: &str) -> Result<u32> {
+    let script =
+        "(cd /usr/include && find $0 -type f) | tar cvf headers.tar --hard-dereference -C /usr/include -T -";
+    let names = output(Command::new("sh").args(["-c", script, part]).current_dir(folder))?;
+    Ok(names.lines().count().try_into().unwrap_or(u32::MAX))
+}
+
 /// Files a second, for a command that works on so many.
 pub(crate) fn command(command: &mut Command, files: u32) -> Result<f64> {
     let began = Instant::now();

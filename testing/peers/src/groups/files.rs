@@ -98,6 +98,45 @@ pub(super) fn measure_small(stage: &Stage<'_>) -> Result<Vec<Row>> {
     })
 }
 
+/// The tree is this host's `/usr/include`, so its files are not chosen for the benchmark.
+pub(super) fn measure_tools(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let (appends, transactions) = if stage.quick { (2000, 100) } else { (100_000, 5000) };
+    let tree = if stage.quick { "linux/netfilter" } else { "." };
+    let files = file_work::pack_headers(stage.folder, tree)?;
+    let inserts = "insert into t values (randomblob(100));\n".repeat(transactions as usize);
+    let script =
+        format!("pragma journal_mode = wal; pragma synchronous = normal; create table t (a);\n{inserts}");
+    fs::write(stage.folder.join("inserts.sql"), script)?;
+    let cases = [
+        ("appends of 100 B", Counts::PerSecond, 0.4),
+        ("SQLite with NORMAL, transactions", Counts::PerSecond, 0.4),
+        ("unpacking a tree of headers", Counts::PerSecond, 0.15),
+        ("reading it for the first time", Counts::PerSecond, 0.3),
+        ("git add and commit", Counts::PerSecond, 0.4),
+        ("git status", Counts::PerSecond, 0.5),
+    ];
+    measure(stage, "tools", cases, |folder| {
+        let run = |script: &str, count| {
+            let rate = file_work::command(Command::new("sh").args(["-c", script]).current_dir(folder), count);
+            flush(stage, folder).and(rate)
+        };
+        let git = "git -C tree -c user.name=bench -c user.email=bench@example.com -c gc.auto=0";
+        run(&format!("mkdir tree && {git} init"), 0)?;
+        let rates = [
+            run(
+                &format!("yes | dd of=log iflag=fullblock bs=100 count={appends}"),
+                appends,
+            )?,
+            run("sqlite3 db < ../inserts.sql", transactions)?,
+            run("tar xf ../headers.tar -C tree", files)?,
+            run("find tree -type f -exec cat {} + > /dev/null", files)?,
+            run(&format!("{git} add . && {git} commit -q -m all"), files)?,
+            run(&format!("{git} status"), files)?,
+        ];
+        run("rm -r tree log db", 0).map(|_| rates)
+    })
+}
+
 pub(super) fn measure_bulk(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let pieces = if stage.quick { 50 } else { 477 };
     let cases = [

@@ -41,6 +41,8 @@ pub(crate) enum Group {
     Run,
     /// Small files under `outlive run`, against the plain directory and plain FUSE; needs root
     Files,
+    /// The same for everyday tools: appends, SQLite, tar and git; needs the packages sqlite3 and git
+    Tools,
     /// The same for one large file
     Bulk,
     /// The same for a file that the journal takes whole, so that the unit writes it only once
@@ -100,7 +102,13 @@ impl Group {
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Proxy => [redis_server::PROGRAMS, proxy::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
-            Self::Heap | Self::Files | Self::Bulk | Self::BulkOnce | Self::Append | Self::Gate => {
+            Self::Heap
+            | Self::Files
+            | Self::Tools
+            | Self::Bulk
+            | Self::BulkOnce
+            | Self::Append
+            | Self::Gate => {
                 return Vec::new();
             }
             Self::Run | Self::Resync => [redis_server::PROGRAMS, postgres::PROGRAMS],
@@ -120,6 +128,7 @@ impl Group {
             Self::Proxy => proxy::measure(stage),
             Self::Bullmq => bullmq::measure(stage),
             Self::Files => files::measure_small(stage),
+            Self::Tools => files::measure_tools(stage),
             Self::Bulk => files::measure_bulk(stage),
             Self::BulkOnce => files::measure_bulk_once(stage),
             Self::Append => files::measure_append(stage),
