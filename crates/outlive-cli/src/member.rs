@@ -4,8 +4,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Error, MemberState, Session};
+use outlive::{Condition, Error, MemberState, Session};
 use outlive_server::health::fails_clients;
+use outlive_server::health::views::members;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -126,4 +127,21 @@ pub(crate) fn explain_absence(session: &Session, pair: &str, lacks: &str, error:
         return Failure::new(Exit::NoSuchRegion, message);
     }
     error.into()
+}
+
+/// An order is no success if the member that has obeyed it had to kill its program. `done` says what
+/// has happened all the same.
+pub(crate) fn refuse_killed(session: &Session, pair: &str, address: &str, done: &str) -> Result<(), Failure> {
+    let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
+    let all = pairs.iter().filter(|it| it.name == pair).flat_map(members);
+    let latest = all.filter(|it| it.address == address).min_by_key(|it| it.silent);
+    if !latest.is_some_and(|it| it.has(Condition::Killed)) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Failure,
+        format!(
+            "{done}, but the program did not end in time on {address}, and was killed. Its files are kept, and what it had only in memory is lost: check --stop-signal, or give it more time with --stop-within and in its unit or container"
+        ),
+    ))
 }

@@ -158,6 +158,10 @@ impl Stop {
             );
             return Err(Failure::new(Exit::Unreachable, message));
         }
+        if let Some(primary) = primary.filter(|_| has_ended) {
+            let done = format!("{name} has stopped");
+            crate::member::refuse_killed(&session, name, &primary.address, &done)?;
+        }
         print(invocation, name, &directed, "stopped")
     }
 }

@@ -39,6 +39,8 @@ impl Switchover {
         let done = session.switchover_to(&self.pair, self.to.as_deref().unwrap_or_default(), self.timeout);
         let done = done.map_err(|error| self.explained(&session, error))?;
         self.warn_of_successor(invocation, &session);
+        let handed = format!("{} handed over to {}", done.old_primary, done.new_primary);
+        member::refuse_killed(&session, &self.pair, &done.old_primary, &handed)?;
         let value = json!({
             "pair": self.pair,
             "old_primary": done.old_primary,
@@ -47,10 +49,7 @@ impl Switchover {
         });
         invocation.output.result(&value, || {
             let took = views::duration_text(views::micros(done.took));
-            format!(
-                "{} handed over to {} in {took}",
-                done.old_primary, done.new_primary
-            )
+            format!("{handed} in {took}")
         })
     }
 

@@ -2459,6 +2459,8 @@ pub enum Condition {
     NotCompared = 10,
     /// Its state equals the primary's but for an order, which may or may not matter.
     OrderDiffers = 11,
+    /// It had to kill a process when it last stopped its program on request.
+    Killed = 12,
 }
 impl Condition {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2479,6 +2481,7 @@ impl Condition {
             Self::CanGrow => "CONDITION_CAN_GROW",
             Self::NotCompared => "CONDITION_NOT_COMPARED",
             Self::OrderDiffers => "CONDITION_ORDER_DIFFERS",
+            Self::Killed => "CONDITION_KILLED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2496,6 +2499,7 @@ impl Condition {
             "CONDITION_CAN_GROW" => Some(Self::CanGrow),
             "CONDITION_NOT_COMPARED" => Some(Self::NotCompared),
             "CONDITION_ORDER_DIFFERS" => Some(Self::OrderDiffers),
+            "CONDITION_KILLED" => Some(Self::Killed),
             _ => None,
         }
     }

@@ -74,6 +74,8 @@ pub(super) struct State {
     pub(super) disk: Arc<Disk>,
     /// No host is to run the program again, so none is missed.
     is_finished: AtomicBool,
+    /// The program's last run was to end in good order, but a process had to be killed.
+    was_killed: AtomicBool,
     /// `None` until there is a region to report about.
     doing: Mutex<Option<Doing>>,
     warnings: Mutex<BTreeMap<Topic, String>>,
@@ -86,6 +88,7 @@ impl State {
             membership: Membership::new(FOLLOW_EVERY),
             disk,
             is_finished: AtomicBool::default(),
+            was_killed: AtomicBool::default(),
             doing: Mutex::default(),
             warnings: Mutex::default(),
             protection: Mutex::default(),
@@ -116,6 +119,10 @@ impl State {
 
     pub(super) fn finish(&self) {
         self.is_finished.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_killed(&self, was_killed: bool) {
+        self.was_killed.store(was_killed, Ordering::Relaxed);
     }
 
     /// Returns whether the protection is another one than before.
@@ -173,8 +180,13 @@ impl State {
             .iter()
             .filter(|(topic, _)| warnings.contains_key(topic));
         standing.conditions = held.map(|(_, condition)| *condition).collect();
-        if self.is_finished.load(Ordering::Relaxed) {
-            standing.conditions.push(Condition::Finished);
+        for (holds, condition) in [
+            (&self.is_finished, Condition::Finished),
+            (&self.was_killed, Condition::Killed),
+        ] {
+            standing
+                .conditions
+                .extend(holds.load(Ordering::Relaxed).then_some(condition));
         }
         standing.warning = Vec::from_iter(problem.into_iter().chain(warnings.into_values())).join("; ");
         Some(standing)

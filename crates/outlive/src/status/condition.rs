@@ -30,6 +30,8 @@ pub enum Condition {
     NotCompared,
     /// Its state equals the primary's but for an order, which may or may not matter.
     OrderDiffers,
+    /// It had to kill a process when it last stopped its program on request.
+    Killed,
 }
 
 impl Condition {
@@ -49,6 +51,7 @@ impl Condition {
             Self::CanGrow => "it can grow",
             Self::NotCompared => "its state is not compared",
             Self::OrderDiffers => "its state has another order",
+            Self::Killed => "its program was killed",
         }
     }
 
@@ -66,6 +69,7 @@ impl Condition {
             v1::Condition::CanGrow => Self::CanGrow,
             v1::Condition::NotCompared => Self::NotCompared,
             v1::Condition::OrderDiffers => Self::OrderDiffers,
+            v1::Condition::Killed => Self::Killed,
         })
     }
 
@@ -82,6 +86,7 @@ impl Condition {
             Self::CanGrow => v1::Condition::CanGrow,
             Self::NotCompared => v1::Condition::NotCompared,
             Self::OrderDiffers => v1::Condition::OrderDiffers,
+            Self::Killed => v1::Condition::Killed,
         }
     }
 }

@@ -298,6 +298,25 @@ fn a_server_in_the_background_or_behind_a_script_saves_its_state_at_a_switchover
 }
 
 #[test]
+fn a_switchover_or_a_stop_that_had_to_kill_the_program_fails() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = format!(r#"[ -f "$OUT/obeys" ] || trap '' TERM; echo up; {IDLES}"#);
+    let (first, second) = hosts.pair(&["--stop-within", "1s"], &script);
+    assert_eq!(first.process.line(), "up");
+    hosts.write("obeys", "");
+    hosts.world.fails(&["switchover", &hosts.name], 1, "was killed");
+    assert_eq!(second.process.line(), "up");
+    hosts.await_backups(1);
+    hosts.world.ok(&["switchover", &hosts.name]);
+    assert_eq!(first.process.line(), "up");
+    hosts.await_backups(1);
+    std::fs::remove_file(hosts.world.path("obeys")).unwrap();
+    hosts.world.ok(&["switchover", &hosts.name]);
+    assert_eq!(second.process.line(), "up");
+    hosts.world.fails(&["stop", &hosts.name], 1, "was killed");
+}
+
+#[test]
 fn a_program_is_started_again_after_its_stage_was_killed() {
     let Some(hosts) = Hosts::new() else { return };
     let host = hosts.host("a", IDLES);

@@ -250,6 +250,7 @@ fn parse(text: &str) -> Result<Look, String> {
             (_, code) => look.failures.push(Failure {
                 part: format!("the container {name}"),
                 code: u8::try_from(code).unwrap_or(u8::MAX),
+                was_killed: code == 128 + nix::libc::SIGKILL,
                 at: container.state.finished_at,
             }),
         }

@@ -51,6 +51,8 @@ struct Shared {
     earlier: OnceLock<Vec<Failure>>,
     /// The failure that has ended this run.
     fatal: OnceLock<Failure>,
+    /// A part that its manager had to kill when it was to stop.
+    killed: OnceLock<String>,
 }
 
 impl Run {
@@ -73,6 +75,7 @@ impl Run {
             warning: Mutex::default(),
             earlier: OnceLock::new(),
             fatal: OnceLock::new(),
+            killed: OnceLock::new(),
         });
         let ((goes_on, stops), (ended, end)) = (channel(), channel());
         let run = Self {
@@ -112,6 +115,11 @@ impl Run {
     pub(in crate::supervisor) fn failure(&self) -> Option<String> {
         let Failure { part, code, .. } = self.shared.fatal.get()?;
         Some(format!("{part} has failed with exit code {code}"))
+    }
+
+    /// After a stop: which part has not ended in its manager's time.
+    pub(in crate::supervisor) fn killed(&self) -> Option<&str> {
+        self.shared.killed.get().map(String::as_str)
     }
 
     /// Has the manager stop the service in good order.
@@ -208,6 +216,12 @@ impl Shared {
         }
         if is_stopped && !self.service.has_processes() {
             self.has_stopped.store(true, Ordering::Release);
+        }
+        if is_stopped && self.is_stopping.load(Ordering::Acquire) {
+            let mut failures = self.look().into_iter().flat_map(|look| look.failures);
+            if let Some(killed) = failures.find(|it| it.was_killed) {
+                self.killed.get_or_init(|| killed.part);
+            }
         }
     }
 

@@ -42,6 +42,7 @@ fn parse(shown: &str) -> Result<Look, String> {
         failures: Vec::from_iter((state == "failed").then(|| Failure {
             part: format!("the unit {id}"),
             code: value("ExecMainStatus").parse().unwrap_or(1).max(1),
+            was_killed: value("Result") == "timeout",
             at: String::new(),
         })),
         inherits_sockets: value("TriggeredBy").split(' ').any(|it| it.ends_with(".socket"))
@@ -64,6 +65,8 @@ mod tests {
         assert_eq!(with("").unwrap().running, [Member::Unit("db.service".to_owned())]);
         let failed = with("ActiveState=failed\nExecMainStatus=7").unwrap();
         assert!(failed.running.is_empty() && failed.failures[0].code == 7);
+        let late = with("ActiveState=failed\nResult=timeout").unwrap();
+        assert!(late.failures[0].was_killed && !failed.failures[0].was_killed);
         assert!(
             with("LoadState=not-found")
                 .unwrap_err()

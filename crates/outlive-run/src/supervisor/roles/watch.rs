@@ -119,6 +119,7 @@ impl Supervisor<'_> {
         };
         self.is_proven.set(true);
         self.has_started.set(true);
+        self.state.note_killed(false);
         // Without it `--enter` does not find the program, and everything else works.
         let registration = Registration::of_region(
             &self.options.name,
@@ -366,6 +367,12 @@ impl<'a> Watch<'a> {
         if let Some(failure) = ended.as_ref().and_then(|_| managed.failure()) {
             self.host.remark(failure);
         }
+        if let Some(part) = ended.as_ref().and_then(|_| managed.killed()) {
+            self.host.remark(format!(
+                "{part} did not end in time, and its manager has killed it"
+            ));
+            self.host.state.note_killed(true);
+        }
         Ok(ended.map(|ended| ended.map_or_else(not_started, Cause::Itself)))
     }
 
@@ -581,6 +588,7 @@ impl<'a> Watch<'a> {
             "the program did not end within {:?}, and is killed",
             host.options.stop_within
         ));
+        host.state.note_killed(true);
         Ok(Some(Cause::Told(ending.told)))
     }
 
