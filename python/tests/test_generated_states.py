@@ -85,7 +85,7 @@ class Program:
 
     def key(self):
         pick = self.random.choice
-        plain = [it for it in SCALARS if it is not math.nan]
+        plain = [it for it in SCALARS if repr(it) != "nan"]
         return pick([pick(plain), (pick(plain), 1), pick(list(self.colour)), frozenset("abc")])
 
     def value(self, depth=0):

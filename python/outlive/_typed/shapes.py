@@ -263,12 +263,10 @@ class _Reduced(Shape):
         definers = {_definer(kind, it) for it in _REDUCING} - {object}
         self._is_called = bool(definers) or kind in copyreg.dispatch_table
         # A subclass's own methods may expect other arguments than its base class has stored.
-        bases = kind.__mro__
-        if all(
-            names.is_library(it) for it in definers | {_definer(kind, "__getnewargs__") or object}
-        ):
+        bases, maker = kind.__mro__, _definer(kind, "__getnewargs__") or object
+        if all(map(names.is_library, {maker, *definers})):
             bases = [it for it in bases if names.is_library(it)]
-        self._methods = {
+        self._methods: dict[str, Any] = {
             name: next((getattr(it, name) for it in bases if name in vars(it)), None)
             for name in ("__new__", "__init__", "append", "__setitem__")
         }
@@ -277,23 +275,22 @@ class _Reduced(Shape):
     def split(self, value: Any) -> Parts:  # noqa: ANN401
         reducer = copyreg.dispatch_table.get(self.kind)
         try:
-            reduced = reducer(value) if reducer else value.__reduce_ex__(4)
+            reduced: Any = reducer(value) if reducer else value.__reduce_ex__(4)
         except TypeError as error:
             raise _refusal(self.kind) from error
-        make, arguments, state, items, entries = (*reduced, None, None, None)[:5]
-        if make is self.kind:
-            arguments = (
-                (_CALL, frozenset(value))
-                if isinstance(value, set | frozenset)
-                else (_CALL, *arguments)
-            )
-        elif make is copyreg.__newobj__:  # type: ignore[attr-defined]
-            arguments = (_NEW, *arguments[1:])
+        parts: tuple[Any, ...] = (*reduced, None, None, None)
+        make, given, state, items, entries = parts[:5]
+        arguments: tuple[Any, ...]
+        if make is copyreg.__newobj__:  # type: ignore[attr-defined]
+            arguments = _NEW, *given[1:]
+        elif make is not self.kind:
+            function = ":".join(getattr(make, it, None) or "" for it in ("__module__", "__name__"))
+            arguments = function, *given
+        elif isinstance(value, set | frozenset):
+            # Its own arguments are a list, whose order would differ between members.
+            arguments = _CALL, frozenset(value)
         else:
-            arguments = (
-                f"{getattr(make, '__module__', '')}:{getattr(make, '__name__', '')}",
-                *arguments,
-            )
+            arguments = _CALL, *given
         if not self._is_tried or isinstance(arguments[0], str):
             # Otherwise a snapshot could be saved that no member can load.
             self.create(arguments)
@@ -313,9 +310,8 @@ class _Reduced(Shape):
             if (module.partition(".")[0], name) not in _FUNCTIONS:
                 raise _refusal(self.kind)
             return getattr(sys.modules[module], name)(*given)
-        if not (
-            self._is_called if way == _CALL else not given or hasattr(self.kind, "__getnewargs__")
-        ):
+        may_be_new = not given or hasattr(self.kind, "__getnewargs__")
+        if not (self._is_called if way == _CALL else may_be_new):
             raise _refusal(self.kind)
         new, init = self._methods["__new__"], self._methods["__init__"]
         value = new(self.kind) if new is object.__new__ else new(self.kind, *given)

@@ -49,8 +49,9 @@ class Values:
 
         return _read_value(written, start, shape_named, _Missing)
 
-    def _shape_to_write(self, kind: type) -> Shape:
-        return kind.outlive_shape if issubclass(kind, Stored | _Missing) else self._shape_of(kind)
+    def _shape_to_write(self, kind: Any) -> Shape:  # noqa: ANN401
+        own: Shape | None = getattr(kind, "outlive_shape", None)
+        return own or self._shape_of(kind)
 
 
 class Stored(dict[str, Any]):
