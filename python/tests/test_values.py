@@ -103,6 +103,11 @@ def test_the_classes_of_libraries_and_their_subclasses_come_back():
     assert dice.random() == Random(1).random()
 
 
+def test_an_object_stays_one_if_only_its_tuple_is_shared():
+    one, other = again([([],)] * 2)
+    assert one[0] is other[0]
+
+
 @dataclass(unsafe_hash=True)
 class User:
     name: str = ""

@@ -1,7 +1,6 @@
 //! Writes a value.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::rc::Rc;
 
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -24,7 +23,7 @@ pub(super) fn write_value<'py>(value: &Any<'py>, shape: Any<'py>) -> PyResult<(B
         shape,
         shapes: Vec::new(),
         ids: HashMap::new(),
-        written: Vec::new(),
+        has_ended: Vec::new(),
         is_cyclic: false,
     };
     writer.value(value, 0)?;
@@ -36,10 +35,10 @@ struct Writer<'py> {
     shape: Any<'py>,
     /// A state has few classes.
     shapes: Vec<Rc<Shape<'py>>>,
-    /// By the addresses of the objects.
-    ids: HashMap<usize, usize>,
-    /// By id: each object, so that no later one gets its address, and whether it has ended.
-    written: Vec<(Any<'py>, bool)>,
+    /// By the addresses of the objects. It holds those, so that no later one gets the same address.
+    ids: HashMap<usize, (usize, Any<'py>)>,
+    /// By id.
+    has_ended: Vec<bool>,
     is_cyclic: bool,
 }
 
@@ -55,6 +54,11 @@ struct Shape<'py> {
 
 impl<'py> Writer<'py> {
     fn value(&mut self, value: &Any<'py>, depth: usize) -> PyResult<()> {
+        self.element(value, depth, false)
+    }
+
+    /// A tuple or a frozen set has no id, so its elements are met as often as it occurs.
+    fn element(&mut self, value: &Any<'py>, depth: usize, is_in_tuple: bool) -> PyResult<()> {
         if depth > MOST_DEPTH {
             let text = format!("values are nested over {MOST_DEPTH} deep: refer to objects by their keys");
             return Err(PyValueError::new_err(text));
@@ -68,19 +72,19 @@ impl<'py> Writer<'py> {
         if value.is_exact_instance_of::<PyFrozenSet>() {
             return self.collection(FROZEN_SET, value, depth);
         }
-        let id = self.written.len();
-        match self.ids.entry(value.as_ptr().addr()) {
-            Entry::Occupied(known) => {
-                let id = *known.get();
-                self.is_cyclic |= !self.written[id].1;
+        let id = self.has_ended.len();
+        if is_in_tuple || may_be_shared(value) {
+            let known = self.ids.entry(value.as_ptr().addr());
+            let known = known.or_insert_with(|| (id, value.clone())).0;
+            if known != id {
+                self.is_cyclic |= !self.has_ended[known];
                 self.head(REFERENCE, 1)?;
-                return encode::write_uint(&mut self.to, id as u64)
+                return encode::write_uint(&mut self.to, known as u64)
                     .map(drop)
                     .map_err(failed);
             }
-            Entry::Vacant(new) => new.insert(id),
-        };
-        self.written.push((value.clone(), false));
+        }
+        self.has_ended.push(false);
         if let Ok(dict) = value.cast_exact::<PyDict>() {
             self.entries(dict, depth)?;
         } else if value.is_exact_instance_of::<PyList>() {
@@ -90,7 +94,7 @@ impl<'py> Writer<'py> {
         } else {
             self.object(value, depth)?;
         }
-        self.written[id].1 = true;
+        self.has_ended[id] = true;
         Ok(())
     }
 
@@ -130,7 +134,10 @@ impl<'py> Writer<'py> {
         // A shape runs Python code, during which another thread may change the collection.
         let elements = elements.try_iter()?.collect::<PyResult<Vec<_>>>()?;
         self.head(tag, elements.len())?;
-        elements.iter().try_for_each(|it| self.value(it, depth + 1))
+        let is_tuple = matches!(tag, TUPLE | FROZEN_SET);
+        elements
+            .iter()
+            .try_for_each(|it| self.element(it, depth + 1, is_tuple))
     }
 
     fn entries(&mut self, dict: &Bound<'py, PyDict>, depth: usize) -> PyResult<()> {
@@ -198,6 +205,13 @@ impl<'py> Shape<'py> {
             .transpose()?;
         Ok(Some([None, Some(fields), rest.map(Bound::into_any), None]))
     }
+}
+
+/// Whether more refers to it than its container and the walk. Most objects of a large state need
+/// no entry among the ids, which would take much of their time.
+#[expect(deprecated, reason = "its replacement is unsafe")]
+fn may_be_shared(value: &Any<'_>) -> bool {
+    value.get_refcnt() > 2
 }
 
 fn length(count: usize) -> PyResult<u32> {
