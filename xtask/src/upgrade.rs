@@ -29,6 +29,9 @@ const COMMIT: &str = "8794acb7";
 const FOLDER: &str = "target/previous-release";
 /// Its Python tests that expect a wrong result, each with what has corrected it.
 const INTENDED_DIFFERENCES: &[&str] = &[
+    // They expect the refusal of values that JSON changed, which are now kept.
+    "tests/test_pair.py::test_a_value_that_json_changes_is_never_stored_so",
+    "tests/test_pair.py::test_mistakes_are_named",
     // The run keeps the best model, so no host lacks it.
     "tests/trainer/test_resume.py::test_a_best_model_that_this_host_lacks_is_named",
     // The wrapper could lose checkpoints, and is refused.
