@@ -65,7 +65,7 @@ from outlive.errors import (
     TooLarge,
     Unreachable,
 )
-from outlive.pair import Event, Pair
+from outlive.pair import Event, Pair, Timer
 from outlive.service import Service
 
 __all__ = [
@@ -114,6 +114,7 @@ __all__ = [
     "Stopped",
     "TakenOver",
     "TimedOut",
+    "Timer",
     "TooLarge",
     "Unreachable",
     "Updates",

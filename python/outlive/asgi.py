@@ -3,36 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-import json
+import os
 import signal
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, MutableMapping
+import traceback
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from outlive import errors
+from outlive._responses import Message, Response, Send
 
 if TYPE_CHECKING:
     from types import FrameType
 
     from outlive.pair import Pair
 
-_Message = MutableMapping[str, Any]
-_Receive = Callable[[], Awaitable[_Message]]
-_Send = Callable[[_Message], Awaitable[None]]
-_App = Callable[[_Message, _Receive, _Send], Awaitable[None]]
+_Receive = Callable[[], Awaitable[Message]]
+_App = Callable[[Message, _Receive, Send], Awaitable[None]]
 
-_STATUSES = {
-    errors.NotPrimary: HTTPStatus.SERVICE_UNAVAILABLE,
-    errors.OutcomeUnknown: HTTPStatus.SERVICE_UNAVAILABLE,
-    errors.Closed: HTTPStatus.SERVICE_UNAVAILABLE,
-    errors.Full: HTTPStatus.SERVICE_UNAVAILABLE,
-    errors.Unreachable: HTTPStatus.SERVICE_UNAVAILABLE,
-    errors.BadKey: HTTPStatus.UNPROCESSABLE_ENTITY,
-    errors.EventsGone: HTTPStatus.GONE,
-    errors.TooLarge: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
-}
+# These modules run a worker whose parent would start it again.
+_WORKER_MODULES = {"gunicorn.arbiter", "uvicorn._subprocess"}
 
 
 class PairMiddleware:
@@ -42,52 +33,43 @@ class PairMiddleware:
 
     It answers `check_path` for a load balancer, with status 200 only in the primary. It turns the
     pair's errors into responses, with status 503 where a client should try again. If the member
-    stops, as after `outlive stop`, it ends the web server too. In Starlette and FastAPI, the member
-    is also `app.state.member`.
+    stops, as after `outlive stop`, it ends the web server too, with all its workers. In Starlette
+    and FastAPI, the member is also `app.state.member`.
     """
 
     def __init__(self, app: _App, pair: Pair[Any], check_path: str | None = "/primary") -> None:
         """Wrap the application."""
         self._app, self._pair, self._check_path = app, pair, check_path
 
-    async def __call__(self, scope: _Message, receive: _Receive, send: _Send) -> None:
+    async def __call__(self, scope: Message, receive: _Receive, send: Send) -> None:
         """Handle a connection, or the application's lifespan."""
         handlers = {"http": self._http, "lifespan": self._lifespan}
         await handlers.get(scope["type"], self._app)(scope, receive, send)
 
-    async def _http(self, scope: _Message, receive: _Receive, send: _Send) -> None:
-        has_begun = False
-
-        async def sending(message: _Message) -> None:
-            nonlocal has_begun
-            has_begun = True
-            await send(message)
-
-        try:
+    async def _http(self, scope: Message, receive: _Receive, send: Send) -> None:
+        async def respond(sending: Send) -> None:
             if scope["path"].removeprefix(scope.get("root_path", "")) != self._check_path:
                 await self._app(scope, receive, sending)
             elif (role := self._pair.member.role) == "primary":
-                await _respond(send, HTTPStatus.OK, role)
+                await response.answer(HTTPStatus.OK, role)
             else:
-                await _respond(send, HTTPStatus.SERVICE_UNAVAILABLE, role)
-        except tuple(_STATUSES) as error:
-            if has_begun:
-                raise
-            status = next(it for kind, it in _STATUSES.items() if isinstance(error, kind))
-            await _respond(send, status, str(error))
+                await response.answer(HTTPStatus.SERVICE_UNAVAILABLE, role)
 
-    async def _lifespan(self, scope: _Message, receive: _Receive, send: _Send) -> None:
+        response = Response(scope, send, self._pair)
+        await response.run(respond)
+
+    async def _lifespan(self, scope: Message, receive: _Receive, send: Send) -> None:
         """Be a member between the application's own startup and shutdown."""
         seen: set[str] = set()
 
-        async def receiving() -> _Message:
+        async def receiving() -> Message:
             message = await receive()
             seen.add(message["type"])
             if message["type"] == "lifespan.shutdown":
                 await stack.aclose()
             return message
 
-        async def sending(message: _Message) -> None:
+        async def sending(message: Message) -> None:
             if "lifespan.startup.failed" in seen:
                 return
             if message["type"] == "lifespan.startup.complete":
@@ -113,20 +95,26 @@ class PairMiddleware:
                 await sending({"type": "lifespan.shutdown.complete"})
 
     @asynccontextmanager
-    async def _joined(self, scope: _Message) -> AsyncIterator[None]:
+    async def _joined(self, scope: Message) -> AsyncIterator[None]:
         """Leave at a signal, since a server ends the lifespan only after its last connection."""
         async with self._pair:
             member, loop = self._pair.member, asyncio.get_running_loop()
             if (state := getattr(scope.get("app"), "state", None)) is not None:
                 state.member = member
             tasks: list[asyncio.Task[None]] = []
+            supervisor = _supervisor()
 
             def leave() -> None:
                 tasks.append(loop.create_task(member.leave()))
 
             async def end_server() -> None:
                 await member.ended()
-                if not tasks and signal.SIGTERM in handled:
+                if tasks or signal.SIGTERM not in handled:
+                    return
+                # After a failure, the parent may start another worker.
+                if member.stopped is None and supervisor == os.getppid():
+                    os.kill(supervisor, signal.SIGTERM)
+                else:
                     signal.raise_signal(signal.SIGTERM)
 
             with _before_handlers(lambda: loop.call_soon_threadsafe(leave)) as handled:
@@ -135,6 +123,12 @@ class PairMiddleware:
                     yield
                 finally:
                     watcher.cancel()
+
+
+def _supervisor() -> int | None:
+    """Return the process of the web server, if this one is only its worker."""
+    callers = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(None)}
+    return os.getppid() if callers & _WORKER_MODULES else None
 
 
 @contextmanager
@@ -159,12 +153,3 @@ def _before_handlers(work: Callable[[], object]) -> Iterator[set[int]]:
         for number, handler in handlers.items():
             if signal.getsignal(number) is handle:
                 signal.signal(number, handler)
-
-
-async def _respond(send: _Send, status: HTTPStatus, detail: str) -> None:
-    body = json.dumps({"detail": detail}).encode()
-    headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body))]
-    if status == HTTPStatus.SERVICE_UNAVAILABLE:
-        headers.append((b"retry-after", b"1"))
-    await send({"type": "http.response.start", "status": status.value, "headers": headers})
-    await send({"type": "http.response.body", "body": body})

@@ -23,6 +23,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, TypeVarTuple, cast
 
 from outlive._outlive import connect
+from outlive._responses import RESPONSE
 from outlive._tasks import PrimaryTask
 from outlive.errors import Closed, EventsGone, Invalid
 from outlive.service import Service
@@ -53,6 +54,20 @@ class Event(Generic[_Data_co]):
     """Counted from 1 without gaps, and the same at every primary."""
     data: _Data_co
     """What the command has emitted. It has the type that the state names as `EVENT`."""
+
+
+@dataclass(frozen=True)
+class Timer:
+    """A timer that is set. Its times are seconds since 1970."""
+
+    name: str
+    fires_at: float
+    """When it fires, or is tried again."""
+    due_at: float
+    """When it falls due. After a failure, it was due at this time or earlier."""
+    failures: int
+    error: str | None
+    """Its last failure, if this primary has seen one."""
 
 
 class Pair(Generic[_State]):
@@ -146,27 +161,59 @@ class Pair(Generic[_State]):
                     yield event
                 page = await ledger.next_page(page[0])
 
-        return following(await ledger.first_page(after))
+        first = await ledger.first_page(after)
+        if after is None and (response := RESPONSE.get(None)):
+            await response.note_reader(self, first[0])
+        return following(first)
+
+    def last_event_id(self) -> Call[int]:
+        """Return the id of the last event, or 0 before the first.
+
+        A reader that begins behind it can go on at the next primary even if it has got no event.
+        """
+        return self._ledger().last_event()
+
+    async def timers(self) -> list[Timer]:
+        """Return all timers. Those that have failed come first, and then the next ones to fire."""
+        listed = await self._ledger().timers()
+        return [
+            Timer(name, fires_ms / 1000, due_ms / 1000, failures, error)
+            for name, fires_ms, due_ms, failures, error in listed
+        ]
 
     def consumer(self, name: str) -> Callable[[_Handler], _Handler]:
         """Decorate an async function that gets each event at least once, in lists of up to 100.
 
-        It runs in the primary. Its position is part of the state, and advances when it returns. If
-        it raises, or is cancelled because the role ends, it gets the same events again. While it is
-        behind by the state's `EVENT_BYTES`, timers wait, and only consumers can call commands.
+        It runs in the primary. Its position is part of the state, and advances when it returns or
+        calls `acknowledge`. If it raises, or is cancelled because the role ends, it gets the other
+        events again. After an exception it gets one event, and twice as many with each success.
+
+        While it is behind by the state's `EVENT_BYTES`, timers wait, and only consumers can call
+        commands. On a restored or copied region, it waits for `outlive activate`.
         """
 
         def register(handle: _Handler) -> _Handler:
             async def deliver() -> None:
                 _IN_CONSUMER.set(True)
                 page = await self._ledger().unhandled(name)
-                await handle(self._decode(page))
+                try:
+                    await handle(self._decode(page))
+                except Exception as error:
+                    self._ledger().note_failed(name, f"{type(error).__name__}: {error}")
+                    raise
                 await self._ledger().note_handled(name, page[0])
 
             self._add_task(PrimaryTask(f"the consumer {name!r}", deliver, repeats=True))
             return handle
 
         return register
+
+    def acknowledge(self, consumer: str, event_id: int) -> Call[None]:
+        """Commit that a consumer has handled the events up to this id.
+
+        It then does not get them again if it raises at a later one.
+        """
+        return self._ledger().note_handled(consumer, event_id)
 
     def forget_consumer(self, name: str) -> Call[None]:
         """Keep no more events for a consumer that the program no longer has."""

@@ -2,9 +2,11 @@
 
 use std::future::Future;
 
+use outlive::status::TimerView;
 use outlive_pair::CallError;
 use outlive_pair::ledger::{Handle, Page};
 use pyo3::prelude::*;
+use pyo3::types::PyString;
 
 use crate::arguments::duration;
 use crate::call::{Answer, Call};
@@ -72,6 +74,20 @@ impl Ledger {
 
     fn note_handled(&self, consumer: String, last: u64) -> PyResult<Call> {
         self.call(|handle| async move { handle.note_handled(&consumer, last).await.map(none) })
+    }
+
+    fn note_failed(&self, consumer: &str, why: &Bound<'_, PyString>) -> PyResult<()> {
+        self.handle.get()?.note_failed(consumer, &why.to_string_lossy());
+        Ok(())
+    }
+
+    fn last_event(&self) -> PyResult<Call> {
+        self.call(|handle| async move { handle.last_event().await })
+    }
+
+    fn timers(&self) -> PyResult<Call> {
+        let fields = |it: TimerView| (it.name, it.next_unix_ms, it.due_unix_ms, it.failures, it.error);
+        self.call(|handle| async move { Ok(Vec::from_iter(handle.timers().await?.into_iter().map(fields))) })
     }
 
     fn forget_consumer(&self, consumer: String) -> PyResult<Call> {

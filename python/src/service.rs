@@ -138,10 +138,7 @@ impl outlive_pair::Service for Service {
 
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
         let reply = self.carry_out("apply", request, at);
-        if let (true, [EXCEPTION, text @ ..]) = (self.undoes, &reply[..]) {
-            fail(&String::from_utf8_lossy(text));
-        }
-        reply
+        if self.undoes { unless_raised(reply) } else { reply }
     }
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
@@ -276,6 +273,10 @@ impl Program for Service {
         taken.into_iter().map(effect).collect()
     }
 
+    fn fire(&mut self, command: &[u8], at: Moment) -> Vec<u8> {
+        unless_raised(self.carry_out("apply", command, at))
+    }
+
     fn can_read(&self, command: &[u8]) -> bool {
         let answer = Python::attach(|py| {
             self.state
@@ -371,6 +372,14 @@ fn as_reply(py: Python<'_>, error: &PyErr) -> Vec<u8> {
         fail(error);
     }
     [&[EXCEPTION], error.to_string().as_bytes()].concat()
+}
+
+/// Has the pair undo the request if this reply is an exception.
+fn unless_raised(reply: Vec<u8>) -> Vec<u8> {
+    if let [EXCEPTION, text @ ..] = &reply[..] {
+        fail(&String::from_utf8_lossy(text));
+    }
+    reply
 }
 
 /// Has the pair treat the exception like a panic of a service in Rust.

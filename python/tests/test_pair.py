@@ -320,7 +320,7 @@ def test_mistakes_are_named(caplog):
         pair.advance(HOUR)
         assert "the command of a timer has raised" in caplog.text
         pair.kill()
-        assert (pair.call(Till.read), len(pair.events())) == (2, 2), "nothing is undone or repeated"
+        assert (pair.call(Till.read), len(pair.events())) == (1, 1), "only the timer is undone"
 
 
 def test_a_conversion_that_fails_is_logged_with_its_line(caplog):

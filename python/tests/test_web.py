@@ -1,5 +1,6 @@
 """The guide's web service and the box office, in Uvicorn."""
 
+import asyncio
 import http.server
 import json
 import os
@@ -16,7 +17,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from fastapi import FastAPI
+from fastapi import BackgroundTasks, FastAPI, Response
 from fastapi.testclient import TestClient
 
 import outlive
@@ -86,9 +87,16 @@ async def endless():
     for refused in second.get("/primary"), second.post("/add/1"), second.get("/counts"):
         assert (refused.status_code, refused.headers["Retry-After"]) == (503, "1")
 
-    with first.stream("GET", "/counts") as counts, first.stream("GET", "/endless"):
-        assert first.post("/add/1").json() == 6
+    browser = {"Accept": "text/event-stream"}
+    turned_away = second.get("/counts", headers=browser)
+    assert (turned_away.status_code, turned_away.text) == (200, "retry: 1000\n\n")
+    assert turned_away.headers["Content-Type"] == "text/event-stream"
+    assert second.post("/add/1", headers=browser).status_code == 503
+
+    with first.stream("GET", "/counts", headers=browser) as counts, first.stream("GET", "/endless"):
         lines = counts.iter_lines()
+        assert [next(lines), next(lines)] == ["id: 1", ""], "a browser can resume from the start"
+        assert first.post("/add/1").json() == 6
         assert [next(lines), next(lines)] == ["id: 2", "data: 6"]
         old.send_signal(signal.SIGTERM)
         until(lambda: second.get("/primary").is_success)
@@ -101,6 +109,28 @@ async def endless():
     assert second.get("/counts", headers={"Last-Event-ID": "3"}).status_code == 410
     subprocess.run([_command.find(), "stop", "counter", "--context", site.context], check=True)
     new.wait(PATIENCE)
+
+
+@pytest.mark.parametrize(
+    "server",
+    [
+        "gunicorn --worker-class uvicorn_worker.UvicornWorker --bind unix:{socket} box_office:app",
+        "uvicorn --workers 2 --uds {socket} box_office:app",
+    ],
+)
+def test_an_operators_stop_ends_a_server_that_restarts_its_workers(site, tmp_path, server):
+    socket = str(tmp_path / "socket")
+    line = [sys.executable, "-B", "-m", *(it.format(socket=socket) for it in server.split())]
+    settings = {"ADDRESS": "a", "OUTLIVE_CONTEXT": str(site.context), "HOME": str(tmp_path)}
+    process = subprocess.Popen(line, cwd=PACKAGE / "examples", env=os.environ | settings)
+    try:
+        with httpx.Client(transport=httpx.HTTPTransport(uds=socket)) as client:
+            until(lambda: client.get("http://member/primary"))
+        subprocess.run([_command.find(), "stop", "hall", "--context", site.context], check=True)
+        process.wait(PATIENCE)
+    finally:
+        process.terminate()
+        process.wait()
 
 
 def test_a_member_that_cannot_join_ends_the_server(site):
@@ -171,3 +201,72 @@ def test_the_middleware_works_in_a_test_client_and_without_a_lifespan(session, n
             assert client.get("/ready").json() == {"detail": "primary"}
         assert pair.member.role == "stopped"
     assert fastapi.state.member.role == "stopped"
+
+
+def nested(place):
+    """Return an application with the middleware in this place, whose pair refuses all calls."""
+    pair, app, mounted = outlive.Pair("p", Nothing, address="a"), FastAPI(), FastAPI()
+
+    async def refused():
+        await pair.last_event_id()
+
+    async def mistaken():
+        raise ValueError
+
+    def together(*calls):
+        async def endpoint():
+            async with asyncio.TaskGroup() as group:
+                for call in calls:
+                    group.create_task(call())
+
+        return endpoint
+
+    for it in app, mounted:
+        it.get("/refused")(refused)
+        it.get("/mistaken")(mistaken)
+        it.get("/group")(together(refused, together(refused)))
+        it.get("/mixed")(together(refused, mistaken))
+    app.mount("/mounted", mounted)
+    if place == "behind another":
+
+        @app.middleware("http")
+        async def passing(request, call_next):
+            return await call_next(request)
+
+    if place == "around":
+        return outlive.PairMiddleware(app, pair)
+    app.add_middleware(outlive.PairMiddleware, pair=pair)
+    return app
+
+
+@pytest.mark.parametrize("place", ["around", "inside", "behind another"])
+@pytest.mark.parametrize("prefix", ["", "/mounted"])
+def test_a_refusal_is_answered_with_503_wherever_the_middleware_stands(place, prefix):
+    app = nested(place)
+    for path in "/refused", "/group":
+        assert TestClient(app).get(prefix + path).status_code == 503
+    for path in "/mistaken", "/mixed":
+        failed = TestClient(app, raise_server_exceptions=False).get(prefix + path)
+        assert (failed.status_code, failed.text) == (500, "Internal Server Error")
+        with pytest.raises((ValueError, ExceptionGroup)):
+            TestClient(app).get(prefix + path)
+
+
+def test_an_applications_own_500_does_not_wait_for_its_background_work():
+    app, sent = FastAPI(), []
+    is_sent = asyncio.Event()
+
+    @app.get("/")
+    async def failing(tasks: BackgroundTasks):
+        tasks.add_task(is_sent.wait)
+        return Response("own", 500)
+
+    async def send(message):
+        sent.append(message.get("status") or message["body"])
+        if "body" in message:
+            is_sent.set()
+
+    scope = {"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b""}
+    middleware = outlive.PairMiddleware(app, outlive.Pair("p", Nothing, address="a"))
+    asyncio.run(asyncio.wait_for(middleware(scope, None, send), PATIENCE))
+    assert sent == [500, b"own"]

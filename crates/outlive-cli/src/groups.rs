@@ -17,6 +17,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
             "takeover",
             "pause",
             "resume",
+            "activate",
             "stop",
             "rehome",
             "kv-copy",

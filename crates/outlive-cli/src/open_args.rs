@@ -213,7 +213,8 @@ impl OpenArgs {
         original: PurposeView,
     ) -> Result<Primary, Failure> {
         let declaration = Declaration::replacing(original.content).part_of(original.parent);
-        self.open_declared(&session.declaring(declaration.duty(Duty::Copy)), name)
+        let declaration = declaration.duty(Duty::Copy).inactive(true);
+        self.open_declared(&session.declaring(declaration), name)
     }
 
     fn open_declared(&self, session: &Session, name: &str) -> Result<Primary, Failure> {

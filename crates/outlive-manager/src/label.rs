@@ -2,8 +2,8 @@
 //! pair.
 
 use outlive_identity::Caller;
-use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+use outlive_proto::{ControlError, is_hidden};
 
 use crate::limits;
 
@@ -29,13 +29,6 @@ pub(crate) fn check_within(most: usize, what: &str, text: &str) -> Result<(), Co
         return Ok(());
     };
     Err(ControlError::new(ErrorCode::Invalid, message))
-}
-
-/// Control characters, and characters that change how the surrounding text is displayed.
-fn is_hidden(character: char) -> bool {
-    let reorders =
-        matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    character.is_control() || reorders || character == '\u{feff}'
 }
 
 /// The label of the owner that others see. It is never empty, since an empty one means a closed

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, BufRead, Write};
 
+use outlive::status::LedgerView;
 use thiserror::Error;
 
 use crate::guard::guard;
@@ -191,6 +192,13 @@ pub trait Service: Send + 'static {
     /// What `outlive status` says about the service of a primary. This must be fast.
     #[doc(hidden)]
     fn status_warning(&self, at: Moment) -> Option<String> {
+        let _ = at;
+        None
+    }
+
+    /// The timers and consumers that the status lists. It is called up to 20 times a second.
+    #[doc(hidden)]
+    fn ledger_view(&self, at: Moment) -> Option<LedgerView> {
         let _ = at;
         None
     }

@@ -13,6 +13,7 @@ mod epoch;
 pub mod error;
 pub mod events;
 pub mod formats;
+mod hidden;
 #[cfg(feature = "server")]
 mod known_hosts;
 pub mod location;
@@ -41,6 +42,7 @@ pub use compat::sentences;
 #[cfg(feature = "server")]
 pub use epoch::Epoch;
 pub use error::{ControlError, FromStatus};
+pub use hidden::is_hidden;
 #[cfg(feature = "server")]
 pub use known_hosts::KnownHosts;
 #[cfg(feature = "server")]
@@ -52,6 +54,10 @@ pub const MANAGER_HEADER: &str = "outlive-manager";
 pub const JOINED_HEADER: &str = "outlive-joined";
 /// Most addresses that the members of one session probe, and report as missed.
 pub const PROBED_ADDRESSES: usize = 64;
+/// Most timers, and most consumers, in the report of a member.
+pub const LEDGER_ENTRIES: usize = 16;
+/// Most bytes of a name or an error in those entries.
+pub const LEDGER_TEXT_BYTES: usize = 200;
 /// Sent to a standby manager in place of a TLS handshake. It repeats this, adds a space and an
 /// address for each manager of its site, and closes the connection.
 pub const MANAGERS_QUESTION: &str = "managers?";

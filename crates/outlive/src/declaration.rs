@@ -10,6 +10,7 @@ pub struct Declaration {
     content: Option<Content>,
     parent: String,
     duty: Option<Duty>,
+    is_inactive: bool,
     check: Check,
     /// The program has said nothing, and may have been written for release 0.1.0.
     is_default: bool,
@@ -75,11 +76,19 @@ impl Declaration {
         }
     }
 
+    /// For an owner that [replaces](Self::replacing) the content with the copy of a pair's state.
+    /// Its timers and consumers then wait for [an order](crate::PairOrder::Activate).
+    #[must_use]
+    pub fn inactive(self, is_inactive: bool) -> Self {
+        Self { is_inactive, ..self }
+    }
+
     fn new(content: Option<Content>, check: Check) -> Self {
         Self {
             content,
             parent: String::new(),
             duty: None,
+            is_inactive: false,
             check,
             is_default: false,
         }
@@ -151,6 +160,7 @@ impl Declaration {
             parent: self.parent.clone(),
             duty: duty.map_or(0, Duty::code),
             checked,
+            inactive: self.is_inactive,
         }
     }
 }

@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_proto::v1;
 
-use crate::status::{ClientAccess, Condition, GateWaits, HeldState, MemberKind, Protection, hexadecimal};
+use crate::status::{
+    ClientAccess, Condition, GateWaits, HeldState, LedgerView, MemberKind, Protection, hexadecimal,
+};
 
 /// A pair whose state was written to another region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +90,7 @@ pub struct MemberNotes {
     pub(crate) has_never_served: bool,
     pub(crate) protection: Option<Protection>,
     pub(crate) gate: GateWaits,
+    pub(crate) ledger: Option<LedgerView>,
     stays_back: bool,
     pause: u64,
 }
@@ -133,6 +136,7 @@ impl MemberNotes {
         member.has_never_served = self.has_never_served;
         member.set_protection(self.protection.map(Protection::to_proto).unwrap_or_default());
         member.gate = self.gate.to_proto();
+        member.ledger = self.ledger.as_ref().map(LedgerView::to_proto);
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }
@@ -147,13 +151,17 @@ pub(crate) fn stall(ago: Duration) -> Option<String> {
 
 /// Shortens `text` to one line within the manager's limit.
 fn in_brief(text: &str) -> String {
-    const MOST_BYTES: usize = 1024;
-    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
+    within(1024, text)
+}
+
+/// Shortens `text` to one line of visible characters, of at most so many bytes.
+pub(crate) fn within(most_bytes: usize, text: &str) -> String {
+    let words = text.split(|letter: char| letter.is_whitespace() || outlive_proto::is_hidden(letter));
     let mut text = words
         .filter(|word| !word.is_empty())
         .collect::<Vec<_>>()
         .join(" ");
-    text.truncate(text.floor_char_boundary(MOST_BYTES));
+    text.truncate(text.floor_char_boundary(most_bytes));
     text
 }
 

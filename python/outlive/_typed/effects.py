@@ -69,7 +69,7 @@ def schedule(
     """Set a timer, which calls a command of the state once, `after` so many seconds.
 
     It replaces any timer with this name. If it falls due while no member serves, the next primary
-    fires it.
+    fires it. If the command raises, it is undone, and tried again later.
     """
     effects = _effects()
     seconds = after.total_seconds() if isinstance(after, timedelta) else after

@@ -78,9 +78,10 @@ impl<'a> Staging<'a> {
             sequence,
         };
         let parent = if at == 0 { "" } else { self.names[0].as_str() };
+        let declaration = Declaration::replacing(self.content).part_of(parent);
         Ok(self
             .session
-            .declaring(Declaration::replacing(self.content).part_of(parent))
+            .declaring(declaration.inactive(true))
             .primary_beyond(&name, &OpenOptions::default(), &place)?)
     }
 

@@ -36,7 +36,7 @@ const WRITE_BACK_WITHIN: Duration = Duration::from_secs(10);
 /// Creates the copy, and stores in it every snapshot that is kept and the updates after the newest
 /// one, with their times. The original is only read: options such as --take-over, --wait and
 /// --accept-loss apply to the copy. Of a group, such as an MPI job, it copies the last step with
-/// the shards of all ranks.
+/// the shards of all ranks. The timers and consumers of a copied pair wait for `outlive activate`.
 ///
 /// With --follow it also copies later sets, so that the data survives the loss of the original's
 /// medium. It waits while the original is unreachable, and exits on Ctrl-C, or when another process

@@ -1,4 +1,4 @@
-//! `outlive pause`, `resume` and `stop`: orders to all members of a pair.
+//! `outlive pause`, `resume`, `activate` and `stop`: orders to all members of a pair.
 
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,18 @@ pub(crate) struct Pause {
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// The name of the pair or program
+    name: String,
+}
+
+/// Let the timers and consumers of a restored or copied pair run
+///
+/// On a region that `outlive restore` or `outlive copy` has written, a typed state in Rust or
+/// Python answers calls, but fires no timer and gives no event to a consumer. So a trial does not
+/// repeat what the original has done, such as a charge. Activate the region once it replaces the
+/// original. Members that run begin within a second, with all timers that are overdue.
+#[derive(Debug, Args)]
+pub(crate) struct Activate {
+    /// The name of the pair
     name: String,
 }
 
@@ -75,6 +87,21 @@ impl Resume {
             OBEYS_WITHIN,
         )?;
         print(invocation, &self.name, &directed, "resumed")
+    }
+}
+
+impl Activate {
+    pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let (session, name) = (invocation.session()?, &self.name);
+        let is_inactive = session.describe(name)?.purpose.is_inactive;
+        if is_inactive {
+            session.direct(name, PairOrder::Activate, OBEYS_WITHIN)?;
+        }
+        let value = json!({"pair": name, "activated": is_inactive});
+        invocation.output.result(&value, || match is_inactive {
+            true => format!("activated {name}"),
+            false => format!("{name} is active already"),
+        })
     }
 }
 

@@ -581,6 +581,7 @@ fn purpose(purpose: &PurposeView) -> Option<String> {
         (purpose.duty == Some(Duty::Copy)).then(|| "copied from another region".to_owned()),
         (purpose.members > 0).then(|| format!("{} expected", count(purpose.members, "member"))),
         purpose.is_paused.then(|| "paused".to_owned()),
+        purpose.is_inactive.then(|| "not activated".to_owned()),
         purpose
             .max_backup_age
             .map(|age| format!("a backup every {}", whole_units(age))),

@@ -23,7 +23,8 @@ use crate::progress;
 /// replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or
 /// FOLDER.outlive-restoring, which the same command removes when it is run again. A single region
 /// belongs to you. It gets the original's copies and minimum, unless you name others. Out of a
-/// site's backup, it also gets the original's rights.
+/// site's backup, it also gets the original's rights. The timers and consumers of a restored pair
+/// wait for `outlive activate`.
 #[derive(Debug, Args)]
 #[command(after_long_help = PLACES)]
 #[command(mut_arg("copies", |it| it.help("Mirrors of the new region; default: as the original")))]
@@ -107,7 +108,12 @@ impl RestoreCommand {
             ),
             failure => failure,
         })?;
-        self.print(invocation.output, name, restored)
+        self.print(invocation.output, name, restored)?;
+        if catalog.content() == "pair" {
+            let note = format!("if it has timers or consumers, they wait for `outlive activate {name}`");
+            invocation.output.note(&note);
+        }
+        Ok(())
     }
 
     fn site(&self, contents: &Contents, invocation: &Invocation) -> Result<(), Failure> {
@@ -177,7 +183,7 @@ impl RestoreCommand {
             let missing = format!("{} could not be restored", count(failed.len() as u64, "region"));
             return Err(Failure::new(*exit, missing).and("remove the cause and repeat this command before their services start; to do without them, or after restoring them by name, run `outlive backup forget --all`"));
         }
-        output.note("unless this is a drill: run `outlive login --at HOST` on each client if the addresses are new, start the services, and run the backup once with --take-over");
+        output.note("unless this is a drill: run `outlive login --at HOST` on each client if the addresses are new, start the services, run `outlive activate` for each pair with timers or consumers, and run the backup once with --take-over");
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! `outlive status`: shows a site's health, and its units, managers, regions and pairs.
 
 mod details;
+mod ledger;
 
 use std::cell::LazyCell;
 use std::io::{IsTerminal, stdout};

@@ -197,6 +197,8 @@ fn a_rename_and_a_restore_keep_the_purpose() {
     assert_eq!(world.run(&["region", "rename", "cache", "old"]).stderr, "");
     assert_eq!(purpose(&world, "old"), before);
     world.ok(&["restore", place]);
+    assert_eq!(purpose(&world, "cache")["inactive"], true);
+    world.ok(&["activate", "cache"]);
     assert_eq!(purpose(&world, "cache"), before);
     world.ok(&["restore", place, "--as", "trial"]);
     assert_eq!(purpose(&world, "trial")["members"], 0);

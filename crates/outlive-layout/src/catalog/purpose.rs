@@ -21,6 +21,7 @@ const BACKUP_WATCHER: u8 = 8;
 const BACKUP_PLACES: u8 = 9;
 const RESTORE_MARK: u8 = 20;
 const AWAITS_MIRRORS: u8 = 21;
+const INACTIVE: u8 = 22;
 
 /// The declared facts of one region. Zero or empty means that a fact is not declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +51,8 @@ pub struct Purpose {
     pub restore_mark: u64,
     /// It was created with the default number of copies, in a site with too few hosts for mirrors.
     pub awaits_mirrors: bool,
+    /// It holds the copy of a pair's state, whose timers and consumers wait for an operator.
+    pub is_inactive: bool,
     unknown: BTreeMap<u8, Vec<u8>>,
 }
 
@@ -112,6 +115,7 @@ impl Purpose {
             (BACKUP_PLACES, self.backup_places.encode()),
             (RESTORE_MARK, shortest(self.restore_mark)),
             (AWAITS_MIRRORS, shortest(self.awaits_mirrors.into())),
+            (INACTIVE, shortest(self.is_inactive.into())),
         ]);
         to.u64(self.revision);
         for (tag, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
@@ -145,11 +149,8 @@ impl Purpose {
             backup_watcher: String::from_utf8(take(BACKUP_WATCHER)).map_err(|_| INVALID)?,
             backup_places: UsedPlaces::decode(&take(BACKUP_PLACES)).ok_or(INVALID)?,
             restore_mark: number(&take(RESTORE_MARK))?,
-            awaits_mirrors: match take(AWAITS_MIRRORS)[..] {
-                [] => false,
-                [1] => true,
-                _ => return Err(INVALID),
-            },
+            awaits_mirrors: flag(&take(AWAITS_MIRRORS))?,
+            is_inactive: flag(&take(INACTIVE))?,
             unknown: fields,
         })
     }
@@ -245,6 +246,14 @@ const INVALID: DecodeError = DecodeError::Invalid("purpose");
 /// A number in little-endian order, without its high zero bytes.
 fn shortest(number: u64) -> Vec<u8> {
     number.to_le_bytes()[..8 - number.leading_zeros() as usize / 8].to_vec()
+}
+
+fn flag(bytes: &[u8]) -> Result<bool, DecodeError> {
+    match bytes {
+        [] => Ok(false),
+        [1] => Ok(true),
+        _ => Err(INVALID),
+    }
 }
 
 fn number(bytes: &[u8]) -> Result<u64, DecodeError> {

@@ -887,7 +887,7 @@ fn purpose_update(fields: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_purpose_keeps_unknown_fields_and_the_greatest_one_counts() {
-    let bytes = purpose_update(&[1, 1, 2, 2, 1, b'p', 6, 2, 44, 1, 200, 2, 9, 0]);
+    let bytes = purpose_update(&[1, 1, 2, 2, 1, b'p', 6, 2, 44, 1, 22, 1, 1, 200, 2, 9, 0]);
     let records = Record::decode_all(&bytes).expect("valid");
     let mut catalog = Catalog::new(MEDIUM);
     let older = Record::PurposeSet {
@@ -903,6 +903,7 @@ fn a_purpose_keeps_unknown_fields_and_the_greatest_one_counts() {
         (purpose.content, &*purpose.parent, purpose.max_backup_age_s),
         (Some(Content::Pair), "p", 300)
     );
+    assert!(purpose.is_inactive);
     assert_eq!(
         Record::encode_all(&[Record::PurposeSet {
             region: id(1),

@@ -101,6 +101,7 @@ impl Expectations {
             directed => directed?,
         };
         let occasion = match order {
+            PairOrder::Activate => return self.activate(name).await.map(|()| done),
             PairOrder::Stop if done.obeyed.is_empty() => Occasion::Retirement,
             PairOrder::Stop => Occasion::Stop,
             PairOrder::ForgetMissing => Occasion::Reduction,
@@ -111,6 +112,16 @@ impl Expectations {
             tracing::warn!(pair = name, %error, "an order is not recorded yet");
         }
         Ok(done)
+    }
+
+    async fn activate(&self, name: &str) -> Result<(), ControlError> {
+        let units = &self.site.units;
+        if units.named(name).is_none() {
+            let message = format!("there is no region {name}");
+            return Err(ControlError::new(ErrorCode::NoSuchRegion, message));
+        }
+        let active = |region: &KnownRegion| region.revised(|it| it.is_inactive = false);
+        units.revise_purpose(name, active).await
     }
 
     /// Returns when the change is recorded, since a shutdown of the whole site ends the manager

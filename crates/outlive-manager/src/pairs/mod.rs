@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use outlive_layout::UnitId;
 use outlive_layout::view::MAX_MEMBERS;
-use outlive_proto::ControlError;
 use outlive_proto::v1::{
-    Condition, ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, ReportMemberRequest,
+    Condition, ErrorCode, HeldState, Ledger, MemberState, MemberStatus, PairStatus, ReportMemberRequest,
     ReportMemberResponse, Role, Takeover,
 };
+use outlive_proto::{ControlError, LEDGER_ENTRIES, LEDGER_TEXT_BYTES};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -525,7 +525,20 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
             limits::MISSED_BYTES
         )));
     }
+    status.ledger.as_ref().map_or(Ok(()), check_ledger)?;
     crate::label::check("a member's address", &status.address)
+}
+
+fn check_ledger(ledger: &Ledger) -> Result<(), ControlError> {
+    if ledger.timers.len().max(ledger.consumers.len()) > LEDGER_ENTRIES {
+        return Err(invalid(format!(
+            "a member lists at most {LEDGER_ENTRIES} timers, and as many consumers"
+        )));
+    }
+    let timers = ledger.timers.iter().flat_map(|it| [&it.name, it.error()]);
+    let consumers = ledger.consumers.iter().flat_map(|it| [&it.name, it.error()]);
+    let check = |text| crate::label::check_within(LEDGER_TEXT_BYTES, "a name or error in a ledger", text);
+    timers.chain(consumers).try_for_each(check)
 }
 
 #[cfg(test)]

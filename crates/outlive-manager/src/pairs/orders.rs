@@ -198,6 +198,8 @@ impl Pairs {
             PairOrder::Unspecified => {
                 return Err(invalid("the request has no order that this manager knows"));
             }
+            // Members learn it from their region's purpose.
+            PairOrder::Activate => return Ok(DirectResponse::default()),
             PairOrder::Stop => {
                 let (asked, living) = self.ask(name, |pair| Ok((Asking::Stop, addresses(pair.living()))))?;
                 (Some(asked), living)

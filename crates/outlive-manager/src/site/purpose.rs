@@ -150,6 +150,7 @@ impl KnownRegion {
             if let Some(content) = content {
                 if said.checked.is_none() || purpose.content.is_some_and(|held| Some(held) != content) {
                     (purpose.members, purpose.pause) = (0, 0);
+                    purpose.is_inactive = said.inactive && content == Some(Content::Pair);
                 }
                 (purpose.content, purpose.parent) = (content, said.parent.clone());
             }
@@ -208,6 +209,7 @@ pub(crate) fn shown(purpose: &Purpose) -> Option<RegionPurpose> {
         members: purpose.members,
         restore_mark: purpose.restore_mark,
         paused: purpose.pause % 2 == 1,
+        inactive: purpose.is_inactive,
         max_backup_age_s: purpose.max_backup_age_s,
         backup_age_s: (purpose.backed_up_ms > 0)
             .then(|| now_ms().saturating_sub(purpose.backed_up_ms) / 1000),

@@ -18,9 +18,9 @@ use std::error::Error;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Sse, sse};
+use axum::response::{IntoResponse, Response, Sse, sse};
 use axum::routing::{get, post};
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use outlive_pair::{CallError, Event, Pair, PairError, Role};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,15 +64,31 @@ async fn seats(State(hall): State<Pair<Hall>>) -> Result<String, Refusal> {
     answer(hall.query(()).await)
 }
 
-async fn events(State(hall): State<Pair<Hall>>, headers: HeaderMap) -> Result<impl IntoResponse, Refusal> {
+async fn events(State(hall): State<Pair<Hall>>, headers: HeaderMap) -> Result<Response, Refusal> {
     let after = header(&headers, "last-event-id").map(str::parse).transpose();
-    let events = hall.events(after.map_err(bad_request)?).await.map_err(refusal)?;
-    let line = |event: Event<Notice>| {
-        sse::Event::default()
-            .id(event.id.to_string())
-            .data(flat(&event).to_string())
+    match stream_events(&hall, after.map_err(bad_request)?)
+        .await
+        .map_err(refusal)
+    {
+        // A browser gives up at this status, but connects again when a stream ends.
+        Err((StatusCode::SERVICE_UNAVAILABLE, _)) => {
+            Ok(([("content-type", "text/event-stream")], "retry: 1000\n\n").into_response())
+        }
+        streamed => streamed,
+    }
+}
+
+async fn stream_events(hall: &Pair<Hall>, after: Option<u64>) -> Result<Response, PairError> {
+    let after = match after {
+        Some(id) => id,
+        None => hall.last_event_id().await?,
     };
-    Ok(Sse::new(events.map_ok(line)))
+    let with_id = |id: u64| sse::Event::default().id(id.to_string());
+    let line = move |event: Event<Notice>| with_id(event.id).data(flat(&event).to_string());
+    let lines = hall.events(Some(after)).await?.map_ok(line);
+    // With this id, a client misses nothing even if the stream ends before its first event.
+    let first = stream::iter([Ok(with_id(after))]);
+    Ok(Sse::new(first.chain(lines)).into_response())
 }
 
 /// The receiver can get an event twice, and knows it by its id.

@@ -43,6 +43,11 @@ impl Events {
         }
     }
 
+    /// The size of the events that are kept.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes_after(self.dropped)
+    }
+
     pub(super) fn dropped(&self) -> u64 {
         self.dropped
     }
@@ -59,6 +64,11 @@ impl Events {
 
     pub(super) fn position(&self, consumer: &str) -> Option<u64> {
         self.consumers.get(consumer).copied()
+    }
+
+    /// Each consumer, with its position.
+    pub(super) fn consumers(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.consumers.iter().map(|(name, id)| (name.as_str(), *id))
     }
 
     /// A position never goes back. A new consumer begins with the oldest event that is kept.
@@ -103,8 +113,7 @@ impl Events {
     }
 
     fn slowest(&self) -> Option<(&str, u64)> {
-        let positions = self.consumers.iter().map(|(name, id)| (name.as_str(), *id));
-        positions.min_by_key(|(_, id)| *id)
+        self.consumers().min_by_key(|(_, id)| *id)
     }
 
     fn bytes_after(&self, id: u64) -> u64 {

@@ -3,11 +3,13 @@
 //! Callers need no runtime. The timers are fired by a task on the member's own thread.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use outlive::Session;
+use outlive::status::TimerView;
+use outlive::{RegionId, Session};
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::hosted::{Hosted, Signals};
@@ -19,9 +21,9 @@ use crate::{CallError, Member, PairConfig, Role, StartError};
 
 /// A primary compares its next timer with the clock this often, because the clock may jump.
 const LOOK_EVERY_MS: u64 = 1000;
-/// Most timers in flight, so that they share commits and leave most of the queue to clients.
+/// Most timers in one round, so that they share commits and leave most of the queue to clients.
 const BURST: usize = 256;
-/// Wait after a timer was refused or has failed.
+/// Wait after a timer was refused.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Cheap to clone.
@@ -29,6 +31,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub struct Handle {
     member: Member,
     signals: Arc<Signals>,
+    activation: watch::Receiver<Option<RegionId>>,
 }
 
 /// Consecutive events that are committed.
@@ -69,11 +72,19 @@ impl Handle {
         let service = Hosted::new(program, retention);
         let signals = Arc::clone(&service.signals);
         let member = Member::start(session, config, service)?;
-        member.accompany(|member| {
-            let signals = Arc::clone(&signals);
-            Self { member, signals }.keep_timers()
+        let handle = Self {
+            activation: member.watch_activation(),
+            member,
+            signals,
+        };
+        handle.member.accompany(|member| {
+            Self {
+                member,
+                ..handle.clone()
+            }
+            .keep_timers()
         });
-        Ok(Self { member, signals })
+        Ok(handle)
     }
 
     /// The member, which takes the program's own requests.
@@ -147,7 +158,7 @@ impl Handle {
     }
 
     /// Waits for events that this consumer has not handled. From its first call on, the pair keeps
-    /// them for it.
+    /// them for it. On a restored or copied region, it also waits for an operator.
     ///
     /// # Errors
     /// [`CallError`].
@@ -158,7 +169,10 @@ impl Handle {
             match found.after {
                 None => self.note_handled(consumer, 0).await?,
                 Some(id) if found.events.is_empty() => drop(last.wait_for(|last| *last != id).await),
-                Some(_) => return page(found),
+                Some(_) => {
+                    self.activated().await;
+                    return page(found);
+                }
             }
         }
     }
@@ -168,7 +182,14 @@ impl Handle {
     /// # Errors
     /// [`CallError`].
     pub async fn note_handled(&self, consumer: &str, id: u64) -> Result<(), CallError> {
-        self.call(Request::Handled { consumer, id }).await.map(drop)
+        self.call(Request::Handled { consumer, id }).await?;
+        self.signals.oversight().consumer_succeeded(consumer);
+        Ok(())
+    }
+
+    /// Shows a consumer's failure in the status, and makes its next pages short.
+    pub fn note_failed(&self, consumer: &str, why: &str) {
+        self.signals.oversight().consumer_failed(consumer, why);
     }
 
     /// Keeps no more events for this consumer.
@@ -176,7 +197,25 @@ impl Handle {
     /// # Errors
     /// [`CallError`].
     pub async fn forget_consumer(&self, consumer: &str) -> Result<(), CallError> {
-        self.call(Request::Forget { consumer }).await.map(drop)
+        self.call(Request::Forget { consumer }).await?;
+        self.signals.oversight().forget_consumer(consumer);
+        Ok(())
+    }
+
+    /// The id of the last event, or 0 before the first.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn last_event(&self) -> Result<u64, CallError> {
+        Ok(self.first_page(None).await?.end())
+    }
+
+    /// All timers, beginning with those that have failed.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn timers(&self) -> Result<Vec<TimerView>, CallError> {
+        self.ask(Request::Timers).await
     }
 
     /// For tests: moves the pair's time forward, and stops at each timer until it has fired.
@@ -191,11 +230,8 @@ impl Handle {
             match due_ms.filter(|due_ms| *due_ms <= until_ms) {
                 Some(due_ms) => {
                     self.member.skip_to(due_ms).await;
-                    match self.call(Request::Fire).await {
-                        // The next request postpones a timer that has failed.
-                        Ok(_) | Err(CallError::Failed { .. }) => {}
-                        Err(error) => return Err(error),
-                    }
+                    self.signals.end_round();
+                    self.call(Request::Fire).await?;
                 }
                 None if is_there => return Ok(()),
                 None => {
@@ -212,7 +248,12 @@ impl Handle {
         }
     }
 
+    async fn activated(&self) {
+        self.member.activated(self.activation.clone()).await;
+    }
+
     async fn fire_when_due(&self) {
+        self.activated().await;
         let (mut next, mut burst) = (self.signals.next_timer_ms.subscribe(), 1);
         loop {
             let due_ms = *next.borrow_and_update();
@@ -237,8 +278,10 @@ impl Handle {
         }
     }
 
-    /// Fires up to so many timers. A request for which none is due changes nothing.
+    /// Fires a round of up to so many timers. A request for which none is due, or for which the
+    /// round has no time left, changes nothing.
     async fn fire(&self, count: usize) -> Result<(), CallError> {
+        let began = Instant::now();
         let mut replies = Vec::with_capacity(count);
         for _ in 0..count {
             replies.push(
@@ -247,10 +290,16 @@ impl Handle {
                     .await?,
             );
         }
+        let mut result = Ok(());
         for reply in replies {
-            reply.await?;
+            result = result.and(reply.await.map(drop));
         }
-        Ok(())
+        if self.signals.end_round() {
+            // This call waits for the load. Clients then get as much time as the failure has taken.
+            self.call(Request::NextTimer).await?;
+            sleep(began.elapsed()).await;
+        }
+        result
     }
 
     async fn call(&self, request: Request<'_>) -> Result<Vec<u8>, CallError> {

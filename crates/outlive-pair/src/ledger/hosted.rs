@@ -1,23 +1,30 @@
 //! The service that keeps a program and its ledger.
 
 use std::io::BufRead;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
+use outlive::status::LedgerView;
 use serde_bytes::ByteBuf;
 use tokio::sync::watch;
 use tracing::warn;
 
 use super::keys::Key;
+use super::oversight::Oversight;
 use super::request::{Found, Request, Start};
 use super::timers::Timer;
 use super::{Effect, LEVEL, Ledger, Program, Retention, behind_ledger, whole_ms};
 use crate::batch::RECORD_VERSION_OF_LEVEL_4;
 use crate::deploy::state_hash::StateHash;
+use crate::guard::guard;
 use crate::{CallError, Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 /// A read ends after so many events, or with the one that passes so many bytes. A consumer repeats
 /// at most this much after a failure.
 const PAGE: (usize, usize) = (100, 1 << 20);
+/// No further timer fires in a round whose timers have taken so long. Clients wait for one round.
+pub(super) const ROUND_US: u64 = 20_000;
 
 pub(super) struct Hosted<P> {
     program: P,
@@ -26,17 +33,31 @@ pub(super) struct Hosted<P> {
     pub(super) signals: Arc<Signals>,
     /// See [`Service::effects_checksum`].
     checksum: Option<u32>,
-    /// The name and time of a timer whose command has begun and not ended. It is not replicated, so
-    /// it survives the rollback after that command's panic.
-    unfinished: Option<(Arc<str>, u64)>,
 }
 
-/// What wakes the tasks of a [`Handle`](super::Handle). These values may not be committed yet, so
-/// a task acts on them only by a request.
+/// What the service shares with the tasks of a [`Handle`](super::Handle). These values may not be
+/// committed yet, so a task acts on them only by a request.
 #[derive(Default)]
 pub(super) struct Signals {
     pub(super) next_timer_ms: watch::Sender<Option<u64>>,
     pub(super) last_event: watch::Sender<u64>,
+    /// The time that the timers of the present round have taken, or [`Self::UNDONE`].
+    round_us: AtomicU64,
+    oversight: Mutex<Oversight>,
+}
+
+impl Signals {
+    /// A timer has failed, and the primary loads its state again.
+    const UNDONE: u64 = u64::MAX;
+
+    /// Lets timers fire again. Returns whether the last of them was undone.
+    pub(super) fn end_round(&self) -> bool {
+        self.round_us.swap(0, Ordering::Relaxed) == Self::UNDONE
+    }
+
+    pub(super) fn oversight(&self) -> MutexGuard<'_, Oversight> {
+        self.oversight.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl<P: Program> Hosted<P> {
@@ -47,7 +68,6 @@ impl<P: Program> Hosted<P> {
             ledger: Ledger::default(),
             signals: Arc::default(),
             checksum: None,
-            unfinished: None,
         }
     }
 
@@ -56,7 +76,11 @@ impl<P: Program> Hosted<P> {
         let reply = match request {
             Request::Read(start) => return Ok(Led::timeless_read(self.read(start))),
             Request::NextTimer => return Ok(Led::new(self.next_timer(), Journalled::Read)),
+            Request::Timers => return Ok(Led::timeless_read(self.timers())),
             Request::Fire => return self.fire(at),
+            Request::Handled { consumer, id: 1.. } if self.ledger.events.position(consumer).is_none() => {
+                return Err(failed(format!("the state has no consumer {consumer:?}")));
+            }
             Request::Command {
                 key,
                 is_from_consumer,
@@ -110,29 +134,47 @@ impl<P: Program> Hosted<P> {
     }
 
     fn fire(&mut self, at: Moment) -> Result<Led, CallError> {
-        let Some(timer) = self.ledger.timers.first().filter(|it| it.due_ms <= at.unix_ms) else {
+        let round_us = self.signals.round_us.load(Ordering::Relaxed);
+        let is_due = |timer: &&Arc<Timer>| timer.due_ms <= at.unix_ms && round_us < ROUND_US;
+        let Some(timer) = self.ledger.timers.first().filter(is_due).cloned() else {
             return Ok(Led::timeless_read(Vec::new()));
         };
         self.check_consumers()?;
-        let timer = Arc::clone(timer);
-        let this = (Arc::clone(&timer.name), timer.due_ms);
-        let why = if self.unfinished.replace(this.clone()) == Some(this) {
-            "its command has failed"
-        } else if !self.program.can_read(&timer.command) {
-            "this code cannot read its command"
-        } else {
-            self.begin_timer(&timer);
-            let reply = self.program.apply(&timer.command, at);
-            self.end_command(None, &timer.command, &reply, at);
-            self.unfinished = None;
-            return Ok(Led::new(reply, Journalled::Request));
+        let began = Instant::now();
+        let result =
+            (self.program.can_read(&timer.command)).then(|| guard(|| self.program.fire(&timer.command, at)));
+        let led = match result {
+            None => self.postpone(&timer, "this code cannot read its command", at),
+            Some(Err(why)) => {
+                let mut led = self.postpone(&timer, &why, at);
+                // Otherwise each attempt would repeat what the command has done before it failed.
+                led.rolls_back = true;
+                led
+            }
+            Some(Ok(reply)) => {
+                self.begin_timer(&timer);
+                self.end_command(None, &timer.command, &reply, at);
+                Led::new(reply, Journalled::Request)
+            }
         };
-        self.unfinished = None;
-        let problem = format!("the timer {:?} is tried again later, because {why}", timer.name);
+        let round_us = match u64::try_from(began.elapsed().as_micros()) {
+            Ok(took_us) if !led.rolls_back => round_us + took_us,
+            _ => Signals::UNDONE,
+        };
+        self.signals.round_us.store(round_us, Ordering::Relaxed);
+        Ok(led)
+    }
+
+    /// Keeps the first timer for another attempt.
+    fn postpone(&mut self, timer: &Timer, why: &str, at: Moment) -> Led {
+        let problem = format!("the timer {:?} is tried again later: {why}", timer.name);
         warn!("{problem}");
         self.program.log(&problem);
-        let reply = self.follow_ledger(Request::Postpone, at).map_err(failed)?;
-        Ok(Led::new(reply, Journalled::Instead(Request::Postpone.encode())))
+        let timers = &mut self.ledger.timers;
+        timers.postpone_first(at.unix_ms);
+        self.signals.oversight().timer_failed(&timer.name, why, timers);
+        self.signal();
+        Led::new(Vec::new(), Journalled::Instead(Request::Postpone.encode()))
     }
 
     /// Carries out a request that a primary has admitted.
@@ -148,7 +190,7 @@ impl<P: Program> Hosted<P> {
             Request::Postpone => self.ledger.timers.postpone_first(at.unix_ms),
             Request::Handled { consumer, id } => self.ledger.events.note_handled(consumer, id),
             Request::Forget { consumer } => self.ledger.events.forget(consumer),
-            Request::Read(_) | Request::NextTimer => {}
+            Request::Read(_) | Request::NextTimer | Request::Timers => {}
         }
         self.signal();
         Ok(Vec::new())
@@ -165,7 +207,7 @@ impl<P: Program> Hosted<P> {
         Ok(reply)
     }
 
-    /// Removes the timer before its command runs, which may set it again.
+    /// Removes the timer before the effects of its command, which may set it again.
     fn begin_timer(&mut self, timer: &Timer) {
         self.checksum = Some(add(0, &[timer.name.as_bytes()]));
         self.ledger.timers.remove(&timer.name);
@@ -223,7 +265,7 @@ impl<P: Program> Hosted<P> {
 
     fn drop_old(&mut self, at: Moment) {
         self.ledger.keys.expire(at.unix_ms);
-        self.ledger.events.trim(self.retention.event_bytes as u64);
+        self.ledger.events.trim(self.retention.history_bytes());
     }
 
     fn signal(&self) {
@@ -286,6 +328,10 @@ impl<P: Program> Hosted<P> {
             Start::Last => Some(events.last()),
             Start::Consumer(name) => events.position(name),
         };
+        let most_events = match start {
+            Start::Consumer(name) => PAGE.0.min(self.signals.oversight().most_events(name)),
+            _ => PAGE.0,
+        };
         let mut bytes = 0;
         let has_room = |event: &&ByteBuf| {
             bytes += event.len();
@@ -296,7 +342,11 @@ impl<P: Program> Hosted<P> {
             dropped: events.dropped(),
             last: events.last(),
             after,
-            events: following.take(PAGE.0).take_while(has_room).cloned().collect(),
+            events: following
+                .take(most_events)
+                .take_while(has_room)
+                .cloned()
+                .collect(),
         };
         postcard::to_stdvec(&found).expect("encoding into memory does not fail")
     }
@@ -306,8 +356,15 @@ impl<P: Program> Hosted<P> {
         postcard::to_stdvec(&due_ms).expect("encoding into memory does not fail")
     }
 
+    fn timers(&self) -> Vec<u8> {
+        let timers = Vec::from_iter(self.signals.oversight().timers(&self.ledger.timers));
+        postcard::to_stdvec(&timers).expect("encoding into memory does not fail")
+    }
+
     fn restored(&mut self, ledger: Ledger) {
         self.ledger = ledger;
+        // Code with a longer history may have written it, and a new consumer would begin with that.
+        self.ledger.events.trim(2 * self.retention.history_bytes());
         self.signal();
     }
 }
@@ -318,7 +375,10 @@ impl<P: Program> Service for Hosted<P> {
     fn is_read_only(&self, request: &[u8]) -> bool {
         match Request::decode(request) {
             None => self.program.is_read_only(request),
-            Some(request) => matches!(request, Ok(Request::Read(_) | Request::NextTimer)),
+            Some(request) => matches!(
+                request,
+                Ok(Request::Read(_) | Request::NextTimer | Request::Timers)
+            ),
         }
     }
 
@@ -337,6 +397,10 @@ impl<P: Program> Service for Hosted<P> {
         Some(led.unwrap_or_else(Led::refused))
     }
 
+    fn step_down(&mut self) {
+        *self.signals.oversight() = Oversight::default();
+    }
+
     fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
         self.checksum = None;
         match Request::decode(request) {
@@ -350,6 +414,7 @@ impl<P: Program> Service for Hosted<P> {
             None => self.program.query(request, at),
             Some(Ok(Request::Read(start))) => self.read(start),
             Some(Ok(Request::NextTimer)) => self.next_timer(),
+            Some(Ok(Request::Timers)) => self.timers(),
             // A full pair repeats a reply in this way, because the request weighs nothing.
             Some(Ok(Request::Command { key: Some(key), .. })) => {
                 let known = self.ledger.keys.find(key, 0);
@@ -378,6 +443,8 @@ impl<P: Program> Service for Hosted<P> {
 
     fn tidy(&mut self, at: Moment) {
         self.drop_old(at);
+        // Events that no consumer needs must not keep a pair in a small region full.
+        self.ledger.events.trim(self.ledger.events.bytes() / 2);
         self.program.tidy(at);
     }
 
@@ -401,7 +468,7 @@ impl<P: Program> Service for Hosted<P> {
     }
 
     fn status_warning(&self, at: Moment) -> Option<String> {
-        let Ledger { keys, timers, events } = &self.ledger;
+        let Ledger { keys, events, .. } = &self.ledger;
         let behind = events.consumer_behind(self.retention.event_bytes as u64 / 2);
         let has_many_keys =
             keys.bytes() > self.retention.key_bytes / 4 * 3 && keys.are_mostly_valid(at.unix_ms);
@@ -417,13 +484,13 @@ impl<P: Program> Service for Hosted<P> {
                  lower KEYS_KEPT_FOR"
                     .to_owned()
             }),
-            (timers.failing() > 0).then(|| {
-                let count = timers.failing();
-                format!("{count} of its timers failed, and will be tried again: its log names them")
-            }),
         ];
         let warnings = warnings.into_iter().flatten();
         warnings.reduce(|first, next| format!("{first}. Also, {next}"))
+    }
+
+    fn ledger_view(&self, at: Moment) -> Option<LedgerView> {
+        self.signals.oversight().view(&self.ledger, at.unix_ms)
     }
 
     fn snapshot(&self) -> Vec<u8> {

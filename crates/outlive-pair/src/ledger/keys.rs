@@ -26,7 +26,8 @@ impl Key {
 
 #[derive(Default)]
 pub(super) struct Keys {
-    oldest_first: VecDeque<Arc<Key>>,
+    /// In the order of their ends, which differs from that of their arrival after a deploy.
+    by_end: VecDeque<Arc<Key>>,
     by_name: HashMap<Arc<str>, Arc<Key>>,
     bytes: usize,
 }
@@ -42,12 +43,17 @@ impl Keys {
     pub(super) fn remember(&mut self, key: Arc<Key>) {
         self.bytes += key.bytes();
         self.by_name.insert(Arc::clone(&key.name), Arc::clone(&key));
-        self.oldest_first.push_back(key);
+        let ends_first = |other: &Arc<Key>| other.until_ms <= key.until_ms;
+        let place = match self.by_end.back().is_none_or(ends_first) {
+            true => self.by_end.len(),
+            false => self.by_end.partition_point(ends_first),
+        };
+        self.by_end.insert(place, key);
     }
 
     /// Frees the room of keys that [`find`](Self::find) no longer returns.
     pub(super) fn expire(&mut self, at_ms: u64) {
-        while let Some(key) = self.oldest_first.pop_front_if(|key| key.until_ms <= at_ms) {
+        while let Some(key) = self.by_end.pop_front_if(|key| key.until_ms <= at_ms) {
             self.bytes -= key.bytes();
             // The name may have been used again.
             if self
@@ -66,19 +72,20 @@ impl Keys {
 
     /// Whether three quarters of the keys are still valid. An idle pair expires none.
     pub(super) fn are_mostly_valid(&self, at_ms: u64) -> bool {
-        let key = self.oldest_first.get(self.oldest_first.len() / 4);
+        let key = self.by_end.get(self.by_end.len() / 4);
         key.is_some_and(|key| at_ms < key.until_ms)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.oldest_first.is_empty()
+        self.by_end.is_empty()
     }
 
     pub(super) fn freeze(&self) -> Vec<Arc<Key>> {
-        self.oldest_first.iter().cloned().collect()
+        self.by_end.iter().cloned().collect()
     }
 
-    pub(super) fn restore(saved: Vec<Arc<Key>>) -> Self {
+    pub(super) fn restore(mut saved: Vec<Arc<Key>>) -> Self {
+        saved.sort_by_key(|key| key.until_ms);
         let mut keys = Self::default();
         saved.into_iter().for_each(|key| keys.remember(key));
         keys

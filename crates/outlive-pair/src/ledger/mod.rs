@@ -18,6 +18,7 @@ mod events;
 mod handle;
 mod hosted;
 mod keys;
+mod oversight;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -29,13 +30,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{RestoreError, Service};
+use crate::{Moment, RestoreError, Service};
 
 use self::events::{Events, SavedEvents};
 use self::keys::{Key, Keys};
 use self::timers::{Timer, Timers};
 
 pub use self::handle::{Handle, Page};
+pub(crate) use self::oversight::{inactive_warning, warning};
 
 /// The first byte of the ledger's requests and snapshots. Those of a program begin otherwise.
 const FORMAT: u8 = 2;
@@ -47,6 +49,12 @@ const HEAD_BYTES: usize = 9;
 pub trait Program: Service + Sized {
     /// What the last command has asked for, in order.
     fn take_effects(&mut self) -> Vec<Effect>;
+
+    /// Carries out the command of a timer. It must panic if that has failed, because no caller gets
+    /// the reply.
+    fn fire(&mut self, command: &[u8], at: Moment) -> Vec<u8> {
+        self.apply(command, at)
+    }
 
     /// Whether this code can carry out a command that other code may have scheduled.
     fn can_read(&self, command: &[u8]) -> bool;
@@ -104,6 +112,13 @@ impl Retention {
         key_bytes: 256 << 20,
         event_bytes: 16 << 20,
     };
+
+    /// How much of the newest events is kept although no consumer needs it. It is well below the
+    /// lag that stops commands, because a new consumer begins so far behind. The default also
+    /// leaves most of a default region's snapshot to the state.
+    fn history_bytes(self) -> u64 {
+        self.event_bytes as u64 / 4
+    }
 }
 
 #[derive(Default)]

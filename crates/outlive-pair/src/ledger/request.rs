@@ -33,6 +33,8 @@ pub(super) enum Request<'a> {
     Read(Start<'a>),
     /// Commits the pair's time, and is answered with that of the first timer. Never journalled.
     NextTimer,
+    /// Answered with a view of each timer, and never journalled.
+    Timers,
 }
 
 /// The event behind which a read begins.

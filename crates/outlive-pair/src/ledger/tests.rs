@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use outlive::status::LedgerView;
 use proptest::prelude::*;
 
-use super::hosted::Hosted;
+use super::hosted::{Hosted, ROUND_US};
 use super::request::{Found, Request, Start};
 use super::*;
 use crate::batch::{self, Body, Entry, Record};
@@ -12,6 +13,7 @@ use crate::replica::{Admission, Replica};
 use crate::{CallError, Journalled, Moment, ReplyBounds, Turn};
 
 /// Counts its commands. Their words are effects: `emit X`, `cancel NAME`, `in MS NAME COMMAND…`.
+/// `fail` panics after an event, and `slow` takes a whole round.
 #[derive(Default)]
 struct Script {
     commands: u8,
@@ -32,6 +34,11 @@ impl Service for Script {
             ["emit", event] => self
                 .effects
                 .push(Effect::Emit([event, self.accent].concat().into())),
+            ["fail"] => {
+                self.effects.push(Effect::Emit(b"!".into()));
+                panic!("on purpose");
+            }
+            ["slow"] => std::thread::sleep(Duration::from_micros(ROUND_US)),
             ["cancel", name] => self.effects.push(Effect::Cancel(name.into())),
             ["in", ms, name, command] => self.effects.push(Effect::Schedule {
                 name: name.into(),
@@ -85,16 +92,25 @@ struct Two {
 }
 
 fn replica(script: Script) -> Replica<Hosted<Script>> {
-    let mut replica = Replica::new(Hosted::new(script, SMALL), ReplyBounds::default());
+    replica_with(script, SMALL)
+}
+
+fn replica_with(script: Script, retention: Retention) -> Replica<Hosted<Script>> {
+    let mut replica = Replica::new(Hosted::new(script, retention), ReplyBounds::default());
     replica.begin(1, 1, ReplyBounds::default());
     replica
 }
 
 impl Two {
     fn new() -> Self {
+        Self::with(SMALL)
+    }
+
+    /// The retention lasts until the next takeover.
+    fn with(retention: Retention) -> Self {
         Self {
-            primary: replica(Script::default()),
-            backup: replica(Script::default()),
+            primary: replica_with(Script::default(), retention),
+            backup: replica_with(Script::default(), retention),
             level: LEVEL,
         }
     }
@@ -135,6 +151,10 @@ impl Two {
     fn reach(&mut self, at_ms: u64) {
         self.primary.advance(at_ms);
         for _ in 0..10 {
+            if self.primary.is_spoilt() {
+                return;
+            }
+            self.primary.service().signals.end_round();
             self.send(Request::Fire.encode()).unwrap();
         }
     }
@@ -148,8 +168,21 @@ impl Two {
     }
 
     fn warning(&self) -> String {
-        let warning = self.primary.service().status_warning(self.primary.moment());
-        warning.unwrap_or_default()
+        let (service, at) = (self.primary.service(), self.primary.moment());
+        let listed = service
+            .ledger_view(at)
+            .and_then(|view| warning(&view, "p", at.unix_ms));
+        service.status_warning(at).into_iter().chain(listed).collect()
+    }
+
+    fn view(&self) -> LedgerView {
+        self.primary.service().ledger_view(self.primary.moment()).unwrap()
+    }
+
+    /// How many events the consumer gets next.
+    fn page(&mut self) -> usize {
+        let reply = self.send(Request::Read(Start::Consumer("c")).encode()).unwrap();
+        postcard::from_bytes::<Found>(&reply).unwrap().events.len()
     }
 
     /// Goes on with the backup's state, which passes through a snapshot.
@@ -230,6 +263,7 @@ fn a_full_pair_repeats_replies_and_lets_consumers_go_on() {
 #[test]
 fn timers_fire_once_in_order_unless_they_are_replaced_or_cancelled() {
     let mut two = Two::new();
+    two.handled(0);
     for command in [
         "in 20 z emit b",
         "in 20 y emit c",
@@ -263,7 +297,7 @@ fn a_timer_that_the_code_cannot_read_is_kept_and_holds_up_no_other() {
     two.reach(10);
     two.take_over();
     assert_eq!(two.events().1, "a");
-    assert!(two.warning().starts_with("1 of its timers failed"));
+    assert!(two.warning().starts_with("the timer \"bad\" has failed"));
     two.reach(1010);
     let due_ms = two.send(Request::NextTimer.encode()).unwrap();
     assert_eq!(postcard::from_bytes(&due_ms), Ok(Some(3010_u64)));
@@ -278,7 +312,7 @@ fn old_events_are_dropped_and_ids_go_on() {
         two.send(format!("emit {event}")).unwrap();
         two.take_over();
     }
-    assert_eq!(two.events(), (3, "defgh".into()));
+    assert_eq!(two.events(), (6, "gh".into()));
 }
 
 #[test]
@@ -309,10 +343,111 @@ fn a_consumer_that_stays_behind_stops_commands_and_timers_and_loses_nothing() {
     two.handled(3);
     two.handled(1);
     two.reach(2);
-    assert_eq!(two.events(), (2, "cdeet".into()));
+    assert_eq!(two.events(), (3, "deet".into()));
     assert!(two.send("").is_err());
     two.send(Request::Forget { consumer: "c" }.encode()).unwrap();
     assert!(two.send("").is_ok());
+}
+
+#[test]
+fn a_new_consumer_of_a_long_history_stops_no_command() {
+    // An earlier release has filled the whole room.
+    let wide = Retention {
+        event_bytes: 4 * SMALL.event_bytes,
+        ..SMALL
+    };
+    for retention in [SMALL, wide] {
+        let mut two = Two::with(retention);
+        (0..20).for_each(|_| drop(two.send("emit a").unwrap()));
+        two.take_over();
+        two.handled(0);
+        assert_eq!(two.page(), 2);
+        two.send("emit b").unwrap();
+        two.send("emit c").unwrap();
+    }
+}
+
+#[test]
+fn a_pair_that_is_too_large_drops_only_events_that_are_handled() {
+    let mut two = Two::with(Retention::DEFAULT);
+    two.handled(0);
+    for event in 'a'..='h' {
+        two.send(format!("emit {event}")).unwrap();
+    }
+    two.handled(5);
+    for kept in ["efgh", "fgh", "fgh"] {
+        two.primary.tidy(1);
+        assert_eq!(two.events().1, kept);
+    }
+}
+
+#[test]
+fn keys_of_a_shorter_time_free_their_room_before_older_ones() {
+    let mut two = Two::with(Retention::DEFAULT);
+    two.once("a", "").unwrap();
+    two.take_over();
+    for (at_ms, keys) in [(1, ["b", "c"]), (1001, ["d", "e"]), (2001, ["f", "g"])] {
+        two.reach(at_ms);
+        keys.iter().for_each(|key| drop(two.once(key, "").unwrap()));
+    }
+    assert_eq!(two.once("a", ""), Ok(vec![1]));
+}
+
+#[test]
+fn a_timer_that_fails_leaves_nothing_and_is_listed_first() {
+    let mut two = Two::new();
+    two.send("in 500 next emit a").unwrap();
+    two.send("in 4 bad fail").unwrap();
+    two.reach(5);
+    assert!(two.primary.is_spoilt(), "the command is undone by a load");
+    assert!(two.warning().contains("\"bad\" has failed (on purpose)"));
+    let listed = two.view().timers;
+    let listed = Vec::from_iter(
+        listed
+            .iter()
+            .map(|it| (&*it.name, it.due_unix_ms, it.next_unix_ms)),
+    );
+    assert_eq!(listed, [("bad", 5, 1005), ("next", 501, 501)]);
+    two.take_over();
+    assert_eq!((two.send("get"), two.events().1), (Ok(vec![2]), String::new()));
+    assert_eq!(two.view().timers[0].failures, 1);
+}
+
+#[test]
+fn a_round_of_timers_ends_with_its_time() {
+    let mut two = Two::new();
+    two.send("in 1 a slow").unwrap();
+    two.send("in 1 b slow").unwrap();
+    two.primary.advance(2);
+    for left in [1, 1] {
+        two.send(Request::Fire.encode()).unwrap();
+        assert_eq!(two.view().timer_count, left);
+    }
+    two.reach(2);
+    assert_eq!(two.send("get"), Ok(vec![4]));
+}
+
+#[test]
+fn a_consumer_is_reported_after_a_minute_without_progress() {
+    let mut two = Two::with(Retention::DEFAULT);
+    two.handled(0);
+    let warning_at = |two: &mut Two, at_ms| {
+        two.primary.advance(at_ms);
+        two.warning()
+    };
+    assert_eq!(warning_at(&mut two, 100_000), "", "no event waits");
+    (0..3).for_each(|_| drop(two.send("emit a").unwrap()));
+    assert_eq!(warning_at(&mut two, 100_000), "");
+    two.handled(1);
+    assert_eq!(warning_at(&mut two, 200_000), "");
+    let signals = Arc::clone(&two.primary.service().signals);
+    signals.oversight().consumer_failed("c", "refused");
+    assert_eq!(warning_at(&mut two, 259_999), "");
+    let warning = warning_at(&mut two, 260_000);
+    assert!(warning.contains("\"c\" has handled none") && warning.contains("(refused)"));
+    assert_eq!((two.view().consumers[0].waiting, two.page()), (2, 1));
+    two.handled(3);
+    assert_eq!(two.warning(), "");
 }
 
 #[test]
@@ -371,6 +506,7 @@ fn the_stored_form_stays() {
     }
     two.once("k", "\"\"").unwrap();
     two.send("in 4 t x").unwrap();
+    two.handled(0);
     two.send("emit e").unwrap();
     two.handled(1);
     let hash = [177, 143, 136, 253, 131, 138, 178, 236, 181, 1];
@@ -387,7 +523,7 @@ proptest! {
     #[test]
     fn no_bytes_make_it_panic(
         ledger in proptest::collection::vec(prop_oneof![9 => 0..3_u8, 1 => any::<u8>()], 0..40),
-        requests in proptest::collection::vec(proptest::collection::vec(0..7_u8, 0..5), 0..10),
+        requests in proptest::collection::vec(proptest::collection::vec(0..8_u8, 0..5), 0..10),
     ) {
         let mut service = Hosted::new(Script::default(), SMALL);
         for length in [u64::MAX, ledger.len() as u64] {

@@ -1,6 +1,6 @@
 //! The commands that wait for their time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,24 @@ pub(super) struct Timer {
     pub(super) command: Vec<u8>,
 }
 
+impl Timer {
+    /// The time for which it was set, or a later one if its attempts have come late.
+    pub(super) fn first_due_ms(&self) -> u64 {
+        let doubling = self.failures.min(u64::BITS);
+        let longest_ms = u64::from(self.failures - doubling) * RETRY_MS.1;
+        let waited_ms = (0..doubling).map(wait_ms).sum::<u64>() + longest_ms;
+        self.due_ms.saturating_sub(waited_ms)
+    }
+}
+
+/// The wait after a failure that follows so many others.
+fn wait_ms(failures: u32) -> u64 {
+    RETRY_MS
+        .0
+        .saturating_mul(2_u64.saturating_pow(failures))
+        .min(RETRY_MS.1)
+}
+
 /// A timer's time, and a number that keeps those of the same time in the order of their setting.
 type Place = (u64, u64);
 
@@ -26,7 +44,8 @@ pub(super) struct Timers {
     queue: BTreeMap<Place, Arc<Timer>>,
     by_name: HashMap<Arc<str>, Place>,
     last_number: u64,
-    failing: usize,
+    /// The timers that wait for another attempt.
+    failing: BTreeSet<Place>,
 }
 
 impl Timers {
@@ -34,17 +53,16 @@ impl Timers {
         self.remove(&timer.name);
         self.last_number += 1;
         let place = (timer.due_ms, self.last_number);
-        self.failing += usize::from(timer.failures > 0);
+        self.failing.extend((timer.failures > 0).then_some(place));
         self.by_name.insert(Arc::clone(&timer.name), place);
         self.queue.insert(place, timer);
     }
 
     pub(super) fn remove(&mut self, name: &str) {
-        let timer = self
-            .by_name
-            .remove(name)
-            .and_then(|place| self.queue.remove(&place));
-        self.failing -= usize::from(timer.is_some_and(|it| it.failures > 0));
+        if let Some(place) = self.by_name.remove(name) {
+            self.queue.remove(&place);
+            self.failing.remove(&place);
+        }
     }
 
     /// The timer that fires next.
@@ -55,18 +73,29 @@ impl Timers {
     /// Moves the first timer, which has failed, out of the way of the others.
     pub(super) fn postpone_first(&mut self, at_ms: u64) {
         if let Some(timer) = self.first() {
-            let wait_ms = RETRY_MS.0.saturating_mul(2_u64.saturating_pow(timer.failures));
             self.set(Arc::new(Timer {
-                due_ms: at_ms.saturating_add(wait_ms.min(RETRY_MS.1)),
+                due_ms: at_ms.saturating_add(wait_ms(timer.failures)),
                 failures: timer.failures.saturating_add(1),
                 ..Timer::clone(timer)
             }));
         }
     }
 
-    /// The number of timers that wait for another attempt.
-    pub(super) fn failing(&self) -> usize {
-        self.failing
+    /// All timers. Those that have failed come first, and each part is in the order of its firing.
+    pub(super) fn failed_first(&self) -> impl Iterator<Item = &Timer> {
+        let failed = self.failing.iter().map(|place| &self.queue[place]);
+        let others = self.queue.values().filter(|timer| timer.failures == 0);
+        failed.chain(others).map(|timer| &**timer)
+    }
+
+    pub(super) fn has_failed(&self, name: &str) -> bool {
+        self.by_name
+            .get(name)
+            .is_some_and(|place| self.failing.contains(place))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.queue.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {

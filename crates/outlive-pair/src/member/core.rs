@@ -476,6 +476,7 @@ impl<S: Service> Core<S> {
         // The region grows on other threads.
         self.publish_size();
         self.publish_service();
+        self.publish_ledger();
         if let Some(lost) = self.renew_lease() {
             return Some(lost);
         }

@@ -134,6 +134,8 @@ impl Member {
             outside_warning: Mutex::default(),
             listener_warning: Mutex::default(),
             service_warning: Mutex::default(),
+            ledger: Mutex::default(),
+            active_region: watch::Sender::default(),
             clock_offset_ms: 0.into(),
             set_aside: Mutex::default(),
         });

@@ -10,7 +10,7 @@ use outlive::membership::{Member, Profile, Reporter, Standing};
 use outlive::{Condition, MemberOrders, MemberState, RegionSpec, Session, TakeoverView};
 use tracing::warn;
 
-use crate::{PairConfig, Role, Takeover};
+use crate::{PairConfig, Role, Takeover, ledger};
 
 use super::belonging::{Belonging, Memory};
 use super::set_aside::SetAside;
@@ -44,6 +44,7 @@ pub(super) fn start(
         profile: profile.clone(),
         memory,
         unit: String::new(),
+        is_inactive: false,
         unchecked: config.region.clone(),
         session: session.clone(),
         since: Instant::now(),
@@ -61,6 +62,8 @@ struct Reported {
     memory: Memory,
     /// The unit's id, as the manager last reported it.
     unit: String,
+    /// Its region waits for `outlive activate`.
+    is_inactive: bool,
     unchecked: Option<RegionSpec>,
     session: Session,
     /// When the member was started.
@@ -96,7 +99,8 @@ impl Member for Reported {
         standing.max_state_bytes = metrics.max_state_bytes;
         standing.journal.used = metrics.journal_used_bytes;
         standing.journal.capacity = metrics.journal_capacity_bytes;
-        standing.warning = self.warning(standing.state, &state).unwrap_or_default();
+        standing.ledger.clone_from(&lock(&self.shared.ledger));
+        standing.warning = self.warning(&standing, &state).unwrap_or_default();
         standing
             .conditions
             .extend(state.is_forked.then_some(Condition::Forked));
@@ -125,6 +129,7 @@ impl Member for Reported {
             self.shared.tell(input);
         }
         self.unit.clone_from(&orders.unit);
+        self.look_for_activation();
         self.look_for_set_aside();
         self.remember();
     }
@@ -132,8 +137,8 @@ impl Member for Reported {
 
 impl Reported {
     /// The findings about its snapshots, and the most urgent other problem.
-    fn warning(&self, doing: MemberState, state: &State) -> Option<String> {
-        let own = match doing {
+    fn warning(&self, standing: &Standing, state: &State) -> Option<String> {
+        let own = match standing.state {
             MemberState::Primary if self.pulse.1.elapsed() >= STUCK_AFTER => STUCK.to_owned(),
             MemberState::Primary => lock(&self.shared.warning).clone(),
             MemberState::Backup | MemberState::Holding if let Some(why) = &state.divergence => why.clone(),
@@ -149,9 +154,32 @@ impl Reported {
             .or_else(|| lock(&self.shared.listener_warning).clone())
             .or_else(|| lock(&self.shared.outside_warning).clone());
         let set_aside = lock(&self.shared.set_aside).clone().map(|it| it.warning);
-        let others = [urgent, lock(&self.shared.service_warning).clone(), set_aside];
+        let ledger = standing.ledger.as_ref().and_then(|view| match self.is_inactive {
+            true => Some(ledger::inactive_warning(&self.profile.name)),
+            false => ledger::warning(view, &self.profile.name, self.shared.now_ms()),
+        });
+        let others = [
+            urgent,
+            lock(&self.shared.service_warning).clone(),
+            set_aside,
+            ledger,
+        ];
         let all = state.findings.iter().cloned().chain(others.into_iter().flatten());
         all.reduce(|first, next| format!("{first}. Also, {next}"))
+    }
+
+    /// Asks whether its region waits for an operator, until the answer is no.
+    fn look_for_activation(&mut self) {
+        let (own, active) = (lock(&self.shared.state).region, &self.shared.active_region);
+        if own.is_some()
+            && *active.borrow() != own
+            && !active.is_closed()
+            && let Ok(region) = self.session.describe(&self.profile.name)
+            && Some(region.id) == own
+        {
+            self.is_inactive = region.purpose.is_inactive;
+            active.send_replace(own.filter(|_| !self.is_inactive));
+        }
     }
 
     /// Ends the warning about a state that was set aside, once its region is removed.

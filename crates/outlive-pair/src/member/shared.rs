@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use outlive::membership::Membership;
+use outlive::status::LedgerView;
 use outlive::{HeldState, RegionId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
@@ -74,6 +75,11 @@ pub(super) struct Shared {
     pub(super) listener_warning: Mutex<Option<String>>,
     /// The [warning](crate::Service::status_warning) of a primary's service.
     pub(super) service_warning: Mutex<Option<String>>,
+    /// The timers and consumers of a primary's service.
+    pub(super) ledger: Mutex<Option<LedgerView>>,
+    /// The region that is known not to [wait for an operator](outlive::PurposeView::is_inactive).
+    /// The manager is asked only if this has a receiver.
+    pub(super) active_region: watch::Sender<Option<RegionId>>,
     /// The pair's time less that of the host, as a primary has last found it. It wraps around.
     pub(super) clock_offset_ms: AtomicU64,
     /// The last state of which this member has dropped a part.
@@ -119,6 +125,11 @@ impl Shared {
         self.counters.pulse.fetch_add(1, Ordering::Relaxed);
         !self.is_ending.load(Ordering::Acquire)
             || self.saves_final && self.view.borrow().role == Role::Primary
+    }
+
+    /// The pair's time, while this member is primary.
+    pub(super) fn now_ms(&self) -> u64 {
+        host_ms().wrapping_add(self.clock_offset_ms.load(Ordering::Relaxed))
     }
 
     /// Sends each answer to its caller.

@@ -1,11 +1,11 @@
 //! Tasks that run while a member is primary, and the pair's time for those that fire timers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use tokio::sync::oneshot;
+use outlive::RegionId;
+use tokio::sync::{oneshot, watch};
 
-use super::shared::{Input, host_ms};
+use super::shared::{Input, lock};
 use super::{Inner, Member};
 use crate::Role;
 
@@ -46,7 +46,19 @@ impl Member {
 
     /// The pair's time, while this member is primary.
     pub(crate) fn now_ms(&self) -> u64 {
-        host_ms().wrapping_add(self.inner.shared.clock_offset_ms.load(Ordering::Relaxed))
+        self.inner.shared.now_ms()
+    }
+
+    /// While the result exists, the member finds out whether its region waits for an operator.
+    pub(crate) fn watch_activation(&self) -> watch::Receiver<Option<RegionId>> {
+        self.inner.shared.active_region.subscribe()
+    }
+
+    /// Waits until its region is known to be no copy, or one that an operator has activated.
+    pub(crate) async fn activated(&self, mut activation: watch::Receiver<Option<RegionId>>) {
+        let region = lock(&self.inner.shared.state).region;
+        // This member keeps the sender.
+        drop(activation.wait_for(|it| it.is_some() && *it == region).await);
     }
 
     /// Moves the pair's time forward to this one, unless it is there already.

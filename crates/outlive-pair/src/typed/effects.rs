@@ -82,7 +82,7 @@ pub struct Event<E> {
 impl<S: State> Effects<S> {
     /// Sets a timer, which carries out `command` once, `after` this time from the present command.
     /// It replaces any timer with this name. If it falls due while no member serves, the next
-    /// primary fires it.
+    /// primary fires it. If the command panics, it is undone, and tried again later.
     ///
     /// # Panics
     /// If serde cannot write the command and read it again unchanged.

@@ -56,12 +56,23 @@ impl<S: Emits> Pair<S> {
         Ok(Box::pin(events.fuse()))
     }
 
+    /// The id of the last event, or 0 before the first. A reader that begins behind it can go on at
+    /// the next primary even if it has got no event yet.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn last_event_id(&self) -> Result<u64, CallError> {
+        self.handle.last_event().await
+    }
+
     /// Runs the consumer with this name whenever this member is primary. It passes each event to
     /// `handle` at least once, in order, and up to 100 at a time.
     ///
-    /// The consumer's position is part of the state, and advances when `handle` has succeeded. If
-    /// that fails, or the role ends and cancels it, the same events are passed again. A new
-    /// consumer begins at the oldest event that is kept.
+    /// The consumer's position is part of the state. It advances when `handle` has succeeded, or
+    /// [acknowledges](Self::acknowledge) an event. If `handle` fails, or the role ends and cancels
+    /// it, the other events are passed again. After a failure it gets one event, and twice as many
+    /// with each success. A new consumer begins at the oldest event that is kept. On a restored or
+    /// copied region, it waits for `outlive activate`.
     ///
     /// No event is dropped before every consumer has handled it. So while one is behind by
     /// [`EVENT_BYTES`](super::State::EVENT_BYTES), timers wait, and all commands are refused except
@@ -90,6 +101,7 @@ impl<S: Emits> Pair<S> {
                         consumer = name,
                         why, "the consumer has failed, and is tried again"
                     );
+                    self.handle.note_failed(name, &why);
                     sleep(wait).await;
                     wait = RETRY.1.min(2 * wait);
                 }
@@ -97,6 +109,15 @@ impl<S: Emits> Pair<S> {
             self.handle.member().during(generation, deliver).await;
         }
         self.ending()
+    }
+
+    /// Commits that a consumer has handled the events up to this id, so that it does not get them
+    /// again if its handler fails at a later one.
+    ///
+    /// # Errors
+    /// [`CallError`]; [`CallError::Failed`] if the state has no such consumer.
+    pub async fn acknowledge(&self, consumer: &str, id: u64) -> Result<(), CallError> {
+        self.handle.note_handled(consumer, id).await
     }
 
     /// Keeps no more events for a consumer that the program no longer runs.

@@ -76,7 +76,8 @@ pub trait State: Clone + Default + PartialEq + Serialize + DeserializeOwned + Se
     const KEY_BYTES: usize = Retention::DEFAULT.key_bytes;
 
     /// Room for the newest [events](Emits), each counted with 64 further bytes. A
-    /// [consumer](Pair::consume) may be so far behind. The default is 16 MiB.
+    /// [consumer](Pair::consume) may be so far behind, and a quarter of it is kept for readers and
+    /// new consumers. The default is 16 MiB.
     const EVENT_BYTES: usize = Retention::DEFAULT.event_bytes;
 
     /// Whether members [compare](crate::Service::compared) the encoded replies and [`Effects`] of

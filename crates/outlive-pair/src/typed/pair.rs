@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::marker::PhantomData;
 
+use outlive::status::TimerView;
 use outlive::{Context, RegionSpec, Session};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -146,6 +147,14 @@ impl<S: State> Pair<S> {
     pub async fn query(&self, query: impl Borrow<S::Query>) -> Result<S::Reply, PairError> {
         let body = encode::<S, S::Query>(Part::Query, query.borrow())?;
         self.ask(Request::plain(body)).await
+    }
+
+    /// All timers that are set. Those that have failed come first, and then the next ones to fire.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn timers(&self) -> Result<Vec<TimerView>, CallError> {
+        self.handle.timers().await
     }
 
     /// Starts `task` each time that this member becomes primary, and drops it when that role ends.

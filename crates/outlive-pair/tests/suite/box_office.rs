@@ -127,6 +127,10 @@ async fn an_order_its_expiry_and_its_webhook_survive_a_kill() {
     let (_, first, killed) = start(process.session()).await;
     let (hall, second, _) = start(server.session()).await;
     assert_eq!(order(&second, 200).await.0, "503");
+    for (member, begin) in [(&second, "retry: 1000"), (&first, "id: 0")] {
+        let mut events = send(member, "GET /events HTTP/1.0", "").await;
+        assert!(read_until(&mut events, begin).await.contains("200 OK"));
+    }
     let held = order(&first, 200).await;
     assert!(held.1.contains("Held"), "{held:?}");
     let (mut unanswered, _) = within(webhook.accept()).await.unwrap();

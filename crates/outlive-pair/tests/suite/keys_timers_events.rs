@@ -177,7 +177,7 @@ async fn a_timer_that_fell_due_without_a_primary_fires_after_the_takeover() {
 
 #[tokio::test]
 async fn a_hundred_thousand_timers_cause_no_request_until_they_are_due() {
-    let mut till = Rehearsal::<Till>::start().await;
+    let mut till = Rehearsal::<Till<4000>>::start().await;
     till.call(Later(100_000, HOUR, Add(1).into())).await;
     let before = till.pair().metrics();
     // Longer than the primary waits between two looks at its clock.
@@ -207,11 +207,16 @@ async fn a_timer_that_panics_is_undone_reported_and_tried_again() {
     till.submit(Later(1, Duration::ZERO, PanicBelow(1).into()))
         .await
         .unwrap();
-    eventually(|| status(&server).contains("1 of its timers failed").then_some(())).await;
+    eventually(|| status(&server).contains("has failed (on purpose)").then_some(())).await;
+    let timers = till.timers().await.unwrap();
+    assert_eq!(
+        (&*timers[0].name, timers[0].error.as_deref()),
+        ("0", Some("on purpose"))
+    );
     assert_eq!(till.submit(Add(1)).await, Ok(1));
     let events: Vec<_> = within(events.by_ref().take(2).map(Result::unwrap).collect()).await;
     assert_eq!(amounts(&events), [(1, 1), (2, 100)]);
-    eventually(|| (!status(&server).contains("timers failed")).then_some(())).await;
+    eventually(|| (!status(&server).contains("has failed")).then_some(())).await;
 }
 
 #[tokio::test]
@@ -252,7 +257,7 @@ async fn a_reader_ends_with_the_role_and_goes_on_at_the_next_primary() {
 
 #[tokio::test]
 async fn a_reader_is_told_of_a_gap() {
-    let mut till = Rehearsal::<Till<2>>::start().await;
+    let mut till = Rehearsal::<Till<8>>::start().await;
     let mut slow = till.pair().events(Some(0)).await.unwrap();
     for amount in 1..=6 {
         till.call(Add(amount)).await;
@@ -337,6 +342,50 @@ async fn a_consumer_that_is_too_far_behind_is_reported_and_can_still_submit() {
         within(async { tokio::join!(till.consume("mail", handle), test).0 }).await,
         Ok(())
     );
+}
+
+#[tokio::test]
+async fn a_consumer_that_fails_keeps_what_it_has_acknowledged_and_goes_on_in_short_pages() {
+    let server = Server::start();
+    let till = join::<Till>(server.session(), "a").await;
+    for amount in 1..=9 {
+        till.submit(Add(amount)).await.unwrap();
+    }
+    let (permits, (sender, mut pages)) = (tokio::sync::Semaphore::new(0), unbounded_channel());
+    let handle = async |events: Vec<Event<u64>>| {
+        sender.send((events[0].id, events.len())).unwrap();
+        if events[0].id == 1 {
+            till.acknowledge("mail", 2).await.unwrap();
+            return Err("too many\u{202e}\nrequests");
+        }
+        drop(permits.acquire().await);
+        Ok(())
+    };
+    let test = async {
+        let listed = eventually(|| {
+            let ledger = server
+                .session()
+                .status()
+                .unwrap()
+                .pairs
+                .pop()?
+                .members
+                .pop()?
+                .ledger;
+            ledger?.consumers.pop().filter(|it| it.error.is_some())
+        });
+        let listed = listed.await;
+        assert_eq!((&*listed.name, listed.handled, listed.waiting), ("mail", 2, 7));
+        assert_eq!(listed.error.as_deref(), Some("too many requests"));
+        permits.add_permits(1);
+        for page in [(1, 9), (3, 1), (4, 2), (6, 4)] {
+            assert_eq!(pages.recv().await, Some(page));
+        }
+        assert!(till.acknowledge("mistyped", 1).await.is_err());
+        till.leave().await;
+    };
+    let consumed = within(async { tokio::join!(till.consume("mail", handle), test).0 }).await;
+    assert_eq!(consumed, Ok(()));
 }
 
 #[tokio::test]

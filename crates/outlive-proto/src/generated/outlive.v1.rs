@@ -1099,6 +1099,9 @@ pub struct RegionPurpose {
     /// Set by the restore of a whole site, which recognises its own regions by it.
     #[prost(uint64, tag = "20")]
     pub restore_mark: u64,
+    /// It holds the copy of a pair's state, whose timers and consumers wait for PAIR_ORDER_ACTIVATE.
+    #[prost(bool, tag = "21")]
+    pub inactive: bool,
 }
 /// What a new owner says about its region. A site at format level 1 ignores it. An owner that sends
 /// none may write anything, so the region's content and duty become undeclared.
@@ -1116,6 +1119,9 @@ pub struct Declaration {
     /// got another one since, which excludes `content`. Absent: any content is replaced.
     #[prost(uint64, optional, tag = "4")]
     pub checked: ::core::option::Option<u64>,
+    /// See RegionPurpose. It counts only if the content is replaced with that of a pair.
+    #[prost(bool, tag = "5")]
+    pub inactive: bool,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1927,6 +1933,54 @@ pub struct MemberStatus {
     /// Absent until a packet has passed its output gate.
     #[prost(message, optional, tag = "71")]
     pub gate: ::core::option::Option<GateWaits>,
+    /// From the primary of a typed state that has timers or consumers.
+    #[prost(message, optional, tag = "72")]
+    pub ledger: ::core::option::Option<Ledger>,
+}
+/// The timers and consumers of a typed state, for display. Each list has at most 16 entries, and
+/// each text at most 200 bytes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Ledger {
+    #[prost(uint64, tag = "1")]
+    pub timer_count: u64,
+    /// Those that have failed, and then the next ones to fire.
+    #[prost(message, repeated, tag = "2")]
+    pub timers: ::prost::alloc::vec::Vec<LedgerTimer>,
+    #[prost(uint64, tag = "3")]
+    pub consumer_count: u64,
+    /// Those that have waited longest.
+    #[prost(message, repeated, tag = "4")]
+    pub consumers: ::prost::alloc::vec::Vec<LedgerConsumer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LedgerTimer {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// When it fires, or is tried again.
+    #[prost(uint64, tag = "2")]
+    pub next_unix_ms: u64,
+    /// When it falls due. After a failure, it was due at this time or earlier.
+    #[prost(uint64, tag = "3")]
+    pub due_unix_ms: u64,
+    #[prost(uint32, tag = "4")]
+    pub failures: u32,
+    #[prost(string, optional, tag = "5")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LedgerConsumer {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The id of the last event that it has handled, and the number of those that follow.
+    #[prost(uint64, tag = "2")]
+    pub handled: u64,
+    #[prost(uint64, tag = "3")]
+    pub waiting: u64,
+    /// Since when events have waited without any progress.
+    #[prost(uint64, optional, tag = "4")]
+    pub stalled_unix_ms: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "5")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The packets that have passed a program's output gate since its host took over.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6740,6 +6794,8 @@ pub enum PairOrder {
     Stop = 3,
     /// Only the members that live are expected from now on.
     ForgetMissing = 4,
+    /// Clears RegionPurpose.inactive. It needs no member, and waits for none.
+    Activate = 5,
 }
 impl PairOrder {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6753,6 +6809,7 @@ impl PairOrder {
             Self::Resume => "PAIR_ORDER_RESUME",
             Self::Stop => "PAIR_ORDER_STOP",
             Self::ForgetMissing => "PAIR_ORDER_FORGET_MISSING",
+            Self::Activate => "PAIR_ORDER_ACTIVATE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6763,6 +6820,7 @@ impl PairOrder {
             "PAIR_ORDER_RESUME" => Some(Self::Resume),
             "PAIR_ORDER_STOP" => Some(Self::Stop),
             "PAIR_ORDER_FORGET_MISSING" => Some(Self::ForgetMissing),
+            "PAIR_ORDER_ACTIVATE" => Some(Self::Activate),
             _ => None,
         }
     }

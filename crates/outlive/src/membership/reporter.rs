@@ -173,6 +173,7 @@ impl Reporting {
         notes.warning = standing.warning;
         notes.conditions = Some(standing.conditions);
         (notes.protection, notes.gate) = (standing.protection, standing.gate);
+        notes.ledger = standing.ledger;
         notes.kind = self.profile.kind;
         notes.clients.clone_from(&self.profile.clients);
         notes

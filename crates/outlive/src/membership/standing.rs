@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
-use crate::status::{GateWaits, Protection};
+use crate::status::{GateWaits, LedgerView, Protection};
 use crate::{ClientAccess, Condition, HeldState, JournalUsage, MemberKind, MemberOrders, MemberState};
 
 /// The process's side of its membership. Both calls are made on the reporter's thread.
@@ -75,6 +75,8 @@ pub struct Standing {
     pub protection: Option<Protection>,
     /// How long the packets of its program have waited.
     pub gate: GateWaits,
+    /// The timers and consumers of its typed state.
+    pub ledger: Option<LedgerView>,
 }
 
 impl Standing {
@@ -94,6 +96,7 @@ impl Standing {
             conditions: Vec::new(),
             protection: None,
             gate: GateWaits::default(),
+            ledger: None,
         }
     }
 }

@@ -40,6 +40,8 @@ pub enum PairOrder {
     Stop,
     /// The status no longer expects the members that have died. The others go on.
     ForgetMissing,
+    /// Lets the timers and consumers of a copied or restored pair run. It waits for no member.
+    Activate,
 }
 
 /// The members that an order has reached.
@@ -69,6 +71,7 @@ impl Session {
             PairOrder::Resume => v1::PairOrder::Resume,
             PairOrder::Stop => v1::PairOrder::Stop,
             PairOrder::ForgetMissing => v1::PairOrder::ForgetMissing,
+            PairOrder::Activate => v1::PairOrder::Activate,
         };
         let request = v1::DirectRequest {
             pair: pair.to_owned(),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use outlive_proto::{is_same_boot, v1};
 use serde::Serialize;
 
-use super::{BuildView, ClientAccess, Condition, ExpiryView, GateWaits, Protection, TransportView, json};
+use super::{
+    BuildView, ClientAccess, Condition, ExpiryView, GateWaits, LedgerView, Protection, TransportView, json,
+};
 use crate::clock::now_ns;
 use crate::{Certificate, HeldState};
 
@@ -154,6 +156,9 @@ pub struct MemberView {
     /// How long the packets of its program have waited.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub gate: GateWaits,
+    /// The timers and consumers of its typed state, if it is primary and has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ledger: Option<LedgerView>,
     /// The settings on which its clients depend. `None` if it does not say.
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
@@ -308,6 +313,7 @@ impl From<v1::MemberStatus> for MemberView {
                 .filter_map(Condition::from_proto)
                 .collect(),
             has_never_served: member.has_never_served,
+            ledger: member.ledger.map(LedgerView::from),
             transports: member
                 .transports
                 .into_iter()

@@ -20,6 +20,8 @@ pub struct PurposeView {
     pub members: u64,
     /// Whether automatic takeovers are turned off.
     pub is_paused: bool,
+    /// Whether it holds a copied or restored pair, whose timers and consumers wait for an operator.
+    pub is_inactive: bool,
     /// How old its newest stored backup may be.
     pub max_backup_age: Option<Duration>,
     /// If that is declared: the manager knows of a stored backup that is at most this old.
@@ -53,6 +55,7 @@ impl PurposeView {
             duty: purpose.duty,
             members: purpose.members,
             is_paused: purpose.pause % 2 == 1,
+            is_inactive: purpose.is_inactive,
             max_backup_age: declared_age(purpose.max_backup_age_s),
             backup_age: None,
             restore_mark: purpose.restore_mark,
@@ -68,6 +71,7 @@ impl From<v1::RegionPurpose> for PurposeView {
             duty: Duty::from_code(purpose.duty),
             members: purpose.members,
             is_paused: purpose.paused,
+            is_inactive: purpose.inactive,
             max_backup_age: declared_age(purpose.max_backup_age_s),
             backup_age: purpose.backup_age_s.map(Duration::from_secs),
             restore_mark: purpose.restore_mark,
@@ -83,6 +87,7 @@ impl Serialize for PurposeView {
             "duty": self.duty.map(Duty::name),
             "members": self.members,
             "paused": self.is_paused,
+            "inactive": self.is_inactive,
             "max_backup_age_s": self.max_backup_age.map(|age| age.as_secs()),
         });
         fields.serialize(serializer)

@@ -224,6 +224,7 @@ fn seeds() -> Vec<Seed> {
             parent: "raw".into(),
             duty: 2,
             checked: Some(0),
+            inactive: false,
         }),
     };
     let reconnect = v1::ReconnectRegionRequest {

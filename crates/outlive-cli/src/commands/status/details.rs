@@ -1,10 +1,13 @@
 //! The part of `outlive status` below its verdict: units, managers, regions and pairs.
 
+use std::time::SystemTime;
+
 use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, RdmaRegionView, StatusView, UnitView};
 use outlive_server::health::pairs::{Service, is_full, why_idle};
 use outlive_server::health::views::{LABEL, host_of, last_served, protections};
 use outlive_server::health::{managers, transports};
 
+use super::ledger;
 use crate::commands::region::describe;
 use crate::output::{count, size, table, time};
 use crate::views;
@@ -12,8 +15,11 @@ use crate::views;
 /// The region and the pair of a status that was narrowed to one name.
 pub(super) fn of_one(status: &StatusView) -> String {
     let regions = status.regions.iter().map(|region| describe(region, None));
+    let members = status.pairs.iter().flat_map(|pair| &pair.members);
+    let ledgers = members.filter_map(|member| member.ledger.as_ref());
     let parts: Vec<_> = regions
         .chain(status.pairs.iter().map(|it| pair(it, status)))
+        .chain(ledgers.flat_map(|it| ledger::tables(it, SystemTime::now())))
         .collect();
     parts.join("\n\n")
 }

@@ -66,6 +66,16 @@ impl<S: Service> Core<S> {
         *lock(&self.shared.service_warning) = warning;
     }
 
+    /// Publishes the timers and consumers of a primary.
+    pub(super) fn publish_ledger(&self) {
+        let at = Moment {
+            unix_ms: self.shared.now_ms(),
+        };
+        let service = self.node.replica().service();
+        let is_primary = self.node.role() == Role::Primary;
+        *lock(&self.shared.ledger) = is_primary.then(|| service.ledger_view(at)).flatten();
+    }
+
     /// Whether it is a backup that is not ready yet. Users and the manager see it as starting.
     fn is_catching_up(&self) -> bool {
         self.node.role() == Role::Backup && !self.has_caught_up
@@ -99,6 +109,9 @@ impl<S: Service> Core<S> {
             self.standing.generation = self.standing.generation.max(generation);
         }
         let before = self.shared.view.borrow().role;
+        if role != before {
+            self.publish_ledger();
+        }
         // The last primary's warning has ended with it.
         if let (Link::Primary(primary, _), Role::Primary, false) = (&self.link, role, before == role) {
             self.growth.resume(primary, self.node.state_bytes());

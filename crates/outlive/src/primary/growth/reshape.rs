@@ -257,6 +257,7 @@ impl Primary {
         };
         let purpose = old.purpose.clone();
         let alike = Declaration::replacing(purpose.content).part_of(purpose.parent);
+        let alike = alike.inactive(purpose.is_inactive);
         let alike = purpose.duty.into_iter().fold(alike, Declaration::duty);
         self.shared
             .session
