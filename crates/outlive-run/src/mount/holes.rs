@@ -1,8 +1,8 @@
 //! Tells data from holes, for `lseek`.
 //!
-//! A program can fill a hole through a mapping, and the kernel tells nothing of that until it writes
-//! the page back. But it must have read that page before. So each page with zeros that has passed
-//! through the kernel's cache counts as data, also where the local file has a hole.
+//! A program can fill a hole through a mapping, and the kernel tells nothing of that until it
+//! writes the page back. But it must have read that page before. So each page with zeros that has
+//! passed through the kernel's cache counts as data, also where the local file has a hole.
 
 use std::collections::HashMap;
 use std::fs::File;

@@ -41,7 +41,7 @@ pub(crate) enum Group {
     Run,
     /// Small files under `outlive run`, against the plain directory and plain FUSE; needs root
     Files,
-    /// The same for everyday tools: appends, SQLite, tar and git; needs the packages sqlite3 and git
+    /// The same for appends, SQLite, tar and git; needs the packages sqlite3 and git
     Tools,
     /// The same for one large file
     Bulk,
