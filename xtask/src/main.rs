@@ -21,6 +21,7 @@ mod packages;
 mod policy;
 mod python;
 mod queues;
+mod release;
 mod simulate;
 mod sources;
 mod step;

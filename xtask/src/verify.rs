@@ -9,7 +9,8 @@ use crate::step::{self, Failure, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::{self, Tier};
 use crate::{
-    advisories, book, chart, claims, console, dependencies, links, manual, python, sources, vm, walks, weight,
+    advisories, book, chart, claims, console, dependencies, links, manual, python, release, sources, vm,
+    walks, weight,
 };
 
 /// Checks that can be run by name.
@@ -294,9 +295,10 @@ fn tests(heading: &str, tier: Tier, summary: &mut Summary) -> Result<(), Failure
     step::run(heading, || test_runner::run(tier, summary))
 }
 
-/// Each of its waits has a bound, and a group that fails ends the command with an error.
+/// Each of its waits has a bound, and a group that fails ends the command with an error. It names
+/// no package, so it also proves that a plain `cargo build --release` works.
 fn bench() -> Result<(), Failure> {
-    let mut run = cargo(&["run", "--release", "--locked", "--package=outlive-cli"]);
+    let mut run = cargo(&["run", "--release", "--locked"]);
     shown(run.args(["--", "bench", "--quick"]))
 }
 
@@ -312,6 +314,7 @@ fn documentation() -> Result<(), Failure> {
 pub(crate) fn dependencies() -> Result<(), Failure> {
     step::run("dependencies and licences", dependencies::check)?;
     step::run("features of the builds", packages::check_features)?;
+    step::run("deliberate bugs in a release", release::check)?;
     step::run("weight of the client library", weight::check)
 }
 

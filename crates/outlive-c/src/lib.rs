@@ -9,8 +9,3 @@ mod handle;
 mod heaps;
 mod regions;
 mod session;
-
-const _: () = assert!(
-    !outlive::CAN_MAKE_MISTAKES || cfg!(debug_assertions),
-    "the feature `deliberate-bugs` is for tests alone: build the library by itself (`--package outlive-c`)"
-);

@@ -65,14 +65,6 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::usage::Unparsed;
 
-// Cargo unifies features: in one build with the simulation, the command also gets the simulation's
-// deliberate bugs. That is harmless for tests, since nothing activates them, but a released command
-// must not contain them.
-const _: () = assert!(
-    !outlive::CAN_MAKE_MISTAKES || cfg!(debug_assertions),
-    "the feature `deliberate-bugs` is for the simulation alone: build the command by itself (`--package outlive-cli`)"
-);
-
 /// Only the state of `outlive kv` uses it. It passes all other allocations on to the system.
 #[global_allocator]
 static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator::new();

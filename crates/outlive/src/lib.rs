@@ -126,11 +126,6 @@ pub use compat::root::*;
 #[doc(hidden)]
 pub use {backup::Bookmark, outlive_layout::bugs, outlive_proto::timing, session::BriefUse};
 
-/// Whether this build contains deliberate bugs, for the simulation. Released programs refuse to be
-/// built like this.
-#[doc(hidden)]
-pub const CAN_MAKE_MISTAKES: bool = cfg!(feature = "deliberate-bugs");
-
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
