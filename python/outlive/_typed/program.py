@@ -13,7 +13,7 @@ from outlive.service import Service
 
 try:
     from outlive._typed.codec import HASHED, SNAPSHOT, Exact
-    from outlive._typed.compat import Json
+    from outlive._typed.json_codec import Json
 except ImportError as missing:
     missing.add_note("A typed state needs pydantic 2: install `outlive[pair]`.")
     raise
