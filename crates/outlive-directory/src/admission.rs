@@ -219,7 +219,8 @@ impl Admission {
             return replica.set_aside_since(0, None, why);
         }
         if let (Some(state), Some(files)) = (self.state(), files) {
-            replica.remark_on_folders(state.until_us, files)?;
+            let may_open = self.replace || !(state.was_owner && state.is_clean);
+            replica.judge_folders(state.until_us, files, may_open)?;
         }
         match self.state() {
             Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {

@@ -1,7 +1,8 @@
 //! Finds folders whose mode, owner or attributes were changed while this host did not keep them.
 //!
-//! A start does not refuse that, as it does for files: service managers and container runtimes set
-//! the mode and owner of a data folder each time. It takes the region's, and says so.
+//! Service managers and container runtimes set the mode and owner of a data folder each time. So a
+//! start takes the region's, and says so. It refuses only to open a folder that somebody has closed
+//! on the host that ran the program.
 
 use std::fs::File;
 use std::io;
@@ -15,17 +16,23 @@ use super::descent::{Descent, names_of};
 use super::private::permissions_of;
 use super::scan::attributes;
 use super::{Replica, permissions};
-use crate::change::{Entry, FileId, is_followed_attribute};
+use crate::change::{Entry, FileId, Permissions, is_followed_attribute};
 use crate::error::RunError;
 use crate::files::changed;
 use crate::tree::{Node, Tree};
 
 impl Replica {
     /// Remarks on the folders that were changed after this time, and differ from those in `region`.
-    pub(crate) fn remark_on_folders(&self, time_us: u64, region: &Tree) -> Result<(), RunError> {
+    /// Unless it `may_open` them, it refuses one that admits fewer users than the region's.
+    pub(crate) fn judge_folders(&self, time_us: u64, region: &Tree, may_open: bool) -> Result<(), RunError> {
         let differing =
             differing(self.root(), time_us, region).map_err(|error| RunError::at(self.dir(), error))?;
-        if let Some(first) = differing.first() {
+        if let Some((closed, _)) = differing.iter().find(|(_, is_closed)| *is_closed && !may_open) {
+            let dir = self.dir().to_owned();
+            let example = dir.join(region.inside(*closed, b"")).components().collect();
+            return Err(RunError::Changed { dir, example });
+        }
+        if let Some((first, _)) = differing.first() {
             let path = self.dir().join(region.inside(*first, b""));
             self.remark(format!(
                 "another process has changed the mode, owner or attributes of {}{}, which get the region's again: \
@@ -38,15 +45,18 @@ impl Replica {
     }
 }
 
-fn differing(root: &File, time_us: u64, region: &Tree) -> io::Result<Vec<FileId>> {
-    let differs = |there: &File, found, wanted: &Node| {
+/// Each folder comes with whether its group or others lack a right that the region gives them.
+fn differing(root: &File, time_us: u64, region: &Tree) -> io::Result<Vec<(FileId, bool)>> {
+    let mut differing = Vec::new();
+    let mut compare = |file, there: &File, found: Permissions, wanted: &Node| {
         let is_changed = changed(&fstat(there)?).may_be_after(time_us);
-        io::Result::Ok(is_changed && (found != wanted.permissions || !has_attributes_of(wanted, there)?))
+        if is_changed && (found != wanted.permissions || !has_attributes_of(wanted, there)?) {
+            differing.push((file, wanted.permissions.mode & !found.mode & 0o077 != 0));
+        }
+        io::Result::Ok(())
     };
-    let (top, mut differing) = (region.node(FileId::ROOT)?, Vec::new());
-    if differs(root, permissions_of(root)?, top)? {
-        differing.push(FileId::ROOT);
-    }
+    let top = region.node(FileId::ROOT)?;
+    compare(FileId::ROOT, root, permissions_of(root)?, top)?;
     let mut descent = Descent::new(root, PathBuf::new(), names_of(top)?, FileId::ROOT)?;
     while let Some(name) = descent.next_name()? {
         let (folder, name) = (*descent.state(), &*name);
@@ -57,9 +67,7 @@ fn differing(root: &File, time_us: u64, region: &Tree) -> io::Result<Vec<FileId>
             && FileType::from_raw_mode(stat.st_mode) == FileType::Directory
         {
             let there = descent.open(name, &stat)?;
-            if differs(&there, permissions(&stat), wanted)? {
-                differing.push(inner);
-            }
+            compare(inner, &there, permissions(&stat), wanted)?;
             descent.enter(name, there, names_of(wanted)?, inner)?;
         }
     }

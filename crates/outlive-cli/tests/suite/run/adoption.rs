@@ -1,6 +1,7 @@
 //! Where a directory and its region disagree, nothing is served until a person has chosen one.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::Signal;
 
@@ -35,6 +36,25 @@ fn changes_of_a_stopped_directory_are_refused_until_one_side_is_chosen() {
         [aside(&hosts, "a"), aside(&hosts, "b")],
         ["restored\n", "first\n"]
     );
+}
+
+#[test]
+fn a_folder_that_was_closed_while_the_program_was_stopped_is_not_opened_again() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = format!("mkdir -p -m 755 keys; stat -c %a keys; {IDLES}");
+    let starts_with = |options: &[&str], mode: &str| {
+        let host = hosts.host_with("a", options, &script);
+        assert_eq!(host.process.line(), mode, "{}", host.said());
+        host.end();
+    };
+    starts_with(&[], "755");
+    for (choice, mode) in [("--replace", "755"), ("--adopt", "700")] {
+        fs::set_permissions(hosts.world.path("a/keys"), PermissionsExt::from_mode(0o700)).unwrap();
+        let mut refused = hosts.host("a", &script);
+        assert_eq!(refused.process.wait(), 1);
+        assert!(refused.said().contains("keys, for one"), "{}", refused.said());
+        starts_with(&[choice], mode);
+    }
 }
 
 #[test]

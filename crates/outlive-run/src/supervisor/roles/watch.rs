@@ -350,6 +350,12 @@ impl<'a> Watch<'a> {
                 // A service manager signals the program and its supervisor together.
                 let told = self.ending.map(|ending| ending.told);
                 let told = told.or_else(|| self.host.orders.wait(NOTICE));
+                if let (Some(_), Cause::Itself(ended)) = (told, &cause)
+                    && let Some(code @ 1..128) = ended.status.code()
+                {
+                    let failed = format!("the program has exited with {code} when it was stopped");
+                    self.host.remark(failed + ", so it may not have saved everything");
+                }
                 return Ok(told.map_or(cause, Cause::Told));
             }
         }
