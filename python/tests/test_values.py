@@ -16,7 +16,16 @@ from random import Random
 from typing import Annotated, Any, ClassVar, Generic, TypeVar
 
 import pytest
-from pydantic import AfterValidator, AnyUrl, BaseModel, Field, PrivateAttr, RootModel, SecretStr
+from pydantic import (
+    AfterValidator,
+    AnyUrl,
+    BaseModel,
+    Field,
+    PrivateAttr,
+    RootModel,
+    SecretStr,
+    create_model,
+)
 
 import outlive
 from outlive import _command
@@ -279,6 +288,27 @@ def test_private_attributes_are_stored_unless_they_are_transient():
 
     with pytest.raises(TypeError, match="TRANSIENT"):
         outlive.Pair("p", Forgetful, address="a")
+
+
+def test_a_deploy_may_renumber_an_enum_and_add_a_default_that_is_converted():
+    def program(states, **more):
+        state, rights = enum.Enum("State", states), enum.Flag("Grants", states)
+        customer = create_model("Customer", state=(state, ...), rights=(rights, ...), **more)
+        return state, rights, customer, Values(Names(Books, [customer]))
+
+    state, rights, customer, values = program("ACTIVE CANCELLED")
+    old = customer(state=state.CANCELLED, rights=rights.ACTIVE | rights.CANCELLED)
+    written = values.write([old, rights(0)])[0]
+    fee = Decimal, Field("9.90", validate_default=True)
+    state, rights, _, values = program("TRIAL ACTIVE CANCELLED", fee=fee)
+    new, none = values.read(written)
+    assert (new.state, new.rights) == (state.CANCELLED, rights.ACTIVE | rights.CANCELLED)
+    assert (none, new.fee) == (rights(0), Decimal("9.90"))
+
+    *_, values = program("TRIAL ACTIVE")
+    with pytest.raises(TypeError, match="`CANCELLED = ITS_NEW_NAME`"):
+        values.read(written)
+    assert values.read_as_dicts(written, 0)[0]["state"] == 2
 
 
 def test_a_conversion_keeps_classes_and_shared_objects():

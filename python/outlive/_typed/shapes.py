@@ -13,14 +13,15 @@ from __future__ import annotations
 import copy
 import copyreg
 import dataclasses
+import operator
 import sys
 from enum import Enum
-from functools import cache, cached_property
+from functools import cache, cached_property, reduce
 from types import FunctionType, MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
-from pydantic import BaseModel
+from pydantic import BaseModel, TypeAdapter
 from pydantic_core import PydanticUndefined
 
 if TYPE_CHECKING:
@@ -70,7 +71,7 @@ def shape_of(kind: Any, names: Names) -> Shape:  # noqa: ANN401
         return _by_name(kind, names)
     name = names.of(kind)
     if issubclass(kind, Enum):
-        return _Simple(kind, name, lambda it: it.value, kind)
+        return _Member(kind, name)
     if kind in _SIMPLE:
         return _Simple(kind, name, *_SIMPLE[kind])
     is_ordinary = all(_definer(kind, it) is object for it in _REDUCING)
@@ -100,6 +101,36 @@ class _Simple(Shape):
 
     def create(self, arguments: object) -> object:
         return self._read(arguments)
+
+
+class UnknownMemberError(TypeError):
+    """The data has a member that its enum lacks."""
+
+    def __init__(self, kind: type, name: str, value: object) -> None:
+        super().__init__(
+            f"the data has the member `{name}`, which the enum `{kind.__name__}` lacks: write "
+            f"`{name} = ITS_NEW_NAME` there, or raise VERSION and convert the state"
+        )
+        self.value = value
+
+
+class _Member(Shape):
+    """A member of an enum is found by its name, because `auto()` renumbers them in a deploy."""
+
+    def split(self, value: Enum) -> Parts:
+        # Combined flags join their names. A member that was made on demand has only its value.
+        names = (value.name or "").split("|")
+        is_named = all(it in self.kind.__members__ for it in names)
+        return [value.name if is_named else None, value.value], None, None, None
+
+    def create(self, arguments: list[Any]) -> object:
+        name, value = arguments
+        if name is None:
+            return self.kind(value)
+        try:
+            return reduce(operator.or_, (self.kind[it] for it in name.split("|")))
+        except KeyError:
+            raise UnknownMemberError(self.kind, name, value) from None
 
 
 def _zone(zone: ZoneInfo) -> str:
@@ -186,15 +217,8 @@ class Record(Shape):
                 whole[name] = stored[name]
             elif name in absent:
                 continue
-            elif getattr(declared, "default_factory_takes_validated_data", False):
-                whole[name] = declared.default_factory(whole)
-            elif declared.default_factory not in (None, dataclasses.MISSING):
-                whole[name] = declared.default_factory()
-            elif (
-                declared.default is not dataclasses.MISSING
-                and declared.default is not PydanticUndefined
-            ):
-                whole[name] = copy.deepcopy(declared.default)
+            elif (default := _default(declared, whole)) is not dataclasses.MISSING:
+                whole[name] = self._validated(declared, default)
             elif name in self._fields:
                 message = (
                     f"the data lacks the field `{name}` of `{self.kind.__name__}`: give that a "
@@ -202,6 +226,20 @@ class Record(Shape):
                 )
                 raise TypeError(message)
         return whole | hidden
+
+    def _validated(self, declared: Any, default: object) -> object:  # noqa: ANN401, ARG002
+        return default
+
+
+def _default(declared: Any, earlier: dict[str, Any]) -> object:  # noqa: ANN401
+    """Return the default of a field of a dataclass or a model, or `MISSING`."""
+    if getattr(declared, "default_factory_takes_validated_data", False):
+        return declared.default_factory(earlier)
+    if declared.default_factory not in (None, dataclasses.MISSING):
+        return declared.default_factory()
+    if declared.default is dataclasses.MISSING or declared.default is PydanticUndefined:
+        return dataclasses.MISSING
+    return copy.deepcopy(declared.default)
 
 
 class _Model(Record):
@@ -212,6 +250,7 @@ class _Model(Record):
     def __init__(self, kind: Any, name: str) -> None:  # noqa: ANN401
         self._has_extra = kind.model_config.get("extra") == "allow"
         self._public = set(kind.model_fields)
+        self._adapter = cache(lambda field: TypeAdapter(field.rebuild_annotation()))
         super().__init__(kind, name)
 
     def _declarations(self) -> dict[str, Any]:
@@ -222,6 +261,13 @@ class _Model(Record):
 
     def _has_usual_size(self) -> bool:
         return not self._has_extra
+
+    def _validated(self, declared: Any, default: object) -> object:  # noqa: ANN401
+        """Convert a new field's default, if a new object would."""
+        is_wanted = getattr(declared, "validate_default", False)
+        if is_wanted is None:
+            is_wanted = self.kind.model_config.get("validate_default")
+        return self._adapter(declared).validate_python(default) if is_wanted else default
 
     def split(self, value: Any) -> Parts:  # noqa: ANN401
         fields, hidden = self._parted(value.__dict__ | (value.__pydantic_private__ or {}))

@@ -6,7 +6,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from outlive._outlive import _read_value, _write_value
-from outlive._typed.shapes import Parts, Record, Shape, shape_of
+from outlive._typed.shapes import Parts, Record, Shape, UnknownMemberError, shape_of
 
 if TYPE_CHECKING:
     from outlive._typed.names import Names
@@ -47,7 +47,10 @@ class Values:
                 return _AsDict(None, name)
             return _AsDict(shape.kind, name) if isinstance(shape, Record) else shape
 
-        return _read_value(written, start, shape_named, _Missing)
+        def failed(error: Exception) -> object:
+            return error.value if isinstance(error, UnknownMemberError) else _Missing(error)
+
+        return _read_value(written, start, shape_named, failed)
 
     def _shape_to_write(self, kind: Any) -> Shape:  # noqa: ANN401
         own: Shape | None = getattr(kind, "outlive_shape", None)
@@ -84,7 +87,7 @@ class _AsDict(Shape):
 
     def create(self, arguments: object) -> object:
         # The member of an enum that is gone becomes its value.
-        return self.kind() if arguments is None or isinstance(arguments, tuple) else arguments
+        return arguments[1] if isinstance(arguments, list) else self.kind()
 
     def fill(self, value: Stored, fields: dict[str, Any], rest: object, hidden: object) -> None:
         value.update(fields)
