@@ -129,8 +129,8 @@ pub(crate) fn explain_absence(session: &Session, pair: &str, lacks: &str, error:
     error.into()
 }
 
-/// An order is no success if the member that has obeyed it had to kill its program. `done` says what
-/// has happened all the same.
+/// An order is no success if the member that has obeyed it had to kill its program. `done` says
+/// what has happened all the same.
 pub(crate) fn refuse_killed(session: &Session, pair: &str, address: &str, done: &str) -> Result<(), Failure> {
     let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
     let all = pairs.iter().filter(|it| it.name == pair).flat_map(members);
