@@ -508,6 +508,11 @@ def trainer_files():
         def on_save(self, args, state, control, **_):
             Path(args.output_dir, f"checkpoint-{state.global_step}", "added").touch()
 
+    # On several ranks, transformers 4 loads every checkpoint to "cpu:0", which torch does not know.
+    torch.serialization.register_package(
+        11, lambda _: None, lambda storage, device: storage if device == "cpu:0" else None
+    )
+
     def fit(rank, host, crash):
         os.environ.update(RANK=str(rank), LOCAL_RANK=str(rank), MASTER_ADDR="127.0.0.1")
         os.environ.update(WORLD_SIZE="2", LOCAL_WORLD_SIZE="2")

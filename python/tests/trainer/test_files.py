@@ -123,7 +123,8 @@ def test_a_subclass_finds_the_file_that_it_has_added(make, train):
 
         def _load_optimizer_and_scheduler(self, folder):
             super()._load_optimizer_and_scheduler(folder)
-            found.append(Path(folder, "step").read_text())
+            if folder:
+                found.append(Path(folder, "step").read_text())
 
     def adding(*callbacks):
         trainer = make(*callbacks, **EVERY_SECOND)
