@@ -243,6 +243,9 @@ fn parse(text: &str) -> Result<Look, String> {
             continue;
         }
         let name = container.name.trim_start_matches('/');
+        let mounts = container.mounts.unwrap_or_default();
+        // Many a stateless container ignores its stop signal, and has nothing to save.
+        let could_save = mounts.iter().any(|it| it.is_writable);
         match (container.state.status.as_str(), container.state.exit_code) {
             ("running" | "paused" | "restarting" | "stopping", _) => look.running.push(member),
             // A step that the project runs once, such as a migration.
@@ -250,11 +253,10 @@ fn parse(text: &str) -> Result<Look, String> {
             (_, code) => look.failures.push(Failure {
                 part: format!("the container {name}"),
                 code: u8::try_from(code).unwrap_or(u8::MAX),
-                was_killed: code == 128 + nix::libc::SIGKILL,
+                was_killed: could_save && code == 128 + nix::libc::SIGKILL,
                 at: container.state.finished_at,
             }),
         }
-        let mounts = container.mounts.unwrap_or_default();
         look.destinations
             .extend(mounts.iter().map(|it| it.destination.clone()));
         let writable = mounts
@@ -295,6 +297,15 @@ mod tests {
             (2, 1, 0)
         );
         assert_eq!(look_with(137).failures[0].code, 137);
+    }
+
+    #[test]
+    fn a_kill_counts_only_for_a_container_that_could_have_saved_something() {
+        for (is_writable, code, counts) in [(true, 137, true), (true, 143, false), (false, 137, false)] {
+            let mounts = json!([{"Source": "/srv", "Destination": "/data", "RW": is_writable}]);
+            let look = parse(&json!([container("a", "exited", code, &mounts)]).to_string());
+            assert_eq!(look.unwrap().failures[0].was_killed, counts);
+        }
     }
 
     #[test]

@@ -77,7 +77,7 @@ struct Failure {
     /// Its name in a sentence.
     part: String,
     code: u8,
-    /// It has ended by SIGKILL, as after its manager's time for a stop.
+    /// It had files to save, and has ended by SIGKILL, as after its manager's time for a stop.
     was_killed: bool,
     /// The manager's words for the time, which tell one failure of a container from the next.
     at: String,
