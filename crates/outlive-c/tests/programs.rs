@@ -142,9 +142,9 @@ fn an_exit_waits_for_commits_and_fails_if_one_is_lost_unnoticed() {
     bench.compile("tests/programs/exits.c");
     assert_eq!(bench.run("./program plain && ./program count"), "200\n");
     bench.run("./program told");
-    // The first owner seldom notices the takeover before it has begun its commit.
+    // The first owner may notice the takeover before it has begun its commit.
     let attempt = |number| bench.run(&format!("./program replaced{number} 2>&1 || echo code $?"));
-    let said = (0..20).map(attempt).find(|said| said != "refused\n").unwrap();
+    let said = (0..50).map(attempt).find(|said| said != "refused\n").unwrap();
     assert!(
         said.contains("may be lost (fenced") && said.ends_with("begun\ncode 1\n"),
         "{said}"

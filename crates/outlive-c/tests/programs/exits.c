@@ -18,7 +18,9 @@ int main(int words, char **arguments) {
     outlive_session *session;
     outlive_primary *primary, *successor;
     outlive_backup *backup;
-    outlive_options options = {.struct_size = sizeof options, .size = 16 << 20, .owner = "first"};
+    /* Each attempt at a takeover has a region of its own, and all must fit on the unit. */
+    uint64_t size = strcmp(mode, "plain") ? 1 << 20 : 16 << 20;
+    outlive_options options = {.struct_size = sizeof options, .size = size, .owner = "first"};
     int updates = 0;
     bool must_save;
     assert(!outlive_connect(NULL, &session));
