@@ -10,7 +10,7 @@ mod pages;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use outlive::{Commit, Error, JournalUsage, OwnerReader, Primary, RawRegion, Saving};
@@ -52,6 +52,8 @@ pub struct Journal {
     end: Condvar,
     /// The last set that was sent. Locked while sets are sent, which keeps their order.
     last: Mutex<Option<Arc<Commit>>>,
+    /// See [`before_failing`](Self::before_failing). Locked while the owner ends.
+    before_failing: Mutex<Option<Weak<dyn Fn() + Send + Sync>>>,
     /// Whether changes are still possible. Operations check this without a lock.
     is_live: AtomicBool,
     /// The last thread that uses the primary is to drop it.
@@ -85,9 +87,15 @@ impl Journal {
             need: Condvar::new(),
             end: Condvar::new(),
             last: Mutex::new(None),
+            before_failing: Mutex::default(),
             is_live: AtomicBool::new(true),
             is_abandoned: AtomicBool::new(false),
         }
+    }
+
+    /// Has this called if the owner ends with an error, before any operation fails for that reason.
+    pub fn before_failing(&self, call: Weak<dyn Fn() + Send + Sync>) {
+        *lock(&self.before_failing) = Some(call);
     }
 
     /// `EIO` once the owner has ended.
@@ -512,13 +520,13 @@ impl Journal {
 
     /// Ends the owner with this error, unless it has ended already.
     pub(crate) fn end(&self, error: Error) -> Error {
-        let mut gathered = lock(&self.gathered);
-        if gathered.ended.is_none() && self.is_live.swap(false, Ordering::AcqRel) {
+        let call = lock(&self.before_failing);
+        if !self.is_ended() {
             tracing::error!(%error, "the directory is no longer kept: every operation fails from now on");
-            gathered.ended = Some(error.clone());
+            lock(&self.gathered).ended = Some(error.clone());
+            call.as_ref().and_then(Weak::upgrade).inspect(|call| call());
+            self.stop();
         }
-        drop(gathered);
-        self.signal_end();
         error
     }
 

@@ -52,9 +52,9 @@ const LEASE_LOOK: Duration = Duration::from_millis(20);
 /// thread from confirming it too early.
 pub(crate) type MustWait = Box<dyn Fn(u32) -> bool + Send + Sync>;
 
-/// Kills the program, as a local disk does that has no room for a mapped page. It must not go on
-/// with a file from which its changes have vanished.
-pub(crate) type OnLoss = Box<dyn Fn() + Send + Sync>;
+/// Kills the program, because its mapped pages have found no room, or because the owner has ended.
+/// It must not go on with a file from which its changes have vanished.
+pub(crate) type OnLoss = Arc<dyn Fn() + Send + Sync>;
 
 /// A file system that is being served. Dropping it does not unmount it: unmount it, or end its
 /// connection, where it was mounted.
@@ -121,6 +121,7 @@ pub(crate) fn serve(
     #[cfg(target_env = "gnu")]
     allocator::map_large_blocks();
     let (recorder, options, lease) = directory.parts();
+    recorder.journal.before_failing(Arc::downgrade(&on_loss));
     let mut config = Config::default();
     config.mount_options = vec![MountOption::DefaultPermissions];
     // While one thread waits for a commit, another one serves reads.

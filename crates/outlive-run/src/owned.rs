@@ -79,7 +79,7 @@ impl Owned {
             mount::Usage::default(),
             writers,
             Box::new(|_| false),
-            Box::new(|| ()),
+            Arc::new(|| ()),
         )
     }
 }

@@ -63,6 +63,34 @@ fn debians_postgresql_survives_all_faults() {
 }
 
 #[test]
+fn a_unit_is_killed_before_a_write_fails() {
+    let Some(site) = Site::new() else { return };
+    let writer = "exec 3> $1; while echo >&3; do :; done; echo $1 >> /run/failed";
+    site.on(
+        'a',
+        &format!(
+            r"echo 'write() {{ {writer}; }}; for name in a b c d; do write $name & done; wait' > /opt/careless
+            printf '[Service]\nWorkingDirectory=/srv/careless\nExecStart=/bin/sh /opt/careless\n' > /etc/systemd/system/careless.service
+            systemctl daemon-reload; touch /run/failed
+            outlive service enable run --name careless --dir /srv/careless --unit careless"
+        ),
+    );
+    let mut killed = String::new();
+    for whom in ["main", "main", "all"] {
+        let running = "systemctl is-active --quiet careless; test -s /srv/careless/d
+            systemctl show --property MainPID outlive-run@careless";
+        eventually("it writes under a new `run`", || {
+            let run = site.try_on('a', running).ok().filter(|it| *it != killed);
+            run.map(|run| killed = run).is_some()
+        });
+        let kill = format!("systemctl kill --kill-whom={whom} --signal=KILL outlive-run@careless");
+        site.on('a', &kill);
+    }
+    site.on('a', "systemctl stop outlive-run@careless");
+    assert_eq!(site.on('a', "cat /run/failed"), "");
+}
+
+#[test]
 fn a_backup_host_warns_of_a_missing_unit_and_lets_nothing_else_start_it() {
     let Some(site) = Site::new() else { return };
     let run = "systemd-run --quiet --unit protection --setenv OUTLIVE_CONTEXT \

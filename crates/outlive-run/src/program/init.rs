@@ -71,7 +71,7 @@ impl<'a> Init<'a> {
         })
     }
 
-    /// Ends the process when the supervisor is gone.
+    /// Ends all processes when the supervisor is gone.
     pub(super) fn serve(mut self) -> io::Result<Infallible> {
         loop {
             let sources = [self.supervisor.as_fd(), self.signals.as_fd()];
@@ -85,7 +85,11 @@ impl<'a> Init<'a> {
             if order {
                 match self.supervisor.receive()? {
                     Some((order, file)) => self.carry_out(&order, file)?,
-                    None => std::process::exit(0),
+                    None => {
+                        // The kernel would do this only after the stage has seen the exit.
+                        let _ = kill(EVERY_OTHER, Signal::SIGKILL);
+                        std::process::exit(0)
+                    }
                 }
             }
             if let Some(syncs) = self.syncs.as_ref().filter(|_| sync) {

@@ -11,6 +11,8 @@
 //!   mount is in a mount namespace that ends with them.
 //! - **All its processes.** A program that succeeds and leaves processes behind, as a daemon does,
 //!   runs until the last of them has ended.
+//! - **Sees no failure.** When the supervisor dies, the processes are killed before their calls to
+//!   its file system fail.
 //! - **Never hangs.** A process that waits for the supervisor's file system cannot be killed. So
 //!   the stage, which does not use that file system, ends its connection first.
 //! - **No stale numbers.** The program is always one of the first processes that it can see. A

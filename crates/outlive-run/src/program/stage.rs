@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, PipeReader};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use super::init::{FORWARDED, Init};
 use super::mount::{FuseMount, detach_mounts, enter_own_namespace, may_mount, mount_proc, shield};
 use crate::fork::{Fork, fork};
 
-/// How long processes may take to die before the stage takes the file system away that they may
-/// wait for, since a process that waits for a hung server cannot be killed. And how long they may
-/// take after that.
+/// How long the init may take to kill all processes, and how long those may take to die before the
+/// stage takes the file system away that they may wait for. A process that waits for a hung server
+/// cannot be killed. They get the same time again after that.
 const DEATH_GRACE: Duration = Duration::from_millis(500);
 
 /// Runs the stage, with the supervisor's channel as its standard input. Returns the exit code.
@@ -71,7 +71,7 @@ fn hold(assignment: &Assignment, supervisor: &Channel) -> Result<(), Failure> {
     };
     let held = held
         .and_then(|device| start_init(assignment, supervisor, device))
-        .and_then(|init| await_end(init, supervisor, &mount).map_err(Step::Init.failed()));
+        .and_then(|started| await_end(started, supervisor, &mount).map_err(Step::Init.failed()));
     if assignment.shared_mount {
         mount.remove();
     }
@@ -96,19 +96,29 @@ fn start_janitor(mount: &FuseMount, device: OwnedFd) -> io::Result<OwnedFd> {
     std::process::exit(0)
 }
 
+/// The init, and what the stage keeps for as long as that runs.
+struct Started {
+    init: Pid,
+    /// It hangs up when the init exits, which is earlier than its namespace is empty.
+    runs: PipeReader,
+    /// With this copy, calls to a dead supervisor's file system wait instead of failing. Some
+    /// programs acknowledge a write that has failed.
+    device: OwnedFd,
+}
+
 /// Starts process 1 of a new PID namespace. The kernel ends all others in it when that one ends.
-fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) -> Result<Pid, Failure> {
+fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) -> Result<Started, Failure> {
     SigSet::from(Signal::SIGCHLD)
         .thread_block()
         .map_err(Step::Init.failed())?;
     unshare(CloneFlags::CLONE_NEWPID).map_err(Step::Namespaces.failed())?;
+    let (runs, _running) = io::pipe().map_err(Step::Init.failed())?;
     match fork().map_err(Step::Init.failed())? {
         Fork::Parent(init) => {
             let report = Report::Mounted { init: init.as_raw() };
-            // The device is closed here on return: with the last copy, in the supervisor, ends the
-            // connection, and with it every wait for the supervisor's answers.
             let sent = supervisor.send_with(&report, &[device.as_fd()]);
-            sent.map(|()| init).map_err(Step::Init.failed())
+            sent.map(|()| Started { init, runs, device })
+                .map_err(Step::Init.failed())
         }
         Fork::Child => {
             drop(device);
@@ -136,7 +146,8 @@ fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<Infallible,
 }
 
 /// Returns when the init has ended, and everything in its namespace with it.
-fn await_end(init: Pid, supervisor: &Channel, mount: &FuseMount) -> io::Result<()> {
+fn await_end(started: Started, supervisor: &Channel, mount: &FuseMount) -> io::Result<()> {
+    let Started { init, runs, device } = started;
     let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
     let changes = SignalFd::with_flags(&Signal::SIGCHLD.into(), flags)?;
     loop {
@@ -156,7 +167,12 @@ fn await_end(init: Pid, supervisor: &Channel, mount: &FuseMount) -> io::Result<(
         }
         changes.read_signal()?;
     }
+    // The init kills all other processes, and exits.
+    kill(init, Signal::SIGCONT)?;
+    is_ready_soon(&runs)?;
     kill(init, Signal::SIGKILL)?;
+    // With its last copy ends the connection, and with that every wait for an answer.
+    drop(device);
     if !ends_soon(init, &changes)? {
         mount.remove();
         // All were killed, and none can use the directory any more. What is left waits for a disk,
@@ -167,13 +183,17 @@ fn await_end(init: Pid, supervisor: &Channel, mount: &FuseMount) -> io::Result<(
 }
 
 fn ends_soon(init: Pid, changes: &SignalFd) -> io::Result<bool> {
-    let grace = Timespec::try_from(DEATH_GRACE).map_err(io::Error::other)?;
     while waitpid(init, Some(WaitPidFlag::WNOHANG))? == WaitStatus::StillAlive {
-        let mut events = [PollFd::new(changes, PollFlags::IN)];
-        if rustix::io::retry_on_intr(|| poll(&mut events, Some(&grace)))? == 0 {
+        if !is_ready_soon(changes)? {
             return Ok(false);
         }
         changes.read_signal()?;
     }
     Ok(true)
+}
+
+fn is_ready_soon(source: &impl AsFd) -> io::Result<bool> {
+    let grace = Timespec::try_from(DEATH_GRACE).map_err(io::Error::other)?;
+    let mut events = [PollFd::new(source, PollFlags::IN)];
+    Ok(rustix::io::retry_on_intr(|| poll(&mut events, Some(&grace)))? > 0)
 }

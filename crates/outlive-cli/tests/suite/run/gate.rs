@@ -265,6 +265,38 @@ fn a_killed_supervisor_resets_its_clients_and_leaves_nothing() {
 }
 
 #[test]
+fn a_program_is_killed_before_a_write_fails() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.compile("careless", include_str!("careless.c"));
+    let script = r#"exec "$OUT/careless" "$OUT/failed""#;
+    let start = || {
+        let host = hosts.host_with("a", &["--trust-syncs"], script);
+        assert_eq!(host.process.line(), "writes");
+        let init = host.await_event("running", 1)["init"].clone();
+        (host, move || {
+            eventually(|| !fs::exists(format!("/proc/{init}")).unwrap())
+        })
+    };
+    for _ in 0..3 {
+        let (host, await_end) = start();
+        host.process.kill();
+        await_end();
+        assert_eq!(hosts.read("failed"), "", "the supervisor was killed");
+    }
+
+    let (_host, await_end) = start();
+    let context = outlive::Context::load(&hosts.world.path("context.json")).unwrap();
+    let session = outlive::Session::connect(&context).unwrap();
+    let fence = outlive::OpenOptions {
+        take_over: true,
+        ..outlive::OpenOptions::default()
+    };
+    let _other = session.primary(&hosts.name, &fence).unwrap();
+    await_end();
+    assert_eq!(hosts.read("failed"), "", "the owner was fenced");
+}
+
+#[test]
 fn a_held_reply_never_arrives_after_a_crash_of_all_processes() {
     with_gate(|hosts| {
         let (host, client) = hosts.service_with_held_reply();

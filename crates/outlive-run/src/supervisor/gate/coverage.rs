@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -14,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use outlive::membership::GateWaits;
 use outlive_directory::{Recorder, lock, processes};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::bypass::Bypass;
 use super::lack_of_netfilter;
@@ -54,14 +57,24 @@ pub(super) struct Coverage {
 struct Installed {
     /// By the ids of their namespaces. They are dropped before the sweeper begins.
     networks: BTreeMap<u64, Network>,
+    /// A process of each container to which packets go unheld, if that is known.
+    containers: Option<Vec<OwnedFd>>,
     sweeper: Sweeper,
     unix_clients: UnixClients,
     /// Whether each thread is in a covered cgroup and namespace, and since when that is known.
     threads: (HashMap<u32, bool>, Instant),
 }
 
-/// Network namespaces by their ids, each with its addresses if it is a container's.
-type Namespaces = BTreeMap<u64, (Namespace, BTreeSet<IpAddr>)>;
+/// Network namespaces by their ids.
+type Namespaces = BTreeMap<u64, (Namespace, Container)>;
+
+/// Empty for a namespace that is not a container's.
+#[derive(Default)]
+struct Container {
+    addresses: BTreeSet<IpAddr>,
+    /// The descriptor of one of its processes.
+    process: Option<OwnedFd>,
+}
 
 impl Coverage {
     pub(super) fn open(
@@ -71,6 +84,7 @@ impl Coverage {
     ) -> io::Result<Arc<Self>> {
         let installed = Installed {
             networks: BTreeMap::new(),
+            containers: None,
             sweeper: Sweeper::start(&own)?,
             unix_clients: UnixClients::default(),
             threads: (HashMap::new(), Instant::now()),
@@ -125,7 +139,7 @@ impl Coverage {
         let Some(installed) = installed.as_mut() else {
             return false;
         };
-        installed.has_thread(thread) && self.covers_sockets(installed)
+        installed.has_thread(thread) && installed.has_same_containers() && self.covers_sockets(installed)
     }
 
     pub(super) fn look_soon(&self) {
@@ -222,6 +236,7 @@ impl Coverage {
         let mut installed = lock(&self.installed);
         let Some(Installed {
             networks,
+            containers,
             sweeper,
             threads,
             ..
@@ -235,7 +250,7 @@ impl Coverage {
             sweeper.forget(id);
         }
         let mut covered = Vec::new();
-        for (id, (namespace, addresses)) in namespaces {
+        for (id, (namespace, container)) in namespaces {
             if !networks.contains_key(&id) && networks.len() < MOST_NETWORKS {
                 let network = Network::open(namespace, &self.shared)?;
                 sweeper.add(id, &network);
@@ -243,24 +258,28 @@ impl Coverage {
             }
             if let Some(network) = networks.get(&id) {
                 cover(network, cgroups, may_uncover)?;
-                covered.push((id, addresses));
+                covered.push((id, container));
             }
         }
         // Packets may go to another container unheld only once that one's own packets are held.
-        let all = BTreeSet::from_iter(covered.iter().flat_map(|(_, addresses)| addresses).copied());
+        let all = BTreeSet::from_iter(covered.iter().flat_map(|(_, it)| &it.addresses).copied());
         let bypass = self.shared.bypass.as_ref().map(Bypass::program);
+        let processes = Vec::from_iter(covered.iter_mut().filter_map(|(_, it)| it.process.take()));
+        // After a failure, the tables have some old and some new addresses.
+        *containers = None;
         for (id, own) in covered {
             networks[&id]
                 .table
-                .change(|scope| (scope.addresses, scope.bypass) = (&all - &own, bypass))?;
+                .change(|scope| (scope.addresses, scope.bypass) = (&all - &own.addresses, bypass))?;
         }
+        *containers = Some(processes);
         Ok(())
     }
 
     /// Those of the processes in these cgroups, and the supervisor's.
     fn namespaces(&self, cgroups: &Cgroups) -> io::Result<Namespaces> {
         let home = Namespace::of(std::process::id())?;
-        let mut namespaces = BTreeMap::from([(home.id()?, (home, BTreeSet::new()))]);
+        let mut namespaces = BTreeMap::from([(home.id()?, (home, Container::default()))]);
         let has_containers = self.service.as_ref().is_some_and(|it| !it.is_unit());
         for process in cgroups.all().flat_map(Cgroup::own_processes) {
             // A process that has ended has none.
@@ -268,11 +287,13 @@ impl Coverage {
                 continue;
             };
             if let Entry::Vacant(new) = namespaces.entry(namespace.id()?) {
-                let addresses = match has_containers {
-                    true => namespace.enter(|| Ok(own_addresses().filter(is_routed).collect()))?,
-                    false => BTreeSet::new(),
+                let id = Pid::from_raw(process.cast_signed()).filter(|_| has_containers);
+                let process = id.and_then(|id| pidfd_open(id, PidfdFlags::empty()).ok());
+                let addresses = match process {
+                    Some(_) => namespace.enter(|| Ok(own_addresses().filter(is_routed).collect()))?,
+                    None => BTreeSet::new(),
                 };
-                new.insert((namespace, addresses));
+                new.insert((namespace, Container { addresses, process }));
             }
         }
         Ok(namespaces)
@@ -289,6 +310,14 @@ impl Coverage {
 }
 
 impl Installed {
+    /// A new container can have the address of one that has ended, and would pass replies on.
+    fn has_same_containers(&self) -> bool {
+        self.containers.as_ref().is_some_and(|processes| {
+            let mut ends = Vec::from_iter(processes.iter().map(|it| PollFd::new(it, PollFlags::IN)));
+            ends.is_empty() || poll(&mut ends, Some(&Timespec::default())) == Ok(0)
+        })
+    }
+
     fn has_thread(&mut self, thread: u32) -> bool {
         // Another thread may get its number.
         if self.threads.1.elapsed() >= REST {

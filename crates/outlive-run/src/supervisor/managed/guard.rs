@@ -40,6 +40,8 @@ pub(super) enum Order {
     Add(Member),
     /// So does each container with this mount.
     AddMount(KeptMount),
+    /// Keep the file that comes with this message open until the service is killed.
+    Hold,
     /// Freeze the service at this time of the clock of leases, and let it run until then.
     Lease(Duration),
     /// The manager has stopped the service, so end without more.
@@ -51,6 +53,9 @@ pub(super) enum Order {
 struct Parts {
     members: Vec<Member>,
     mounts: Vec<KeptMount>,
+    /// These keep the mount from failing when the supervisor dies. Some programs acknowledge a
+    /// write that has failed.
+    held: Vec<OwnedFd>,
 }
 
 impl Parts {
@@ -125,13 +130,15 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         return 0;
     }
     supervisor.close();
-    let parts = parts.into_inner();
+    let mut parts = parts.into_inner();
+    let held = std::mem::take(&mut parts.held);
     // Until the manager has taken the order, it may start the service again.
     let kill = || {
         parts.for_each_cgroup(Cgroup::kill);
         true
     };
     kill();
+    drop(held);
     let patience = Patience {
         is_wanted: &kill,
         ..Patience::QUESTION
@@ -152,7 +159,9 @@ fn enforce_lease(supervisor: &Channel, parts: &RefCell<Parts>) -> io::Result<Opt
             [supervisor.as_fd(), alarms.as_fd()].map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN));
         rustix::io::retry_on_intr(|| poll(&mut events, None))?;
         if !events[0].revents().is_empty() {
-            match supervisor.receive()?.map(|(order, _)| order) {
+            let (order, file) = supervisor.receive()?.unzip();
+            match order {
+                Some(Order::Hold) => parts.borrow_mut().held.extend(file.flatten()),
                 Some(Order::Lease(until)) => freezer.renew(until)?,
                 Some(Order::Add(member)) => remember(&mut parts.borrow_mut().members, member),
                 Some(Order::AddMount(mount)) => remember(&mut parts.borrow_mut().mounts, mount),

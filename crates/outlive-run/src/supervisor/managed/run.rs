@@ -1,6 +1,7 @@
 //! One run of a managed service. A thread talks to the manager, so the supervisor never waits for
 //! that.
 
+use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -38,7 +39,7 @@ pub(in crate::supervisor) struct Run {
 struct Shared {
     service: Arc<Service>,
     guard: Channel,
-    /// That of the directory's mount.
+    /// The device number of the directory's mount.
     device: Option<u64>,
     has_started: AtomicBool,
     is_stopping: AtomicBool,
@@ -56,9 +57,11 @@ struct Shared {
 }
 
 impl Run {
-    /// The directory must be mounted. The manager has `start_within` for the start.
+    /// The directory must be mounted, and its mount lasts while the files of `mount` are open. The
+    /// manager has `start_within` for the start.
     pub(in crate::supervisor) fn start(
         service: &Arc<Service>,
+        mount: [BorrowedFd<'_>; 2],
         leased_until: Duration,
         start_within: Duration,
     ) -> Result<Self, SupervisorError> {
@@ -84,6 +87,10 @@ impl Run {
             end,
         };
         run.lease(leased_until)?;
+        for file in mount {
+            let sent = shared.guard.send_with(&Order::Hold, &[file]);
+            sent.map_err(ProgramError::Stage)?;
+        }
         spawn("run-managed", move || {
             let result = shared
                 .start(&turn, start_within)

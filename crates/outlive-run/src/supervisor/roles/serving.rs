@@ -91,7 +91,7 @@ impl Supervisor<'_> {
             let began = Instant::now();
             let cause = prevented.map_or_else(|| self.run_once(held), Ok);
             let mut detail = String::new();
-            // After a fence the program fails before this host notices why.
+            // A fence can also fail the start.
             let (failure, ran_for) = match held.lost().map_or(cause, Ok) {
                 Ok(Cause::Itself(ended)) => match Failure::of(ended.status) {
                     Some(failure) => (failure, began.elapsed()),

@@ -1,6 +1,9 @@
 //! One run of the program: its lease, its checks and its end.
 
+mod ending;
+
 use std::ffi::OsStr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use outlive_directory::{OwnedStatus, clock, processes};
 
+use self::ending::Ending;
 use super::hooks::Hook;
 use super::serving::Cause;
 use crate::enter::{Registration, shell_beside};
@@ -28,12 +32,10 @@ use crate::supervisor::managed::Run;
 use crate::supervisor::network::lockout::Lockout;
 use crate::supervisor::network::ports;
 use crate::supervisor::shell::Shell;
-use crate::supervisor::site::orders::Told;
 use crate::supervisor::state::{Doing, Topic};
 use crate::supervisor::{Held, Notice, Supervisor, SupervisorError};
 
-/// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
-/// once.
+/// Longest delay until a fence or an order is noticed. A fence kills the program at once.
 const NOTICE: Duration = Duration::from_millis(50);
 /// A program whose changes wait this long for the unit is not to blame for a failed check.
 const SLOW_UNIT: Duration = Duration::from_secs(1);
@@ -44,13 +46,13 @@ const DIES_WITHIN: Duration = Duration::from_secs(1);
 /// A program that has served for so long after a switchover has arrived. The manager waits a little
 /// longer before it answers the operator.
 const ARRIVES_AFTER: Duration = Duration::from_secs(2);
-/// The exit code of a command that was killed beside the program.
-const KILLED: i32 = 128 + Signal::SIGKILL as i32;
 
 /// The mounted directory, and the namespaces for its program. It stays while a program that has
 /// failed starts again, since other processes of the host would write below it meanwhile.
 pub(in crate::supervisor) struct Stage {
     program: Program,
+    /// A copy of the FUSE device, for the guard of a managed service.
+    device: OwnedFd,
     mounts: Mounts,
     own_mount: OwnMount,
     writers: Arc<Writers>,
@@ -86,15 +88,6 @@ struct Watch<'a> {
     ending: Option<Ending>,
 }
 
-/// The program was asked to end.
-struct Ending {
-    told: Told,
-    since: Instant,
-    stop_command: Option<Shell>,
-    /// The stop signal has gone to the children of the program's processes, too.
-    has_asked_all: bool,
-}
-
 impl Supervisor<'_> {
     /// Runs the program once, and waits for what ends it.
     pub(super) fn run_once(&self, held: &Held) -> Result<Cause, SupervisorError> {
@@ -106,6 +99,7 @@ impl Supervisor<'_> {
         let managed = match &self.service {
             Some(service) => Some(Run::start(
                 service,
+                [stage.device.as_fd(), program.as_fd()],
                 held.leased_until(),
                 self.supervision.ready_within,
             )?),
@@ -207,7 +201,7 @@ impl Supervisor<'_> {
         let (usage, must_wait) = (self.unused.usage(), held.safeguard.must_wait());
         let has_lost_pages = Arc::new(AtomicBool::default());
         let (has_lost, service) = (Arc::clone(&has_lost_pages), self.service.clone());
-        let on_loss = Box::new(move || {
+        let on_loss = Arc::new(move || {
             has_lost.store(true, Ordering::Release);
             service.as_ref().map_or_else(
                 || _ = signal_below(init, Signal::SIGKILL, |_| true),
@@ -216,6 +210,7 @@ impl Supervisor<'_> {
         });
         Ok(Stage {
             has_lost_pages,
+            device: device.try_clone().map_err(SupervisorError::Mount)?,
             _mounted: mount::serve(
                 &held.directory,
                 device,
@@ -230,13 +225,6 @@ impl Supervisor<'_> {
             writers,
             program,
         })
-    }
-
-    fn signal_instead(&self, program: &Program, how: &str) -> Result<(), SupervisorError> {
-        self.remark(format!(
-            "--stop-command failed ({how}), so the program gets the stop signal"
-        ));
-        Ok(program.signal(self.options.stop_signal)?)
     }
 
     fn beside(&self, program: &Program, script: &OsStr) -> Result<Command, String> {
@@ -347,6 +335,9 @@ impl<'a> Watch<'a> {
                 return Ok(cause);
             }
             if let Some(cause) = self.await_end()? {
+                if let Some(lost) = self.held.lost() {
+                    return Ok(lost);
+                }
                 // A service manager signals the program and its supervisor together.
                 let told = self.ending.map(|ending| ending.told);
                 let told = told.or_else(|| self.host.orders.wait(NOTICE));
@@ -549,79 +540,5 @@ impl<'a> Watch<'a> {
             }
             None => Doing::Running { generation, status },
         });
-    }
-
-    fn mind_orders(&mut self) -> Result<Option<Cause>, SupervisorError> {
-        let (host, told) = (self.host, self.host.orders.wait(Duration::ZERO));
-        let Some(ending) = &mut self.ending else {
-            let told = told.or_else(|| {
-                host.finds_relief(self.held, Duration::ZERO)
-                    .then_some(Told::HandOver)
-            });
-            self.ending = told.map(|told| self.ask_to_end(told)).transpose()?;
-            return Ok(None);
-        };
-        ending.told = told.filter(|told| *told != Told::HandOver).unwrap_or(ending.told);
-        match ending.stop_command.as_mut().and_then(Shell::ended) {
-            // A command that ends the program is killed with it.
-            Some(Ok(status)) if status.code() == Some(KILLED) => {
-                self.program.signal(host.options.stop_signal)?
-            }
-            Some(Ok(status)) if !status.success() => {
-                host.signal_instead(self.program, &status.to_string())?
-            }
-            Some(Err(how)) => host.signal_instead(self.program, &how)?,
-            _ => {}
-        }
-        if ending.since.elapsed() < host.options.stop_within {
-            return Ok(None);
-        }
-        // A start script with a trap waits for its server, which has not heard of the stop yet.
-        let may_end = self.managed.is_none() && !self.is_frozen;
-        if may_end && !std::mem::replace(&mut ending.has_asked_all, true) {
-            let (init, signal) = (self.program.init(), Signal::try_from(host.options.stop_signal));
-            let is_unasked = |id| processes::parent(id) != Some(init);
-            if signal.is_ok_and(|signal| signal_below(init, signal, is_unasked) > 0) {
-                host.remark(format!(
-                    "the program did not end within {:?}, so its children get the stop signal, and the same time",
-                    host.options.stop_within
-                ));
-                ending.since = Instant::now();
-                return Ok(None);
-            }
-        }
-        host.remark(format!(
-            "the program did not end within {:?}, and is killed",
-            host.options.stop_within
-        ));
-        host.state.note_killed(true);
-        Ok(Some(Cause::Told(ending.told)))
-    }
-
-    fn ask_to_end(&mut self, told: Told) -> Result<Ending, SupervisorError> {
-        let host = self.host;
-        host.aim_at(Target::Nobody);
-        if host.state.warns_of(Topic::LostPages) {
-            self.held.directory.lost_pages().acknowledge();
-        }
-        self.program.end_others_with(host.options.stop_signal)?;
-        let started = host.supervision.stop_command.as_ref().map(|script| {
-            Shell::start(
-                host.beside(self.program, script)?
-                    .stdout(host.input.for_stop_command()),
-            )
-        });
-        match &started {
-            None if let Some(managed) = &mut self.managed => managed.stop(),
-            None => self.program.signal(host.options.stop_signal)?,
-            Some(Err(how)) => host.signal_instead(self.program, how)?,
-            Some(Ok(_)) => {}
-        }
-        Ok(Ending {
-            told,
-            since: Instant::now(),
-            stop_command: started.and_then(Result::ok),
-            has_asked_all: false,
-        })
     }
 }
