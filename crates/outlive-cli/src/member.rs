@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Condition, Error, MemberState, Session};
+use outlive::{Condition, Error, MemberState, MemberView, Session};
 use outlive_server::health::fails_clients;
 use outlive_server::health::views::members;
 
@@ -129,12 +129,19 @@ pub(crate) fn explain_absence(session: &Session, pair: &str, lacks: &str, error:
     error.into()
 }
 
+/// The members of a pair after an order. `done` says what has happened.
+pub(crate) fn members_after(session: &Session, pair: &str, done: &str) -> Result<Vec<MemberView>, Failure> {
+    let unknown = |error| Failure::from(error).and(&format!("{done}, but how that went is unknown"));
+    let pairs = session.status().map_err(unknown)?.pairs;
+    let all = pairs.iter().filter(|it| it.name == pair).flat_map(members);
+    Ok(all.cloned().collect())
+}
+
 /// An order is no success if the member that has obeyed it had to kill its program. `done` says
 /// what has happened all the same.
-pub(crate) fn refuse_killed(session: &Session, pair: &str, address: &str, done: &str) -> Result<(), Failure> {
-    let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
-    let all = pairs.iter().filter(|it| it.name == pair).flat_map(members);
-    let latest = all.filter(|it| it.address == address).min_by_key(|it| it.silent);
+pub(crate) fn refuse_killed(members: &[MemberView], address: &str, done: &str) -> Result<(), Failure> {
+    let same = members.iter().filter(|it| it.address == address);
+    let latest = same.min_by_key(|it| it.silent);
     if !latest.is_some_and(|it| it.has(Condition::Killed)) {
         return Ok(());
     }

@@ -187,7 +187,8 @@ impl Stop {
         }
         if let Some(primary) = primary.filter(|_| has_ended) {
             let done = format!("{name} has stopped");
-            crate::member::refuse_killed(&session, name, &primary.address, &done)?;
+            let members = crate::member::members_after(&session, name, &done)?;
+            crate::member::refuse_killed(&members, &primary.address, &done)?;
         }
         print(invocation, name, &directed, "stopped")
     }

@@ -38,9 +38,15 @@ impl Switchover {
         }
         let done = session.switchover_to(&self.pair, self.to.as_deref().unwrap_or_default(), self.timeout);
         let done = done.map_err(|error| self.explained(&session, error))?;
-        self.warn_of_successor(invocation, &session);
         let handed = format!("{} handed over to {}", done.old_primary, done.new_primary);
-        member::refuse_killed(&session, &self.pair, &done.old_primary, &handed)?;
+        let members = member::members_after(&session, &self.pair, &handed)?;
+        // The new primary may have dropped a part of the state.
+        for it in members.iter().filter(|it| it.address == done.new_primary) {
+            if it.state == MemberState::Primary && !it.warning.is_empty() {
+                invocation.output.warn(&format!("{}: {}", it.address, it.warning));
+            }
+        }
+        member::refuse_killed(&members, &done.old_primary, &handed)?;
         let value = json!({
             "pair": self.pair,
             "old_primary": done.old_primary,
@@ -51,18 +57,6 @@ impl Switchover {
             let took = views::duration_text(views::micros(done.took));
             format!("{handed} in {took}")
         })
-    }
-
-    /// The new primary may have dropped a part of the state. The handover is done, so a status that
-    /// cannot be read is no failure.
-    fn warn_of_successor(&self, invocation: &Invocation, session: &Session) {
-        let pairs = session.status().into_iter().flat_map(|status| status.pairs);
-        for member in pairs.filter(|it| it.name == self.pair).flat_map(|it| it.members) {
-            if member.state == MemberState::Primary && !member.warning.is_empty() {
-                let text = format!("{}: {}", member.address, member.warning);
-                invocation.output.warn(&text);
-            }
-        }
     }
 
     /// The manager's answer is the same for an unknown pair and for one that lacks a member.
