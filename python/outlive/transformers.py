@@ -305,6 +305,11 @@ class _Callback(TrainerCallback):
         is_candidate = self._trainer.args.save_strategy == "best"
         self._guard_folder(will_save=self._trainer.control.should_save or is_candidate)
 
+    def before_save(self) -> None:
+        self.before_decision(is_evaluation=False)
+        if not self._is_closed:
+            self._part.added.before_callbacks(self._run)
+
     def on_save(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         if not self._is_closed:
             self._best.note_checkpoint()
@@ -444,7 +449,7 @@ class _Ahead(TrainerCallback):
         self._callback.before_decision(is_evaluation=True)
 
     def on_save(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        self._callback.before_decision(is_evaluation=False)
+        self._callback.before_save()
 
     def on_epoch_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._callback.before_epoch_ends()

@@ -36,6 +36,8 @@ pub(crate) struct Service {
     queries_use_time: bool,
     /// The warning of the last trial, which the pair can read without the interpreter.
     omission: RefCell<Option<String>>,
+    /// Why a typed state has stayed in JSON, although the site allows exact values.
+    inexact: RefCell<Option<String>>,
     /// The request for which `is_read_only` has just raised, and the reply that says so.
     refused: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
     edition: u32,
@@ -68,6 +70,7 @@ impl Service {
             has_trials: snapshots.getattr("has_trials")?.extract()?,
             queries_use_time: flag("queries_use_time", true)?,
             omission: RefCell::default(),
+            inexact: RefCell::default(),
             refused: RefCell::default(),
             snapshots: snapshots.unbind(),
             state: state.unbind(),
@@ -173,7 +176,15 @@ impl outlive_pair::Service for Service {
                 .call_method1("adopt_level", (level,))?
                 .is_truthy()
         };
-        Python::attach(adopt).unwrap_or_else(|error| fail(&error))
+        let adopted = Python::attach(adopt)
+            .map_err(|why| format!("its state stays in JSON, which changes some values ({why})"))
+            .inspect_err(|warning| self.log(warning));
+        self.inexact.replace(adopted.clone().err());
+        adopted.unwrap_or(false)
+    }
+
+    fn status_warning(&self, _: Moment) -> Option<String> {
+        self.inexact.borrow().clone()
     }
 
     fn state_hashes(&self) -> Option<(u64, u64, usize)> {

@@ -1,6 +1,7 @@
 """Timers and consumers that fail, and those of a copied pair, as an operator meets them."""
 
 import asyncio
+import contextlib
 import json
 import subprocess
 from dataclasses import dataclass
@@ -36,6 +37,10 @@ class Books:
     def note(self, count: int, text: str) -> None:
         for _ in range(count):
             outlive.emit(text)
+
+    @outlive.command
+    def echo(self, text: str) -> str:
+        return text
 
     @outlive.query
     def renewals(self) -> int:
@@ -143,6 +148,30 @@ def test_events_that_are_handled_fit_a_default_region_that_cannot_grow():
 
     with outlive.testing.server("80MiB") as site:
         run(test(site))
+
+
+def test_keys_that_fill_a_region_stay_valid_and_free_it_when_they_expire(site):
+    async def test():
+        async with member(site, max_size="4MiB") as books:
+
+            def call(number):
+                return books.call(Books.echo, "x" * 50_000, key=str(number))
+
+            async def fill():
+                for number in range(1000):
+                    await call(number)
+
+            with pytest.raises(outlive.Full):
+                await fill()
+            await status_with(site, "books", "cannot grow")
+            assert await call(0) == "x" * 50_000
+            await books._ledger().advance(3601)  # noqa: SLF001
+            while True:
+                with contextlib.suppress(outlive.Full):
+                    assert await call("new") == "x" * 50_000
+                    break
+
+    run(test())
 
 
 @pytest.mark.parametrize("way", ["copy", "restore"])

@@ -10,6 +10,7 @@ import os
 import runpy
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -23,6 +24,7 @@ from pydantic import BaseModel
 
 import outlive.testing
 from outlive import _command, _edition
+from outlive._typed import json_codec, shapes
 
 ARCHIVES = Path(__file__).parents[2] / "crates/outlive-cli/tests/released"
 HEAPS = {
@@ -251,6 +253,30 @@ def test_a_typed_state_stays_in_json_until_the_upgrade_is_finished(tmp_path: Pat
         command(server, "--retry-for", "50s", "upgrade", "finish", "--yes")
         assert b"decimal:Decimal" in check_book(server, fires_timers=False)
         check_book(server, fires_timers=True)
+
+
+@pytest.mark.usefixtures("same_edition")
+def test_the_status_names_a_value_that_keeps_a_state_in_json(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read = json_codec.Json.read_state
+
+    def with_lock(*arguments):
+        state = read(*arguments)
+        state.__pydantic_private__ = {"_lock": threading.Lock()}
+        return state
+
+    monkeypatch.setattr(json_codec.Json, "read_state", with_lock)
+    monkeypatch.setattr(shapes._Model, "_has_usual_size", lambda _: False)  # noqa: SLF001
+    with serving("8794acb7-typed", "128MiB", tmp_path) as server:
+        command(server, "--retry-for", "50s", "upgrade", "finish", "--yes")
+        with outlive.Pair("book", Book, address="a", session=server.connect()) as book:
+            book.member.serving().wait()
+            status = [_command.find(), "status", "--context", server.context]
+            deadline = time.monotonic() + 60
+            while b"stays in JSON" not in (said := subprocess.check_output(status)):
+                assert time.monotonic() < deadline, said
+            assert b"a `lock` cannot be stored" in said
 
 
 @pytest.mark.usefixtures("same_edition")

@@ -69,6 +69,8 @@ class Added:
         self._files: Files = {}
         self._step: int | None = None
         self._of_processor: set[str] | None = None
+        # When each file of the newest checkpoint had been changed, before the callbacks ran.
+        self._before_callbacks: dict[str, int] = {}
 
     def state(self) -> dict[str, Any]:
         return {"adds_files": self._adds, "files": self._files, "files_step": self._step}
@@ -100,16 +102,25 @@ class Added:
             )
             warnings.warn(message, stacklevel=2)
 
+    def before_callbacks(self, run: TrainerRun) -> None:
+        """Note the files of the new checkpoint. What callbacks write may have any name."""
+        if self._is_watching:
+            run.together("checkpoint", lambda: None)
+
+            def note() -> None:
+                self._before_callbacks = {it: self._changed_at(it) for it in _names(self._folder)}
+
+            run.together("checkpoint", note)
+
     def take_from_checkpoint(self, run: TrainerRun) -> None:
         """Read the files of the checkpoint that all ranks have just written."""
         if not self._is_watching:
             return
         step = self._trainer.state.global_step
-        folder = Path(self._trainer.args.output_dir, f"checkpoint-{step}")
         run.together("checkpoint", lambda: None)
 
         def read() -> bool:
-            self._files, self._step = _read(folder, self._is_added), step
+            self._files, self._step = _read(self._folder, self._is_added), step
             return bool(self._files)
 
         self._adds = any(run.together("checkpoint", read)) or bool(self._adds)
@@ -131,7 +142,16 @@ class Added:
     def _has_checkpoints(self) -> bool:
         return bool(self._trainer.args.save_strategy != "no")
 
+    @property
+    def _folder(self) -> Path:
+        return Path(self._trainer.args.output_dir, f"checkpoint-{self._trainer.state.global_step}")
+
+    def _changed_at(self, name: str) -> int:
+        return (self._folder / name).stat().st_mtime_ns
+
     def _is_added(self, name: str) -> bool:
+        if self._before_callbacks.get(name) != self._changed_at(name):
+            return True
         if self._of_processor is None:
             # Only a processor knows the names of its files.
             with tempfile.TemporaryDirectory(dir=self._trainer.args.output_dir) as scratch:

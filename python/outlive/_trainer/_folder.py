@@ -105,12 +105,12 @@ def progress_in(saved: dict[str, Any]) -> dict[str, Any]:
 
 def write(saved: dict[str, Any], progress: dict[str, Any], folder: Path) -> None:
     """Write the files from which one rank resumes."""
-    _files.write(saved.get("files", {}), folder)
+    _files.write(added := saved.get("files", {}), folder)
     for key, file in {**_FILES, "random": Path(saved["random_file"]).name}.items():
         if key in saved:
             torch.save(saved[key], folder / file)
     for key in ("config", "generation_config"):
-        if saved.get(key) is not None:
+        if saved.get(key) is not None and f"{key}.json" not in added:
             (folder / f"{key}.json").write_text(saved[key], encoding="utf-8")
     (folder / "trainer_state.json").write_text(json.dumps(progress), encoding="utf-8")
 

@@ -94,17 +94,14 @@ class Program(Service):
         """Choose the encoding of a new primary. Return whether it must begin with a snapshot.
 
         Members that have read a state from JSON may differ in what JSON does not keep. So the
-        encoding changes only with a snapshot that all of them load.
+        encoding changes only with a snapshot that all of them load. It raises, and keeps JSON, if
+        the state has a value that cannot be stored.
         """
         exact, before = self.encodings.exact, self._encoding
         if level < _EXACT_LEVEL:
             self._adopt(before or self.encodings.json)
         elif before is not exact:
-            try:
-                exact.write_state(self._state)
-            except (TypeError, ValueError):
-                _LOG.exception("the state stays in JSON, which does not keep all values")
-                return False
+            exact.write_state(self._state)
             self._adopt(exact)
             return True
         return False

@@ -115,6 +115,21 @@ def test_a_job_resumes_from_the_last_step_that_has_the_added_files(make, session
     assert (tmp_path / "export/average/model.safetensors").read_text() == str(STEPS)
 
 
+@pytest.mark.parametrize("file", ["config.json", "schedule.py", "README.md"])
+def test_a_callbacks_file_may_have_any_name(make, train, session, name, tmp_path, file):
+    class Notes(transformers.TrainerCallback):
+        def on_save(self, args, state, control, **_):
+            Path(args.output_dir, f"checkpoint-{state.global_step}", file).write_text('{"own": 1}')
+
+    with pytest.warns(UserWarning, match="Notes.on_save"), pytest.raises(InterruptedError):
+        train(make(Notes(), Crash(4), **EVERY_SECOND))
+    shutil.rmtree(tmp_path / "output")
+    trainer = make(Notes(), **EVERY_SECOND)
+    folder = outlive.transformers.resume(trainer, name, session=session)
+    assert Path(folder, file).read_text() == '{"own": 1}'
+    trainer.train(folder)
+
+
 def test_a_subclass_finds_the_file_that_it_has_added(make, train):
     class Adding(transformers.Trainer):
         def _save_optimizer_and_scheduler(self, folder):

@@ -473,6 +473,7 @@ impl<P: Program> Service for Hosted<P> {
         let has_many_keys =
             keys.bytes() > self.retention.key_bytes / 4 * 3 && keys.are_mostly_valid(at.unix_ms);
         let warnings = [
+            self.program.status_warning(at),
             behind.map(|name| {
                 format!(
                     "the consumer {name:?} is behind by over half of EVENT_BYTES, at which commands are \

@@ -1099,7 +1099,7 @@ pub struct RegionPurpose {
     /// Set by the restore of a whole site, which recognises its own regions by it.
     #[prost(uint64, tag = "20")]
     pub restore_mark: u64,
-    /// It holds the copy of a pair's state, whose timers and consumers wait for PAIR_ORDER_ACTIVATE.
+    /// It holds a copy of a pair's state. Timers and consumers wait for PAIR_ORDER_ACTIVATE.
     #[prost(bool, tag = "21")]
     pub inactive: bool,
 }
