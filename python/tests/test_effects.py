@@ -150,9 +150,9 @@ def test_events_that_are_handled_fit_a_default_region_that_cannot_grow():
         run(test(site))
 
 
-def test_keys_that_fill_a_region_stay_valid_and_free_it_when_they_expire(site):
-    async def test():
-        async with member(site, max_size="4MiB") as books:
+def test_keys_that_fill_a_region_stay_valid_and_free_it_when_they_expire():
+    async def test(site):
+        async with member(site) as books:
 
             def call(number):
                 return books.call(Books.echo, "x" * 50_000, key=str(number))
@@ -171,7 +171,8 @@ def test_keys_that_fill_a_region_stay_valid_and_free_it_when_they_expire(site):
                     assert await call("new") == "x" * 50_000
                     break
 
-    run(test())
+    with outlive.testing.server("16MiB") as site:
+        run(test(site))
 
 
 @pytest.mark.parametrize("way", ["copy", "restore"])
