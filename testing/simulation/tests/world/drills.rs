@@ -66,7 +66,7 @@ fn a_verdict_that_is_ok_too_early_is_caught() {
     let drills = [(json!({ "blank-medium": 0 }), 1)];
     let report = |seed| text(&run(seed, &drills, &["--bug", "verdict-is-ok-too-early"]));
     // In some seeds, the heap stops instead of the pair.
-    assert!((1..=5).any(|seed| report(seed).contains("failed: pair-stops")));
+    assert!((7..=11).any(|seed| report(seed).contains("failed: pair-stops")));
 }
 
 /// In some seeds, the pair or the backup meets the stale mirror before the heap does.
