@@ -16,6 +16,13 @@ from verdict import repeated, skipped
 SUSPECT_AFTER = "1s"
 PROXY = "proxy jobs --listen 127.0.0.1:0 --metrics 127.0.0.1:0"
 LISTENING = re.compile(r"listening on (\S+), metrics http://(\S+)/metrics")
+# A member ends a subscription if its predecessor has died with a message for it.
+GAP = "a subscriber is disconnected, because it may have missed a message"
+RECONNECTS = re.compile(
+    r"[^\n]*consumer: Connection to broker lost[^\n]*\n"
+    r".*?on_connection_error_after_connected[^\n]*\n+",
+    re.DOTALL,
+)
 DEPARTED = re.compile(r'commands=(\d+) why="The client closed its connection')
 
 
@@ -29,11 +36,12 @@ def start_proxy(outlive: Path, processes: Processes) -> tuple[str, str]:
 
 
 class ProxyTrial(Trial):
-    """No client may notice a takeover, and nothing is excused."""
+    """No client may notice a takeover, except for a subscriber that has missed a message."""
 
     def __init__(self, outlive: Path, processes: Processes) -> None:
         """Start the pair, the proxy and the clients."""
         super().__init__(Pair(outlive, processes, SUSPECT_AFTER), processes)
+        self._excused = 0
         address, self._metrics = start_proxy(outlive, processes)
         libraries.start_with_defaults(processes, f"redis://{address}")
         self.await_progress()
@@ -109,7 +117,12 @@ class ProxyTrial(Trial):
 
     def check_logs(self) -> None:
         """Fail if a client has logged anything unusual."""
-        if complaints := self.complaints():
+        complaints = self.complaints()
+        gaps = sum(self.processes.log(it).read_text().count(GAP) for it in self.pair.members)
+        if gaps > self._excused and RECONNECTS.fullmatch("".join(complaints.get("celery", []))):
+            self._excused += 1
+            del complaints["celery"]
+        if complaints:
             raise AssertionError(complaints)
 
     def metric(self, name: str) -> int:

@@ -94,6 +94,7 @@ impl Reader {
         };
         if !subscriptions.renew(self.peer.cursor) {
             tracing::warn!(
+                target: outlive_proto::events::TARGET,
                 client = self.peer.id,
                 "a subscriber is disconnected, because it may have missed a message while its proxy connected again"
             );
