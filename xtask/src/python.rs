@@ -23,7 +23,7 @@ with outlive.testing.server() as server, server.connect().open('r', size='1MiB')
 /// Seen from the package's folder.
 const GROWTH: &str = "../xtask/growth";
 const QUEUES: &str = "../testing/queues";
-const SETS: &str = "../crates/outlive-cli/tests/systemd/gate/sets.py";
+const HOSTS: &str = "../crates/outlive-cli/tests/systemd";
 const MODULE: &str = "python/outlive/_outlive.abi3.so";
 /// The tests of the quick tier. All others belong to the long tier.
 const QUICK_TESTS: [&str; 6] = [
@@ -45,7 +45,7 @@ pub(crate) fn lint() -> Result<Verdict, Failure> {
         shown(&mut tools.run(&["ruff", "check", "--quiet"]))?;
         shown(&mut tools.run(&["ruff", "format", "--check", "--quiet"]))?;
         shown(&mut tools.run(&["mypy", "outlive"]))?;
-        let scripts = ["--quiet", "--config", "pyproject.toml", GROWTH, QUEUES, SETS];
+        let scripts = ["--quiet", "--config", "pyproject.toml", GROWTH, QUEUES, HOSTS];
         shown(
             tools
                 .run(&["ruff", "check", "--ignore", "INP001,T201"])
@@ -54,7 +54,7 @@ pub(crate) fn lint() -> Result<Verdict, Failure> {
         shown(tools.run(&["ruff", "format", "--check"]).args(scripts))?;
         shown(&mut tools.run(&["mypy", GROWTH]))?;
         // The quick tier does not install the libraries that these tests drive.
-        shown(&mut tools.run(&["mypy", "--ignore-missing-imports", QUEUES, SETS]))
+        shown(&mut tools.run(&["mypy", "--ignore-missing-imports", QUEUES, HOSTS]))
     })
 }
 

@@ -33,6 +33,9 @@ pub struct History {
     /// Its options that all hosts need alike, by their names. Earlier releases have none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
+    /// What the last one's unit, container or project ran, in its supervisor's own terms.
+    #[serde(skip_serializing_if = "serde_json::Value::is_null")]
+    pub service: serde_json::Value,
     /// The TCP ports at which the program was seen to listen.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,

@@ -53,7 +53,7 @@ pub fn as_seen(path: &Path) -> PathBuf {
 }
 
 /// Whether `dir` is sealed, and its files are in the local copy.
-pub(crate) fn is_sealed(dir: &Path) -> bool {
+pub fn is_sealed(dir: &Path) -> bool {
     path_of(dir).is_dir() && File::open(dir).is_ok_and(|folder| is_immutable(&folder))
 }
 
@@ -111,8 +111,8 @@ pub(crate) fn move_back(dir: &Path) -> io::Result<()> {
     fs::rename(path_of(dir), dir).and_then(|()| sync_folder(folder_of(dir)))
 }
 
-/// Moves the files of `dir` to the local copy, and seals `dir`, unless that is done already. If
-/// there are files to move, `stop` first ends the service that uses them.
+/// Moves the files of `dir` to the local copy, and seals `dir`, unless that is done already.
+/// `stop` first ends the service.
 pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
     let (copy, failed) = (path_of(dir), |error| RunError::at(dir, error));
     // Another `run` may have the directory, or may have mounted over it.
@@ -138,8 +138,8 @@ pub fn seal<E: From<RunError>>(dir: &Path, stop: impl FnOnce() -> Result<(), E>)
     if moves && has_files(&copy).map_err(failed)? {
         return Err(two_copies(dir).into());
     }
+    stop()?;
     if moves {
-        stop()?;
         replica.refuse_writers()?;
     }
     if moves || !copy.exists() {

@@ -288,6 +288,18 @@ impl Owned {
         move |ports| *lock(&new_ports) = Some(ports)
     }
 
+    /// A function that records what the [service](History::service) runs, as the next change.
+    pub fn service_recorder(&self) -> impl Fn(serde_json::Value) -> io::Result<()> + Send + Sync + use<> {
+        let (recorder, turn) = (
+            Arc::downgrade(&self.recorder),
+            Arc::clone(&self.watched.new_ports),
+        );
+        move |service| {
+            let (recorder, _turn) = (recorder.upgrade().ok_or(rustix::io::Errno::IO)?, lock(&turn));
+            revise_history(&recorder, |history| history.service = service)
+        }
+    }
+
     /// A function that names a process which writes to the files below the mount. It reads about
     /// all processes, and so may hang.
     pub fn writer_search(&self) -> impl Fn() -> Option<String> + Send + use<> {

@@ -79,8 +79,8 @@ pub(crate) struct Run {
     enter: bool,
     #[command(flatten)]
     managed: ManagedArguments,
-    /// Move this host's files from DIR.outlive back to the directory, and exit. Stop `run` on this
-    /// host first
+    /// Move this host's files from DIR.outlive back to the directory, and volumes back to their
+    /// engine, and exit. Stop `run` on this host first
     #[arg(long, conflicts_with_all = ["enter", "command", "manager"])]
     put_back: bool,
     /// The folder that the command starts in; the region remembers the program's. Default for a
@@ -383,6 +383,8 @@ for_service(!is_forbidden, error.into())
         supervision.on_release.clone_from(&self.on_release);
         supervision.stop_command.clone_from(&self.stop_command);
         supervision.adopt = self.adopt;
+        supervision.may_differ.clone_from(&self.managed.may_differ);
+        supervision.accepts_changes = self.managed.accept_changes;
         supervision.max_size = self.member.max_size;
         supervision
     }

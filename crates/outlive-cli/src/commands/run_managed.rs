@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, ValueEnum};
 use outlive_run::local_copy;
 use outlive_run::program::remove_dead_mount;
-use outlive_run::supervisor::{Engine, Managed};
+use outlive_run::supervisor::{self, Engine, Managed};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -38,10 +38,17 @@ pub(super) struct ManagedArguments {
     /// The engine of --container; default: the one that has the container
     #[arg(long, value_enum, requires = "container", conflicts_with_all = ["unit", "compose", "command"])]
     engine: Option<EngineName>,
-    /// In place of a command: have `docker compose` start and stop the project in this file, which
-    /// lies outside the directory. Needs root
+    /// In place of a command: have `docker compose` start and stop the project that uses this file,
+    /// with its other files and profiles. Its volumes move into the directory. Needs root
     #[arg(long, value_name = "FILE")]
     compose: Option<PathBuf>,
+    /// A variable of the containers that may have another value on each host; may be repeated
+    #[arg(long, value_name = "VARIABLE", requires = "manager")]
+    pub(super) may_differ: Vec<String>,
+    /// For one start: let this host run the service although its images or settings differ from
+    /// those of the last owner
+    #[arg(long, requires = "manager")]
+    pub(super) accept_changes: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -75,7 +82,8 @@ impl ManagedArguments {
 pub(super) fn put_back(name: &str, dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
     let found = remove_dead_mount(dir).and_then(|_| dir.canonicalize().map(|it| local_copy::as_seen(&it)));
     let dir = found.map_err(|error| Failure::file("open", dir, &error))?;
-    let was_sealed = local_copy::unseal(&dir).map_err(|error| Failure::from_error(Exit::Failure, &error))?;
+    let was_sealed =
+        supervisor::put_back(&dir).map_err(|error| Failure::from_error(Exit::Failure, &error))?;
     let shown = json!({"directory": dir.to_string_lossy(), "put_back": was_sealed});
     if was_sealed && let Some(doubt) = doubt_of(name, &dir, invocation) {
         invocation.output.warn(&doubt);

@@ -2,7 +2,7 @@
 
 use crate::client::Counter;
 use crate::faults::Protected;
-use crate::site::{Site, eventually};
+use crate::site::{Site, eventually, install};
 
 const GUIDE: &str = "containers.md";
 /// No registry is reachable, so the images are made of the host's own files. The application
@@ -22,19 +22,34 @@ fn site_with(engine: &str) -> Option<Site> {
         if engine == "docker" {
             site.on(host, "systemctl enable --now docker");
         }
-        site.on(host, &format!("engine={engine}{IMAGES}"));
     }
+    site.on('a', &format!("engine={engine}{IMAGES}"));
+    site.copy_images(engine, "redis wiki");
     Some(site)
+}
+
+const PROJECT: &str = "
+volumes: {notes: }
+services:
+  tool: {image: wiki, profiles: [tools], volumes: ['notes:/notes']}
+  app: {image: wiki, ports: ['8080:8080'], depends_on: [db], init: true, restart: always}
+  db:
+    image: redis
+    command: redis-server --appendonly yes --appendfsync no --requirepass secret
+    restart: always
+";
+
+fn protect_project(site: &Site) {
+    for host in ['a', 'b'] {
+        site.on(host, &install("/opt/wiki/compose.yaml", PROJECT));
+    }
+    site.follow(GUIDE, "Protect a Compose project");
 }
 
 #[test]
 fn a_container_of_docker_survives_all_faults() {
     let Some(site) = site_with("docker") else { return };
     site.follow(GUIDE, "Protect a container");
-    // The guide advises against this, and it must do no harm.
-    for host in ['a', 'b'] {
-        site.on(host, "docker update --restart always shop; sync -f /");
-    }
     let container = Protected {
         name: "shop",
         directory: "/srv/shop",
@@ -62,75 +77,257 @@ fn a_container_of_podman_survives_all_faults() {
 #[test]
 fn a_compose_project_survives_all_faults() {
     let Some(site) = site_with("docker") else { return };
-    site.follow(GUIDE, "Protect a Compose project");
+    protect_project(&site);
     let project = Protected {
         name: "wiki",
         directory: "/srv/wiki",
         counter: Counter::Redis(8080),
-        restart: "docker compose --file /etc/wiki/compose.yaml up --detach --force-recreate --timeout 0",
+        restart: "docker compose --file /opt/wiki/compose.yaml up --detach --force-recreate --timeout 0",
         daemon: Some("docker"),
     };
     project.survives_all_faults(&site);
 
     let backup = if site.await_pair() == 'a' { 'b' } else { 'a' };
+    // A container that exists starts without its image.
     site.on(backup, "docker image rm --force wiki");
+    site.on('c', "outlive switchover wiki");
+    let backup = if backup == 'a' { 'b' } else { 'a' };
+    assert_ne!(site.await_pair(), backup);
+    site.on(backup, "cd /opt/wiki; docker compose down; docker image rm wiki");
     site.await_status("the image wiki is missing");
 }
 
 #[test]
-fn a_volume_that_is_not_kept_and_a_missing_container_are_named() {
-    let Some(site) = site_with("docker") else { return };
-    // The image's own volume lies below the mount.
-    let create = "docker create --name shop --volume /srv/shop:/srv --volume /etc:/settings:ro --volume /srv/shop/logs:/logs redis redis-server";
-    let enable = "outlive service enable run --name shop --dir /srv/shop --container shop";
-    site.on('a', &format!("{create}; {enable}"));
-    site.await_status("do not survive this host: /data of shop (from /var/lib/docker/volumes/");
-    assert!(!site.status().contains("/logs of") && !site.status().contains("/settings of"));
-    let enable = format!("{enable} --not-kept /data");
-    site.on('a', &enable);
-    site.on('b', &enable);
-    site.await_status("the container shop was not found");
-    site.on('b', &create.replace("/srv/shop", "/srv/mistyped"));
-    site.await_status("cannot take over: no container has a writable volume in /srv/shop");
-    assert!(site.try_on('c', "outlive switchover shop").is_err());
-    assert_eq!(
-        site.on('b', "docker inspect --format '{{.State.Status}}' shop"),
-        "created\n"
-    );
-    site.on(
-        'b',
-        &format!("docker rm shop; {}", create.replace("shop/logs", "logs")),
-    );
-    site.await_status("do not survive this host: /logs of shop (from /srv/logs)");
-    site.on(
-        'b',
-        &format!("docker rm shop; {create}; systemctl restart outlive-run@shop"),
-    );
+fn a_quadlet_takes_its_named_volume_along() {
+    let Some(site) = site_with("podman") else { return };
+    let quadlet = "[Container]\nImage=localhost/redis\nPublishPort=6379:6379\nVolume=shop:/data:Z
+Exec=redis-server --appendonly yes --appendfsync no --protected-mode no\n[Install]\nWantedBy=multi-user.target\n";
+    for host in ['a', 'b'] {
+        site.on(
+            host,
+            &(install("/etc/containers/systemd/shop.container", quadlet) + "systemctl daemon-reload"),
+        );
+    }
+    site.on('a', "systemctl start shop");
+    eventually("it answers", || {
+        site.try_on('a', "redis-cli -e set order paid").is_ok()
+    });
+    site.follow(GUIDE, "With Quadlet");
     site.await_pair();
+    site.on('c', "outlive switchover shop");
+    eventually("it answers", || site.try_on('b', "redis-cli -e ping").is_ok());
+    assert_eq!(site.on('b', "redis-cli get order"), "paid\n");
+    site.await_pair();
+    site.on(
+        'a',
+        "systemctl start shop; ! systemctl is-active shop; podman import /opt/image.tar redis",
+    );
+    site.await_status("podman pull localhost/redis");
 }
 
 #[test]
-fn a_service_that_a_project_has_lost_is_stopped_and_is_no_failure() {
+fn what_cannot_be_protected_is_refused_while_it_goes_on_running() {
     let Some(site) = site_with("docker") else { return };
-    site.follow(GUIDE, "Protect a Compose project");
-    site.await_pair();
-    let on_both = |script| ['a', 'b'].map(|host| site.on(host, script));
-    on_both(
-        "cd /etc/wiki; cp compose.yaml plain.yaml
-        echo '  worker: {image: wiki, init: true, command: busybox sleep 1000}' >> compose.yaml",
+    let start = "docker run --detach --init --name";
+    let compose = |text| install("/opt/shop/compose.yaml", text) + "cd /opt/shop; docker compose up --detach";
+    let project = "services:
+  db: {image: redis, container_name: shop, command: redis-server, volumes: ['db:/data']}
+  more: {image: redis, init: true, command: busybox sleep 1000}
+volumes: {db: {name: db}}
+";
+    let (container, file) = ("--container shop", "--compose /opt/shop/compose.yaml");
+    for (setup, option, cause) in [
+        (
+            format!("{start} shop --rm redis redis-server"),
+            container,
+            "was started with --rm",
+        ),
+        (
+            format!("{start} shop -v /var/photos:/photos redis redis-server"),
+            container,
+            "/photos of shop (from /var/photos)",
+        ),
+        (
+            format!(
+                "{start} shop -v db:/data redis redis-server; {start} other -v db:/data wiki; docker exec shop redis-cli save"
+            ),
+            container,
+            "the container other also uses",
+        ),
+        (
+            format!(
+                "{start} shop -v db:/data redis redis-server; mknod /var/lib/docker/volumes/db/_data/null c 1 3"
+            ),
+            container,
+            "a device cannot be kept",
+        ),
+        (
+            format!("{}; sed -i /more/d compose.yaml", compose(project)),
+            file,
+            "--remove-orphans",
+        ),
+        (
+            format!(
+                "{}; sed -i 's|name: db|&, driver_opts: {{type: none, o: bind, device: /srv/shop/db}}|' compose.yaml",
+                compose(project)
+            ),
+            file,
+            "without the driver_opts",
+        ),
+    ] {
+        site.on('a', &setup);
+        let started = || {
+            site.on(
+                'a',
+                "docker inspect --format '{{.State.Running}} {{.State.StartedAt}}' shop",
+            )
+        };
+        let before = started();
+        let refusal = site.try_on(
+            'a',
+            &format!("outlive run --name shop --dir /srv/shop --size 32MiB {option}"),
+        );
+        assert!(
+            refusal.as_ref().is_err_and(|it| it.contains(cause)),
+            "{cause}: {refusal:?}"
+        );
+        assert_eq!(started(), before, "{cause}");
+        site.on('a', "! ls -d /srv/shop.* /etc/systemd/system/*.scope.d; docker rm --force $(docker ps -aq); docker volume prune --all --force");
+    }
+}
+
+#[test]
+fn a_first_start_that_fails_leaves_the_service_running_as_it_was() {
+    let Some(site) = site_with("docker") else { return };
+    // The mount refuses device nodes.
+    let script = "busybox mknod null c 1 3 && busybox rm null && exec redis-server --appendonly yes";
+    site.on(
+        'a',
+        &format!("docker run --detach --name shop --volume db:/data redis busybox sh -c '{script}'"),
     );
-    site.on('c', "outlive switchover wiki");
+    let redis = |command| site.try_on('a', &format!("docker exec shop redis-cli -e {command}"));
+    eventually("it answers", || redis("set order paid").is_ok());
+    let failure = site.try_on(
+        'a',
+        "outlive run --name shop --dir /srv/shop --size 32MiB --container shop",
+    );
+    let failure = failure.unwrap_err();
+    assert!(failure.contains("the service runs again as before"), "{failure}");
+    eventually("it answers", || redis("ping").is_ok());
+    assert_eq!(redis("get order").unwrap(), "paid\n");
+    site.on(
+        'a',
+        "test ! -L /var/lib/docker/volumes/db/_data; docker restart shop",
+    );
+}
+
+#[test]
+fn a_container_that_a_plain_program_has_started_is_stopped_and_refused() {
+    let Some(site) = site_with("docker") else { return };
+    // The program's own `/proc` has the machine's boot id, which Podman would take for a reboot.
+    site.on(
+        'a',
+        "podman import /opt/image.tar redis; truncate --size 0 /run/libpod/alive",
+    );
+    for engine in ["docker", "podman"] {
+        let program = format!(
+            "{engine} run --rm --network none --volume /srv/{engine}:/data redis /bin/redis-server --dir /data --appendonly yes"
+        );
+        let refusal = site.try_on(
+            'a',
+            &format!("timeout 100 outlive run --name {engine} --dir /srv/{engine} --size 32MiB -- {program}"),
+        );
+        assert!(
+            refusal
+                .as_ref()
+                .is_err_and(|it| it.contains("name it with --container")),
+            "{refusal:?}"
+        );
+        site.on('a', "! pgrep redis-server");
+    }
+}
+
+#[test]
+fn a_backup_host_is_ready_only_with_the_same_container() {
+    let Some(site) = site_with("docker") else { return };
+    let create =
+        |options| format!("docker rm --force shop; docker create --name shop {options} redis redis-server");
+    let enable = "outlive service enable run --name shop --dir /srv/shop --container shop --may-differ NODE";
+    site.on(
+        'a',
+        &format!("{}; {enable}", create("--env PASSWORD=new --env NODE=a")),
+    );
+    site.on('b', enable);
+    site.await_status("the container shop was not found");
+    site.on('b', &create("--env PASSWORD=new --volume /srv/mistyped:/data"));
+    site.await_status("in its volumes");
+    site.on('b', &create("--env PASSWORD=old"));
+    site.await_status("in its environment");
+    assert!(site.try_on('c', "outlive switchover shop").is_err());
+    site.on('b', &create("--env PASSWORD=new --env NODE=b"));
     site.await_pair();
-    on_both("cd /etc/wiki; cp plain.yaml compose.yaml");
-    site.on('c', "outlive switchover wiki");
-    let code = "docker inspect --format '{{.State.ExitCode}}' wiki-worker-1";
-    assert_eq!(site.on('b', code), "143\n");
+
+    site.on('b', &create("--env PASSWORD=newer"));
+    site.on('b', &format!("{enable} --accept-changes"));
+    site.await_pair();
+    site.on('c', "outlive switchover shop");
+    site.await_status("differs from that on b in its environment");
+}
+
+#[test]
+fn a_project_follows_its_files_and_leaves_other_projects_of_its_name_alone() {
+    let Some(site) = site_with("docker") else { return };
+    let other = "services: {mail: {image: wiki, init: true}}\n";
+    site.on(
+        'a',
+        &(install("/etc/wiki/compose.yaml", other) + "cd /etc/wiki; docker compose up --detach"),
+    );
+    protect_project(&site);
+    site.await_pair();
+    let on_a = |script: &str| site.on('a', &format!("cd /opt/wiki; {script}"));
+    on_a("cp compose.yaml plain.yaml
+        echo '  worker: {image: wiki, init: true, volumes: [./jobs:/jobs]}' >> compose.yaml; docker compose up --detach");
+    site.await_status("a runs worker, which this host lacks");
+    eventually("its volume is kept", || {
+        site.try_on(
+            'a',
+            "test -L /opt/wiki/jobs; docker exec wiki-worker-1 busybox touch /jobs/one",
+        )
+        .is_ok()
+    });
+    on_a("cp plain.yaml compose.yaml; docker rm --force wiki-worker-1");
+    site.await_pair();
+
+    on_a("docker compose run --rm tool busybox touch /notes/one
+        echo 'services: {app: {volumes: [./app.conf:/app.conf:ro]}}' > compose.override.yaml; touch app.conf; docker compose up --detach");
+    site.await_status("compose.override.yaml is missing: copy the project's files with `scp a:");
+    site.on('b', "echo 'services: {}' > /opt/wiki/compose.override.yaml");
+    site.await_status("app differs from that on a in its volumes");
+    site.on(
+        'b',
+        &install(
+            "/opt/wiki/compose.override.yaml",
+            &on_a("cat compose.override.yaml"),
+        ),
+    );
+    site.await_status("app mounts /opt/wiki/app.conf, which is missing here");
+    site.on('b', "touch /opt/wiki/app.conf");
+    site.await_pair();
+
+    let log = || site.on('a', "journalctl --unit outlive-run@wiki");
+    assert!(!log().contains("the program failed"), "{}", log());
+    site.on('a', "docker stop wiki-db-1");
+    eventually("it is named", || {
+        log().contains("the container wiki-db-1 has ended with exit code 0")
+    });
+    eventually("it runs again", || {
+        site.try_on('a', "redis-cli -e -a secret -p 8080 ping").is_ok()
+    });
     site.await_pair();
     site.on('c', "outlive switchover wiki");
-    assert_eq!(site.await_pair(), 'b');
-    site.on('b', "docker kill wiki-app-1");
-    let log = || site.on('b', "journalctl --unit outlive-run@wiki");
-    eventually("a failure is named", || log().contains("has failed with"));
-    assert!(log().contains("the container wiki-app-1 has failed with exit code 137"));
-    assert!(!log().contains("wiki-worker-1 has failed"));
+    assert_eq!(site.on('a', "docker ps --format '{{.Names}}'"), "wiki-mail-1\n");
+    site.on(
+        'b',
+        "cd /opt/wiki; docker compose run --rm tool busybox ls /notes/one",
+    );
 }

@@ -7,13 +7,13 @@ mod trial;
 
 use self::connection::Protocol;
 use self::trial::{Scenario, Service};
-use crate::site::Site;
+use crate::site::{Site, install};
 
 /// No registry is reachable, so containers of the image `debian` mount the host's `/usr`.
 const IMAGE: &str = "cd $(mktemp -d); chmod 755 .; mkdir -m 1777 tmp; mkdir usr etc
     cp -P /bin /sbin /lib* .; cp /etc/{nsswitch.conf,passwd,group} etc
     tar -cf /opt/image.tar .; $engine import /opt/image.tar debian";
-const CONTAINER: &str = "create --name store --publish 8000:8000 --volume /usr:/usr:ro \
+const CONTAINER: &str = "create --name store --hostname store --publish 8000:8000 --volume /usr:/usr:ro \
     --volume /srv/store:/data --workdir /data debian gunicorn --bind :8000";
 const IN_CONTAINER: Service = Service {
     name: "store",
@@ -103,10 +103,10 @@ fn redis_as_a_program_behind_the_relay() {
 
 #[test]
 fn leveldb_in_a_container_of_docker() {
-    let setup = format!(
-        "systemctl enable --now docker; engine=docker; {IMAGE}; docker {CONTAINER} --threads 8 'sets:leveldb()'"
-    );
-    let Some(site) = site_with(&setup) else { return };
+    let setup = format!("docker {CONTAINER} --threads 8 'sets:leveldb()'");
+    let Some(site) = site_with_image("docker", &setup) else {
+        return;
+    };
     let scenario = Scenario {
         services: &[IN_CONTAINER],
         restart: Some("docker restart -t 0 store"),
@@ -117,9 +117,10 @@ fn leveldb_in_a_container_of_docker() {
 
 #[test]
 fn uploads_in_a_container_of_podman() {
-    let setup =
-        format!("mkdir /srv/store; engine=podman; {IMAGE}; podman {CONTAINER} --workers 2 'sets:uploads()'");
-    let Some(site) = site_with(&setup) else { return };
+    let setup = format!("mkdir /srv/store; podman {CONTAINER} --workers 2 'sets:uploads()'");
+    let Some(site) = site_with_image("podman", &setup) else {
+        return;
+    };
     let scenario = Scenario {
         services: &[IN_CONTAINER],
         restart: Some("podman restart --time 0 store"),
@@ -131,11 +132,10 @@ fn uploads_in_a_container_of_podman() {
 #[test]
 fn redis_behind_an_application_in_a_compose_project() {
     let project = include_str!("gate/compose.yaml");
-    let setup = format!(
-        "systemctl enable --now docker; engine=docker; {IMAGE}\n{}",
-        install("/etc/shop/compose.yaml", project)
-    );
-    let Some(site) = site_with(&setup) else { return };
+    let setup = install("/etc/shop/compose.yaml", project);
+    let Some(site) = site_with_image("docker", &setup) else {
+        return;
+    };
     let scenario = Scenario {
         services: &[Service {
             name: "shop",
@@ -155,6 +155,19 @@ fn redis_behind_an_application_in_a_compose_project() {
     scenario.loses_nothing(&site);
 }
 
+/// The same as [`site_with`], where both hosts have the image before `setup` runs.
+fn site_with_image(engine: &str, setup: &str) -> Option<Site> {
+    let site = site_with("")?;
+    let hosts = ['a', 'b'];
+    if engine == "docker" {
+        let _ = hosts.map(|host| site.on(host, "systemctl enable --now docker"));
+    }
+    site.on('a', &format!("engine={engine}; {IMAGE}"));
+    site.copy_images(engine, "debian");
+    let _ = hosts.map(|host| site.on(host, setup));
+    Some(site)
+}
+
 /// A site whose hosts `a` and `b` have the applications of `sets.py`, and have run `setup`.
 fn site_with(setup: &str) -> Option<Site> {
     let site = Site::new()?;
@@ -166,9 +179,4 @@ fn site_with(setup: &str) -> Option<Site> {
         site.on(host, &format!("{sets}{setup}"));
     }
     Some(site)
-}
-
-/// A script that writes this file.
-fn install(path: &str, text: &str) -> String {
-    format!("install -Dm 644 /dev/stdin {path} << 'END'\n{text}END\n")
 }

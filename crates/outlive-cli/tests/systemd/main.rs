@@ -9,6 +9,7 @@ mod client;
 mod containers;
 mod faults;
 mod gate;
+mod projects;
 mod services;
 mod site;
 mod units;

@@ -52,8 +52,27 @@ impl Site {
 
     /// Runs the commands of a guide's section, and returns their output.
     pub(crate) fn follow(&self, guide: &str, section: &str) -> String {
+        self.follow_with(guide, section, str::to_owned)
+    }
+
+    /// The same, with a change to each block.
+    pub(crate) fn follow_with(&self, guide: &str, section: &str, change: impl Fn(&str) -> String) -> String {
         let steps = steps(guide, section).into_iter();
-        steps.map(|(host, script)| self.on(host, &script)).collect()
+        steps
+            .map(|(host, script)| self.on(host, &change(&script)))
+            .collect()
+    }
+
+    /// Gives `b` the images of `a`, as a registry would.
+    pub(crate) fn copy_images(&self, engine: &str, images: &str) {
+        let serve = "systemctl is-active --quiet images || systemd-run --quiet --unit images busybox httpd -f -p 9999 -h /opt";
+        for image in images.split(' ') {
+            self.on('a', &format!("{engine} save {image} > /opt/saved.tar; {serve}"));
+            let load = format!(
+                "busybox wget -qO /opt/saved.tar http://a.example:9999/saved.tar; {engine} load < /opt/saved.tar; sync -f /"
+            );
+            eventually("b has the image", || self.try_on('b', &load).is_ok());
+        }
     }
 
     pub(crate) fn on(&self, host: char, script: &str) -> String {
@@ -124,6 +143,11 @@ impl Drop for Site {
     }
 }
 
+/// A script that writes this file.
+pub(crate) fn install(path: &str, text: &str) -> String {
+    format!("install -Dm 644 /dev/stdin {path} << 'END'\n{text}END\n")
+}
+
 /// The host of a member in the status.
 pub(crate) fn host_of(member: &Value) -> char {
     member["host_name"].as_str().unwrap().chars().next().unwrap()
@@ -175,6 +199,7 @@ fn each_section_with_commands_is_followed_by_a_test() {
         include_str!("site.rs"),
         include_str!("units.rs"),
         include_str!("containers.rs"),
+        include_str!("projects.rs"),
     ]
     .concat();
     for page in [

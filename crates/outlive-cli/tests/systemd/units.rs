@@ -1,8 +1,10 @@
 //! Debian's own units under `outlive run --unit`, as in `docs/guides/units.md`.
 
+use outlive_harness::HostEvent;
+
 use crate::client::Counter;
 use crate::faults::Protected;
-use crate::site::{Site, eventually};
+use crate::site::{Site, eventually, install};
 
 const GUIDE: &str = "units.md";
 
@@ -63,6 +65,62 @@ fn debians_postgresql_survives_all_faults() {
 }
 
 #[test]
+fn sockets_and_dependent_units_move_with_a_unit_that_has_a_dynamic_user() {
+    let Some(site) = Site::new() else { return };
+    let idles = "[Service]\nExecStart=/bin/sleep 1000\n[Install]\nWantedBy=multi-user.target\n";
+    let units = [
+        ("store.socket", "[Socket]\nListenStream=8000\n[Install]\nWantedBy=sockets.target\n".to_owned()),
+        ("store.service", "[Service]\nDynamicUser=yes\nStateDirectory=store\nWorkingDirectory=%S/store\nExecStart=gunicorn sets:uploads()\n".to_owned()),
+        ("shop.service", format!("[Unit]\nRequires=store.service\nAfter=store.service\n{idles}")),
+        ("mail.service", format!("[Unit]\nPartOf=shop.service\n{idles}")),
+    ];
+    let mut setup = install(
+        "/usr/lib/python3/dist-packages/sets.py",
+        include_str!("gate/sets.py"),
+    );
+    setup.extend(
+        units
+            .iter()
+            .map(|(name, text)| install(&format!("/etc/systemd/system/{name}"), text)),
+    );
+    let request = |host, method| {
+        let request = format!("urllib.request.Request('http://localhost:8000/7', method='{method}')");
+        site.try_on(
+            host,
+            &format!(r#"python3 -c "import urllib.request; urllib.request.urlopen({request}, timeout=20)""#),
+        )
+    };
+    let enable = "outlive service enable run --name store --dir /var/lib/private/store --unit store";
+    site.on(
+        'a',
+        &format!("{setup}systemctl daemon-reload; systemctl enable --now store.socket shop mail"),
+    );
+    request('a', "PUT").unwrap();
+    site.on('a', enable);
+    site.on('b', &format!("{setup}systemctl daemon-reload; systemctl enable store.socket shop mail; install -dm 700 /var/lib/private; {enable}"));
+    let states = |host| {
+        site.on(
+            host,
+            "systemctl is-active store.socket store shop mail | sort -u || true",
+        )
+    };
+    site.await_pair();
+    eventually("all run on a", || states('a') == "active\n");
+    site.on('c', "outlive switchover store");
+    eventually("all run on b", || states('b') == "active\n");
+    request('b', "GET").unwrap();
+    site.apply(HostEvent::ShutDown, &['a']);
+    site.apply(HostEvent::Boot, &['a']);
+    assert_eq!(site.await_pair(), 'b');
+    assert_eq!(states('a'), "inactive\n");
+    assert!(
+        !site
+            .on('a', "journalctl --boot --unit outlive-run@store")
+            .contains("was killed")
+    );
+}
+
+#[test]
 fn a_unit_is_killed_before_a_write_fails() {
     let Some(site) = Site::new() else { return };
     let writer = "exec 3> $1; while echo >&3; do :; done; echo $1 >> /run/failed";
@@ -95,16 +153,20 @@ fn a_backup_host_warns_of_a_missing_unit_and_lets_nothing_else_start_it() {
     let Some(site) = Site::new() else { return };
     let run = "systemd-run --quiet --unit protection --setenv OUTLIVE_CONTEXT \
         outlive run --name idle --dir /srv/idle --size 32MiB --unit idle";
-    let install = r"printf '[Service]\nExecStart=/bin/sleep 1000\n' > /etc/systemd/system/idle.service; systemctl daemon-reload";
+    let write_unit = r"printf '[Service]\nExecStart=/bin/sleep 1000\n' > /etc/systemd/system/idle.service; systemctl daemon-reload";
     let refusal = site.try_on('a', "outlive run --name idle --dir /srv/idle --unit postgresql");
     assert!(refusal.unwrap_err().contains("keeps no process"));
-    site.on('a', &format!("{install}; {run}"));
+    site.on('a', &format!("{write_unit}; {run}"));
     eventually("it runs", || site.try_on('a', "systemctl is-active idle").is_ok());
     site.on('b', run);
     site.await_status("the unit idle.service is not found");
-    site.on('b', install);
+    site.on('b', write_unit);
     site.await_pair();
-    site.on('b', "systemctl start idle");
+    site.on('b', "systemctl start idle; ! systemctl is-active idle");
+    site.on(
+        'b',
+        "rm -r /etc/systemd/system/idle.service.d; systemctl daemon-reload; systemctl start idle",
+    );
     eventually("it is killed", || {
         site.try_on('b', "systemctl is-active idle").is_err()
     });

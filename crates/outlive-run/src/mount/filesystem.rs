@@ -362,7 +362,7 @@ impl Filesystem for Files {
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         file: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -371,6 +371,7 @@ impl Filesystem for Files {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        self.writers.note_read(request.pid());
         let Recorder { journal, replica, .. } = &*self.recorder;
         let file = self.id(file);
         match journal

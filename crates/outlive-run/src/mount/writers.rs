@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use outlive_directory::{lock, processes};
 
@@ -20,6 +20,9 @@ pub(crate) struct Writers {
     is_programs: Box<IsPrograms>,
     /// From then on a write costs nothing here.
     has_program_written: AtomicBool,
+    has_program_read: AtomicBool,
+    /// The last thread outside the program that has read. Its next read costs nothing here.
+    other_reader: AtomicU32,
     others: Mutex<BTreeMap<u32, Other>>,
 }
 
@@ -36,6 +39,8 @@ impl Writers {
         Self {
             is_programs: Box::new(is_programs),
             has_program_written: false.into(),
+            has_program_read: false.into(),
+            other_reader: 0.into(),
             others: Mutex::default(),
         }
     }
@@ -60,9 +65,22 @@ impl Writers {
         }
     }
 
-    /// Names a living process that keeps writing to the mount on `device`, unless the program has
-    /// ever done so. Call it now and then, on a thread that may hang.
-    pub(crate) fn look(&self, device: u64) -> Option<String> {
+    /// Notes that this thread reads a file.
+    pub(super) fn note_read(&self, thread: u32) {
+        let is_known = self.has_program_written.load(Ordering::Relaxed) || self.has_program_read();
+        if !is_known && thread != 0 && self.other_reader.swap(thread, Ordering::Relaxed) != thread {
+            let is_programs = (self.is_programs)(thread) != Some(false);
+            self.has_program_read.fetch_or(is_programs, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn has_program_read(&self) -> bool {
+        self.has_program_read.load(Ordering::Relaxed)
+    }
+
+    /// Finds a living thread that keeps writing to the mount on `device`, unless the program has
+    /// ever done so, and names its process. Call it now and then, on a thread that may hang.
+    pub(crate) fn look(&self, device: u64) -> Option<(u32, String)> {
         if self.has_program_written.load(Ordering::Relaxed) {
             return None;
         }
@@ -82,7 +100,7 @@ impl Writers {
             } else {
                 0
             };
-            found = found.or((other.looks >= LOOKS).then_some(process));
+            found = found.or((other.looks >= LOOKS).then_some((thread, process)));
         }
         found
     }

@@ -47,7 +47,7 @@ pub(crate) use self::gate::is_gates;
 pub(crate) use self::gate::sweep::run as run_sweeper;
 pub use self::health::check::Check;
 pub(crate) use self::managed::guard::run as run_guard;
-pub use self::managed::{Engine, Managed};
+pub use self::managed::{Engine, Managed, put_back};
 pub use self::network::forwarding::Forwarding;
 pub use self::notice::Notice;
 pub use self::observer::Observer;
@@ -139,11 +139,7 @@ pub fn supervise_with(
     let link = (given != directory).then_some(given);
     let mut service = None;
     if let Some(managed) = &supervision.managed {
-        service = Some(Arc::new(Service::new(
-            managed,
-            &directory,
-            &supervision.not_kept,
-        )?));
+        service = Some(Arc::new(Service::new(managed, &directory, &supervision)?));
         options.program.command = vec![managed.to_string().into()];
         (supervision.workdir, supervision.hostname) = (Some(directory.clone()), Hostname::Own);
     } else {
@@ -220,7 +216,9 @@ pub fn supervise_with(
         retries: RefCell::default(),
     };
     supervisor.try_gate();
-    let outcome = supervisor.run();
+    let outcome = supervisor
+        .run()
+        .map_err(|error| supervisor.undo_first_start(error));
     supervisor.say_where_files_stay();
     reporter.leave(outcome.as_ref().err().map(ToString::to_string).as_deref());
     outcome
@@ -420,23 +418,6 @@ impl Supervisor<'_> {
                 directory.display()
             ));
         }
-    }
-
-    /// Moves the files of a managed service to the local copy, unless they are there.
-    fn seal(&self) -> Result<(), SupervisorError> {
-        let Some(service) = &self.service else {
-            return Ok(());
-        };
-        local_copy::seal(&self.options.program.directory, || {
-            service
-                .stop(self.options.stop_within)
-                .map_err(SupervisorError::Managed)?;
-            self.remark(format!(
-                "the service was stopped, and its files move to {}.outlive",
-                self.options.program.directory.display()
-            ));
-            Ok(())
-        })
     }
 
     /// Makes a call that waits for the units as long as the program would. `None` if this host is

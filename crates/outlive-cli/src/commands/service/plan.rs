@@ -12,7 +12,14 @@ use crate::secret_file;
 /// Options that the packaged services set themselves, or that make no service.
 const REFUSED: [&str; 6] = ["context", "media", "detach", "dry-run", "enter", "put-back"];
 /// Options that decide which data counts, and must not do so again at a later start.
-const ONCE: [&str; 5] = ["replace", "adopt", "new-medium", "new-site", "discard-state"];
+const ONCE: [&str; 6] = [
+    "replace",
+    "adopt",
+    "accept-changes",
+    "new-medium",
+    "new-site",
+    "discard-state",
+];
 /// Options of `kv` and `proxy` that name a file to read, each with its secret if it has one.
 const CREDENTIALS: [(&str, Option<&str>); 4] = [
     ("password-file", Some("the password")),
@@ -30,7 +37,7 @@ pub(super) struct Plan {
     pub(super) variables: Vec<(String, String)>,
     /// Options for the next start only.
     pub(super) once: Vec<String>,
-    /// The path and text of a drop-in, for the protected unit or for the service itself.
+    /// The path and text of a drop-in for the service.
     pub(super) drop_in: Option<(PathBuf, String)>,
 }
 
@@ -98,21 +105,17 @@ impl Plan {
     }
 
     fn add_program(&mut self, given: &mut Given) -> Result<(), Failure> {
-        for option in ["dir", "compose", "workdir"] {
+        for option in ["dir", "workdir"] {
             if let Some(path) = given.value_mut(option)
                 && let Ok(real) = fs::canonicalize(&*path)
             {
                 *path = real.to_string_lossy().into_owned();
             }
         }
-        let directory = given.take("dir").unwrap_or_default();
-        if let Some(unit) = given.value_mut("unit") {
-            if unit.contains('/') {
-                return Err(Failure::usage("--unit takes a unit's name, not a path"));
-            }
-            self.drop_in = Some((self.instance.drop_in(unit), settings::condition(&directory)?));
+        if given.value_mut("unit").is_some_and(|unit| unit.contains('/')) {
+            return Err(Failure::usage("--unit takes a unit's name, not a path"));
         }
-        self.set("DIRECTORY", Some(directory));
+        self.set("DIRECTORY", given.take("dir").or(Some(String::new())));
         self.set("PROGRAM", Some(settings::joined(&given.take_positional())));
         Ok(())
     }

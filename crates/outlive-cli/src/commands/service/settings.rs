@@ -146,14 +146,6 @@ pub(super) fn joined(words: &[String]) -> String {
     Vec::from_iter(quoted).join(" ")
 }
 
-/// The [drop-in](Instance::drop_in) that keeps a protected unit from starting on a backup host.
-pub(super) fn condition(directory: &str) -> Result<String, Failure> {
-    Ok(format!(
-        "{HEADING}[Unit]\n# Only the owner has the mount. Elsewhere a boot or an upgrade skips this unit.\nConditionPathIsMountPoint={}\n",
-        in_unit_file(directory)?
-    ))
-}
-
 /// The drop-in that gives a service these files under these names.
 pub(super) fn credentials(files: &[(&str, String)]) -> Result<String, Failure> {
     let mut text = format!("{HEADING}[Service]\n");

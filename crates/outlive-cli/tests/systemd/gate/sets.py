@@ -19,7 +19,7 @@ def sqlite() -> WSGIApplication:
     database.execute("pragma synchronous = normal")
     database.execute("create table if not exists numbers (number integer primary key)")
     find = "select count(*) from numbers where number = ?"
-    return _application(
+    return application(
         lambda number: database.execute("insert into numbers values (?)", [number]),
         lambda number: database.execute(find, [number]).fetchall() == [(1,)],
     )
@@ -28,7 +28,7 @@ def sqlite() -> WSGIApplication:
 def leveldb() -> WSGIApplication:
     """Keep keys of LevelDB, which only one process may open."""
     database = plyvel.DB("numbers", create_if_missing=True)
-    return _application(
+    return application(
         lambda number: database.put(number.encode(), _contents(number)),
         lambda number: database.get(number.encode()) == _contents(number),
     )
@@ -36,7 +36,7 @@ def leveldb() -> WSGIApplication:
 
 def uploads() -> WSGIApplication:
     """Keep a file for each number. It is not renamed into place, since that waits for a commit."""
-    return _application(
+    return application(
         lambda number: Path(number).write_bytes(_contents(number)),
         lambda number: Path(number).exists() and Path(number).read_bytes() == _contents(number),
     )
@@ -46,7 +46,9 @@ def _contents(number: str) -> bytes:
     return number.encode() * 100
 
 
-def _application(add: Callable[[str], object], has: Callable[[str], bool]) -> WSGIApplication:
+def application(add: Callable[[str], object], has: Callable[[str], bool]) -> WSGIApplication:
+    """Answer requests with these two functions."""
+
     def serve(request: WSGIEnvironment, respond: StartResponse) -> list[bytes]:
         number = request["PATH_INFO"].removeprefix("/")
         if request["REQUEST_METHOD"] == "PUT":

@@ -90,7 +90,10 @@ impl Fitness {
             }
         }
         let workdir = host.workdir();
-        let missing = host.find_program(&workdir).err();
+        let missing = host
+            .find_program(&workdir)
+            .err()
+            .filter(|_| host.service.is_none());
         let no_workdir = || {
             (!host.locate(&workdir).is_dir()).then(|| format!("--workdir {} is missing", workdir.display()))
         };

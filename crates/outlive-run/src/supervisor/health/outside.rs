@@ -14,9 +14,11 @@ use outlive_directory::processes::{self, WrittenFile};
 use outlive_directory::{NOT_KEPT, is_expendable, lock};
 use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
+use crate::cgroup::Cgroup;
 use crate::mount::Writers;
 use crate::program::Program;
 use crate::supervisor::SupervisorError;
+use crate::supervisor::managed::container_of;
 use crate::supervisor::threads::spawn;
 
 /// Folders whose files do not even survive a reboot, or are made again.
@@ -39,6 +41,8 @@ pub(in crate::supervisor) struct Findings {
     pub(in crate::supervisor) not_kept: Option<String>,
     /// A warning that only processes outside the program write to the directory.
     pub(in crate::supervisor) other_writer: Option<String>,
+    /// The container of such a process, and the process in words, if the program has not even read.
+    pub(in crate::supervisor) sole_container: Option<(Cgroup, String)>,
 }
 
 impl Outside {
@@ -70,7 +74,12 @@ impl Outside {
                 let lasting = now.iter().find(|(path, _)| before.contains_key(*path));
                 let findings = Findings {
                     not_kept: lasting.map(|(_, file)| warning(file, &directory)),
-                    other_writer: other.map(|process| other_writer(&process, &directory)),
+                    other_writer: other
+                        .as_ref()
+                        .map(|(_, process)| other_writer(process, &directory)),
+                    sole_container: other
+                        .filter(|_| !writers.has_program_read())
+                        .and_then(|(thread, process)| Some((container_of(thread)?, process))),
                 };
                 *lock(&shown) = findings;
                 rest = processes::rest_after(took, now.is_empty().then_some(rest));

@@ -12,7 +12,7 @@ use crate::cgroup::Cgroup;
 /// manager kills together.
 const GUARDS: &str = "outlive-guards";
 /// Hexadecimal digits of a container's id.
-const ID_DIGITS: usize = 64;
+pub(super) const ID_DIGITS: usize = 64;
 
 /// A part of a service that has a cgroup while it runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,13 @@ fn container_in(path: &Path) -> Option<&str> {
     let name = path.file_name()?.to_str()?.trim_end_matches(".scope");
     let id = name.trim_start_matches("docker-").trim_start_matches("libpod-");
     (id.len() == ID_DIGITS).then_some(id)
+}
+
+/// The cgroup of the container that this thread is in, unless the supervisor is in it too.
+pub(in crate::supervisor) fn container_of(thread: u32) -> Option<Cgroup> {
+    let (theirs, own) = (Cgroup::of_thread(thread)?, Cgroup::of_thread(std::process::id())?);
+    let container = theirs.path().ancestors().find(|it| container_in(it).is_some())?;
+    (!own.path().starts_with(container)).then(|| Cgroup::root().below(container))
 }
 
 /// The cgroups that these members have now.

@@ -51,7 +51,10 @@ pub(super) fn call(mut command: Command, patience: Patience<'_>) -> Result<Strin
     command.stdout(output.try_clone().map_err(failed)?);
     command.stderr(errors.try_clone().map_err(failed)?);
     // The supervisor's folder may be in the mount, or may have been moved.
-    let shell = Shell::start(command.current_dir("/"));
+    if command.get_current_dir().is_none() {
+        command.current_dir("/");
+    }
+    let shell = Shell::start(&mut command);
     let Err(how) = shell.and_then(|shell| shell.wait(patience.limit, patience.is_wanted)) else {
         return text_of(output).map_err(failed);
     };

@@ -1,361 +1,349 @@
-//! What Docker and Podman say about containers and projects.
+//! What the engine's record of a container says: how it is set up, and whether it has failed.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::cgroups::Member;
-use super::command::{Patience, call};
-use super::volumes::Volume;
+use super::command::Patience;
+use super::engine::Engine;
+use super::record::{Record, Setup, variables};
+use super::volumes::{Storage, Volume};
 use super::{Failure, Look};
-use crate::program::find_command;
 
-/// A manager of containers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Engine {
-    /// The command `docker`.
-    Docker,
-    /// The command `podman`, with root's containers.
-    Podman,
-}
-
-impl Engine {
-    /// The engine that has a container of this name.
-    pub(super) fn with_container(name: &str) -> Result<Self, String> {
-        let is_installed =
-            |it: &Self| find_command(it.program().as_ref(), Path::new("/"), &Path::to_owned).is_ok();
-        let installed = [Self::Docker, Self::Podman].into_iter().filter(is_installed);
-        let (mut found, mut failures) = (Vec::new(), Vec::new());
-        for engine in installed {
-            match engine.inspect(&[name], Patience::QUESTION) {
-                Ok(look) => found.push((engine, look.members)),
-                Err(failure) => failures.push(failure),
-            }
-        }
-        match &found[..] {
-            // Podman can stand in for the command `docker`.
-            [(_, one), (_, other)] if one != other => Err(format!(
-                "both Docker and Podman have a container {name}: choose one with --engine"
-            )),
-            [.., (engine, _)] => Ok(*engine),
-            [] if failures.is_empty() => Err("neither docker nor podman is installed".to_owned()),
-            [] => Err(format!(
-                "the container {name} was not found: {}",
-                failures.join("; ")
-            )),
-        }
-    }
-
-    pub(super) fn command(self, verb: &str, containers: &[&str]) -> Command {
-        let mut command = Command::new(self.program());
-        command.args(["container", verb, "--"]).args(containers);
-        command
-    }
-
-    pub(super) fn inspect(self, containers: &[&str], patience: Patience<'_>) -> Result<Look, String> {
-        parse(&call(self.command("inspect", containers), patience)?)
-    }
-
-    /// The host's folder that a named volume is bound to. `None` if the engine keeps the files.
-    pub(super) fn bound_folder(
-        self,
-        volume: &str,
-        patience: Patience<'_>,
-    ) -> Result<Option<PathBuf>, String> {
-        let mut command = Command::new(self.program());
-        command.args(["volume", "inspect", "--", volume]);
-        let found: Vec<NamedVolume> = decode(&call(command, patience)?)?;
-        Ok(found.first().and_then(NamedVolume::bound_folder))
-    }
-
-    fn program(self) -> &'static str {
-        match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
-        }
-    }
-}
-
-pub(super) fn compose(file: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(Engine::Docker.program());
-    command.args(["compose", "--file"]).arg(file).args(arguments);
-    command
-}
-
-pub(super) fn look_at_project(file: &Path, patience: Patience<'_>) -> Result<Look, String> {
-    let described = for_project(file, "inspect", patience)?;
-    described.map_or_else(|| Ok(Look::default()), |text| parse(&text))
-}
-
-pub(super) fn stop_project(file: &Path, patience: Patience<'_>) -> Result<(), String> {
-    call(compose(file, &["stop"]), patience)?;
-    // Compose leaves out the containers of services that the file does not have any more.
-    for_project(file, "stop", patience).map(drop)
-}
-
-/// Runs a command of Docker on all containers of a project, unless it has none.
-fn for_project(file: &Path, verb: &str, patience: Patience<'_>) -> Result<Option<String>, String> {
-    let ids = call(compose(file, &["ps", "--all", "--quiet"]), patience)?;
-    match &Vec::from_iter(ids.split_whitespace())[..] {
-        [] => Ok(None),
-        ids => call(Engine::Docker.command(verb, ids), patience).map(Some),
-    }
-}
-
-/// The writable volumes in a project's file. A backup host may have no containers, or old ones.
-pub(super) fn volumes_of_project(file: &Path, patience: Patience<'_>) -> Result<Vec<Volume>, String> {
-    let project: Project = decode(&call(compose(file, &["config", "--format", "json"]), patience)?)?;
-    project.volumes(|name| Engine::Docker.bound_folder(name, patience))
-}
-
-/// Names an image that this host lacks. A takeover must not depend on a registry or a build.
-pub(super) fn find_images(file: &Path) -> Result<(), String> {
-    let images = call(compose(file, &["config", "--images"]), Patience::QUESTION)?;
-    images.split_whitespace().try_for_each(|image| {
-        let mut command = Command::new(Engine::Docker.program());
-        command.args(["image", "inspect", "--", image]);
-        let found = call(command, Patience::QUESTION).map(drop);
-        found.map_err(|failure| format!("the image {image} is missing, so pull or build it: {failure}"))
-    })
-}
+/// The exit code after SIGKILL.
+const KILLED: i32 = 128 + nix::libc::SIGKILL;
 
 /// The fields that both engines have.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Container {
-    id: String,
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Container {
+    pub(super) id: String,
     name: String,
+    pub(super) created: String,
+    image: String,
+    path: String,
+    args: Option<Vec<String>>,
     state: State,
     config: Config,
+    host_config: HostConfig,
     mounts: Option<Vec<Mount>>,
+    /// Its service in a project, or else its name.
+    #[serde(skip)]
+    pub(super) part: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 struct State {
     status: String,
     exit_code: i32,
-    #[serde(default)]
-    finished_at: String,
+    health: Option<Health>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Health {
+    status: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 struct Config {
+    hostname: String,
+    image: String,
+    user: String,
+    env: Option<Vec<String>>,
     labels: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct HostConfig {
+    auto_remove: bool,
+    restart_policy: Option<Policy>,
+    port_bindings: Option<BTreeMap<String, Option<Vec<Binding>>>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Policy {
+    name: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Binding {
+    host_port: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 struct Mount {
-    name: Option<String>,
-    #[serde(default)]
+    #[serde(rename = "Type")]
+    kind: String,
+    name: String,
     source: PathBuf,
     destination: PathBuf,
     #[serde(rename = "RW")]
     is_writable: bool,
 }
 
-/// As `volume inspect` describes it, or a project's file.
-#[derive(Deserialize)]
-struct NamedVolume {
-    #[serde(alias = "Name")]
-    name: String,
-    #[serde(alias = "Options")]
-    driver_opts: Option<BTreeMap<String, String>>,
-    #[serde(default)]
-    external: bool,
-}
-
-impl NamedVolume {
-    fn bound_folder(&self) -> Option<PathBuf> {
-        self.driver_opts.as_ref()?.get("device").map(PathBuf::from)
+impl Container {
+    pub(super) fn name(&self) -> &str {
+        self.name.trim_start_matches('/')
     }
-}
 
-#[derive(Deserialize)]
-struct Project {
-    services: BTreeMap<String, ProjectService>,
-    #[serde(default)]
-    volumes: BTreeMap<String, NamedVolume>,
-}
-
-#[derive(Deserialize)]
-struct ProjectService {
-    #[serde(default)]
-    volumes: Vec<ProjectMount>,
-}
-
-#[derive(Deserialize)]
-struct ProjectMount {
-    /// A path, or a key of the project's volumes. Memory and anonymous volumes have none.
-    source: Option<String>,
-    target: PathBuf,
-    #[serde(default)]
-    read_only: bool,
-}
-
-impl Project {
-    fn volumes(
-        &self,
-        bound_folder: impl Fn(&str) -> Result<Option<PathBuf>, String>,
-    ) -> Result<Vec<Volume>, String> {
-        let mut volumes = Vec::new();
-        for (name, service) in &self.services {
-            for mount in service.volumes.iter().filter(|it| !it.read_only) {
-                let Some(source) = &mount.source else { continue };
-                let folder = match self.volumes.get(source) {
-                    Some(named) if named.external => bound_folder(&named.name)?,
-                    named => named.and_then(NamedVolume::bound_folder),
-                };
-                volumes.push(Volume {
-                    container: name.clone(),
-                    name: None,
-                    source: folder.unwrap_or_else(|| source.into()),
-                    destination: mount.target.clone(),
-                });
-            }
-        }
-        Ok(volumes)
+    /// The value of one of Compose's labels, such as `service`.
+    pub(super) fn label(&self, name: &str) -> &str {
+        let labels = self.config.labels.as_ref();
+        let value = labels.and_then(|it| it.get(&format!("com.docker.compose.{name}")));
+        value.map_or("", String::as_str)
     }
-}
 
-fn decode<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    serde_json::from_str(text).map_err(|error| format!("the engine's answer cannot be read: {error}"))
-}
+    pub(super) fn runs(&self) -> bool {
+        matches!(
+            &*self.state.status,
+            "running" | "paused" | "restarting" | "stopping"
+        )
+    }
 
-fn parse(text: &str) -> Result<Look, String> {
-    let containers: Vec<Container> = decode(text)?;
-    let mut look = Look::default();
-    for container in containers {
-        let member = Member::Container(container.id);
-        look.members.push(member.clone());
-        // A command under `docker compose run` is frozen with the project, but may end as it likes.
-        let labels = container.config.labels.unwrap_or_default();
-        if labels
-            .get("com.docker.compose.oneoff")
-            .is_some_and(|it| it == "True")
-        {
-            continue;
-        }
-        let name = container.name.trim_start_matches('/');
-        let mounts = container.mounts.unwrap_or_default();
+    /// Whether the engine deletes it when it stops.
+    pub(super) fn is_removed_at_stop(&self) -> bool {
+        self.host_config.auto_remove
+    }
+
+    /// Empty if the engine never starts it by itself.
+    pub(super) fn restart_policy(&self) -> &str {
+        let policy = self.host_config.restart_policy.as_ref();
+        policy
+            .map(|it| &*it.name)
+            .filter(|it| *it != "no")
+            .unwrap_or_default()
+    }
+
+    /// Its host name, if an engine has chosen that: the first digits of a container's id.
+    pub(super) fn chosen_hostname(&self) -> Option<&str> {
+        let name = &*self.config.hostname;
+        (name.len() == 12 && name.bytes().all(|it| it.is_ascii_hexdigit())).then_some(name)
+    }
+
+    /// The paths at which it has a folder or file of the host.
+    pub(super) fn destinations(&self) -> impl Iterator<Item = &PathBuf> {
+        self.mounts.iter().flatten().map(|it| &it.destination)
+    }
+
+    /// The conditions on which the other containers of its project wait for it.
+    pub(super) fn awaited<'a>(&'a self, all: &'a [Self]) -> impl Iterator<Item = &'a str> {
+        let dependencies = all.iter().flat_map(|it| it.label("depends_on").split(','));
+        dependencies.filter_map(|it| it.strip_prefix(&self.part)?.strip_prefix(':')?.split(':').next())
+    }
+
+    /// Whether it has ended with success, and nothing declares that it is to keep running.
+    pub(super) fn is_done(&self, all: &[Self]) -> bool {
+        let is_awaited = |condition| self.awaited(all).any(|it| it == condition);
+        let is_server = matches!(self.restart_policy(), "always" | "unless-stopped")
+            || is_awaited("service_healthy")
+            || !self.ports().is_empty();
+        let has_succeeded = self.state.status == "exited" && self.state.exit_code == 0;
+        has_succeeded && (is_awaited("service_completed_successfully") || !is_server)
+    }
+
+    fn ports(&self) -> BTreeSet<String> {
+        let all = self.host_config.port_bindings.iter().flatten();
+        all.flat_map(|(port, bindings)| bindings.iter().flatten().map(move |it| (it, port)))
+            .map(|(binding, port)| format!("{}:{port}", binding.host_port))
+            .collect()
+    }
+
+    fn volumes(&self) -> impl Iterator<Item = &Mount> {
+        let mounts = self.mounts.iter().flatten();
+        mounts.filter(|it| matches!(&*it.kind, "bind" | "volume"))
+    }
+
+    fn failure(&self) -> Failure {
+        let (part, code) = (format!("the container {}", self.name()), self.state.exit_code);
         // Many a stateless container ignores its stop signal, and has nothing to save.
-        let could_save = mounts.iter().any(|it| it.is_writable);
-        match (container.state.status.as_str(), container.state.exit_code) {
-            ("running" | "paused" | "restarting" | "stopping", _) => look.running.push(member),
-            // A step that the project runs once, such as a migration.
-            (_, 0) => {}
-            (_, code) => look.failures.push(Failure {
-                part: format!("the container {name}"),
-                code: u8::try_from(code).unwrap_or(u8::MAX),
-                was_killed: could_save && code == 128 + nix::libc::SIGKILL,
-                at: container.state.finished_at,
-            }),
+        let was_killed = code == KILLED && self.volumes().any(|it| it.is_writable);
+        Failure {
+            what: match &*self.state.status {
+                "created" => format!("{part} was created, but not started"),
+                _ => format!("{part} has ended with exit code {code}"),
+            },
+            code: u8::try_from(code).unwrap_or(u8::MAX),
+            killed: was_killed.then_some(part),
         }
-        look.destinations
-            .extend(mounts.iter().map(|it| it.destination.clone()));
-        let writable = mounts
-            .into_iter()
-            .filter(|it| it.is_writable && it.source.is_absolute());
-        look.volumes.extend(writable.map(|mount| Volume {
-            container: name.to_owned(),
-            name: mount.name.filter(|it| !it.is_empty()),
-            source: mount.source,
-            destination: mount.destination,
-        }));
     }
-    Ok(look)
+
+    /// `named` has the storage of each named volume.
+    fn setup(&self, named: &BTreeMap<String, Storage>) -> Setup {
+        let volumes = self.volumes().map(|mount| Volume {
+            is_writable: mount.is_writable,
+            holder: format!("{}{}", self.part, self.label("container-number")),
+            part: self.part.clone(),
+            destination: mount.destination.clone(),
+            name: Some(mount.name.clone()).filter(|it| !it.is_empty() && !Volume::is_made_up(it)),
+            storage: named
+                .get(&mount.name)
+                .cloned()
+                .unwrap_or_else(|| Storage::Path(mount.source.clone())),
+        });
+        let words = [&self.path].into_iter().chain(self.args.iter().flatten());
+        // An empty entry point is none.
+        let command = Vec::from_iter(words.filter(|it| !it.is_empty()));
+        Setup {
+            part: self.part.clone(),
+            image_name: self.config.image.clone(),
+            image: self.image.clone(),
+            environment: variables(self.config.env.iter().flatten()),
+            settings: BTreeMap::from([
+                ("command", json!(command)),
+                ("user", json!(self.config.user)),
+                ("published ports", json!(self.ports())),
+            ]),
+            volumes: volumes.collect(),
+        }
+    }
+}
+
+pub(super) fn setups(
+    engine: Engine,
+    containers: &[&Container],
+    patience: Patience<'_>,
+) -> Result<Vec<Setup>, String> {
+    let mounts = containers.iter().flat_map(|it| it.volumes());
+    let names = Vec::from_iter(mounts.map(|it| &*it.name).filter(|it| !it.is_empty()));
+    let named = engine.volumes(&names, patience)?;
+    Ok(containers.iter().map(|it| it.setup(&named)).collect())
+}
+
+pub(super) fn look_at_one(engine: Engine, name: &str, patience: Patience<'_>) -> Result<Look, String> {
+    let mut containers = engine.containers(&[name], patience)?;
+    containers
+        .iter_mut()
+        .for_each(|it| it.part = it.name().to_owned());
+    let members = Vec::from_iter(containers.iter().map(|it| Member::Container(it.id.clone())));
+    let failures = Vec::from_iter(containers.iter().filter(|it| !it.runs()).map(Container::failure));
+    Ok(Look {
+        running: if failures.is_empty() {
+            members.clone()
+        } else {
+            Vec::new()
+        },
+        members,
+        failures,
+        containers,
+        ..Look::default()
+    })
+}
+
+/// Judges the containers of a project. Only the services that the record names can fail.
+pub(super) fn judge(mut containers: Vec<Container>, record: &Record) -> Look {
+    let member = |it: &Container| Member::Container(it.id.clone());
+    let members = containers.iter().map(member).collect();
+    // A command under `docker compose run` is frozen with the project, but may end as it likes.
+    containers.retain(|it| it.label("oneoff") != "True");
+    containers
+        .iter_mut()
+        .for_each(|it| it.part = it.label("service").to_owned());
+    let wanted = || containers.iter().filter(|it| record.has(&it.part));
+    let down = wanted().filter(|it| !it.runs() && !it.is_done(&containers));
+    let missing = record
+        .parts
+        .keys()
+        .filter(|part| wanted().all(|it| it.part != **part));
+    let missing = missing.map(|part| Failure {
+        what: format!("the service {part} has no container"),
+        code: 1,
+        killed: None,
+    });
+    let is_starting = |it: &Container| it.runs() && it.state.health.iter().any(|it| it.status == "starting");
+    Look {
+        members,
+        running: containers.iter().filter(|it| it.runs()).map(member).collect(),
+        failures: missing.chain(down.map(Container::failure)).collect(),
+        is_changing: wanted().any(|it| it.state.status == "created" || is_starting(it)),
+        containers,
+        unit: None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
-    use super::super::volumes;
     use super::*;
 
-    fn container(id: &str, status: &str, code: i32, mounts: &Value) -> Value {
-        let state = json!({"Status": status, "ExitCode": code});
-        json!({"Id": id, "Name": "/shop", "State": state, "Config": {"Labels": null}, "Mounts": mounts})
+    /// `more` has further fields of the engine's record.
+    fn container(service: &str, status: &str, code: i32, depends_on: &str, more: &Value) -> Container {
+        let labels =
+            json!({"com.docker.compose.service": service, "com.docker.compose.depends_on": depends_on});
+        let mut all = json!({"Id": service, "State": {"Status": status, "ExitCode": code}, "Config": {"Labels": labels}});
+        all.as_object_mut()
+            .unwrap()
+            .extend(more.as_object().cloned().unwrap_or_default());
+        serde_json::from_value(all).unwrap()
+    }
+
+    fn look(depends_on: &str, db: Container) -> Look {
+        let mut record = Record::default();
+        record
+            .parts
+            .extend(["web", "db"].map(|it| (it.to_owned(), Default::default())));
+        judge(
+            vec![container("web", "running", 0, depends_on, &Value::Null), db],
+            &record,
+        )
     }
 
     #[test]
-    fn a_step_that_has_succeeded_is_no_failure_of_its_project() {
-        let look_with = |code| {
-            let all = [("a", "running", 0), ("b", "exited", code)];
-            let all = all.map(|(id, status, code)| container(id, status, code, &Value::Null));
-            parse(&json!(all).to_string()).unwrap()
-        };
-        let look = look_with(0);
+    fn an_exit_with_0_is_a_failure_where_the_project_declares_a_server() {
+        let policy = |name| json!({"HostConfig": {"RestartPolicy": {"Name": name}}});
+        let published = json!({"HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": "80"}]}}});
+        for (depends_on, more, is_failure) in [
+            ("", Value::Null, false),
+            ("db:service_started:false", policy("no"), false),
+            ("dba:service_healthy:false", policy("on-failure"), false),
+            (
+                "db:service_completed_successfully:false",
+                published.clone(),
+                false,
+            ),
+            (
+                "mail:service_started:false,db:service_healthy:false",
+                Value::Null,
+                true,
+            ),
+            ("", policy("unless-stopped"), true),
+            ("", published, true),
+        ] {
+            let look = look(depends_on, container("db", "exited", 0, "", &more));
+            assert_eq!(
+                look.failures.len(),
+                usize::from(is_failure),
+                "{depends_on} {more}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_recorded_service_fails_and_one_that_is_being_replaced_is_awaited() {
+        let other = look("", container("tools", "exited", 3, "", &Value::Null));
         assert_eq!(
-            (look.members.len(), look.running.len(), look.failures.len()),
-            (2, 1, 0)
+            Vec::from_iter(other.failures.iter().map(|it| &*it.what)),
+            ["the service db has no container"]
         );
-        assert_eq!(look_with(137).failures[0].code, 137);
+        assert!(!other.is_changing && look("", container("db", "created", 0, "", &Value::Null)).is_changing);
     }
 
     #[test]
     fn a_kill_counts_only_for_a_container_that_could_have_saved_something() {
         for (is_writable, code, counts) in [(true, 137, true), (true, 143, false), (false, 137, false)] {
-            let mounts = json!([{"Source": "/srv", "Destination": "/data", "RW": is_writable}]);
-            let look = parse(&json!([container("a", "exited", code, &mounts)]).to_string());
-            assert_eq!(look.unwrap().failures[0].was_killed, counts);
+            let mounts = json!({"Mounts": [{"Type": "bind", "RW": is_writable}]});
+            let look = look("", container("db", "exited", code, "", &mounts));
+            assert_eq!(look.failures[0].killed.is_some(), counts);
         }
-    }
-
-    #[test]
-    fn only_writable_volumes_on_other_file_systems_are_named() {
-        let mount = |from, to, is_writable| json!({"Source": from, "Destination": to, "RW": is_writable});
-        let mounts = json!([
-            mount("/proc/sys", "/data", true),
-            mount("/usr", "/data/uploads", true),
-            mount("/etc", "/settings", false),
-            mount("/dev", "/dev", true),
-            mount("", "/tmp", true),
-        ]);
-        let text = json!([container("a", "running", 0, &mounts)]).to_string();
-        let volumes = parse(&text).unwrap().volumes;
-        // Here /proc plays the kept directory.
-        let warning = |all, accepted: &str| volumes::judge_mounted(all, "/proc".as_ref(), &[accepted.into()]);
-        let named = warning(&volumes, "/other").unwrap();
-        assert!(named.contains(": /data/uploads of shop (from /usr). "), "{named}");
-        assert_eq!(warning(&volumes, "/data/uploads"), None);
-        assert!(
-            warning(&volumes[1..], "/data")
-                .unwrap()
-                .contains("no container has")
-        );
-    }
-
-    #[test]
-    fn a_projects_named_volumes_lead_to_the_folders_that_they_are_bound_to() {
-        let mount = |from, to| json!({"source": from, "target": to});
-        let project = json!({
-            "services": {"app": {}, "db": {"volumes": [
-                mount("/srv/wiki/db", "/data"),
-                mount("plain", "/plain"),
-                mount("bound", "/bound"),
-                mount("other", "/other"),
-                {"source": "/etc", "target": "/settings", "read_only": true},
-                {"type": "tmpfs", "target": "/tmp"},
-            ]}},
-            "volumes": {
-                "plain": {"name": "wiki_plain"},
-                "bound": {"name": "wiki_bound", "driver_opts": {"o": "bind", "device": "/srv/wiki/b"}},
-                "other": {"name": "made", "external": true},
-            },
-        });
-        let project: Project = decode(&project.to_string()).unwrap();
-        let volumes = project.volumes(|name| Ok(Some(Path::new("/srv").join(name))));
-        let sources = Vec::from_iter(volumes.unwrap().into_iter().map(|it| it.source));
-        assert_eq!(
-            sources,
-            ["/srv/wiki/db", "plain", "/srv/wiki/b", "/srv/made"].map(PathBuf::from)
-        );
     }
 }

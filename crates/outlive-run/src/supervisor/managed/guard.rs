@@ -24,6 +24,7 @@ use super::Managed;
 use super::cgroups::{self, Member};
 use super::command::Patience;
 use super::kept_mount::KeptMount;
+use super::record::Record;
 use crate::cgroup::Cgroup;
 use crate::program::{ALARM, Channel, Freezer};
 use crate::stage;
@@ -144,7 +145,7 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         ..Patience::QUESTION
     };
     // Without a member, the supervisor has started nothing, and may never have had the turn.
-    let has_failed = !parts.members.is_empty() && managed.stop(patience).is_err();
+    let has_failed = !parts.members.is_empty() && managed.stop(&Record::default(), patience).is_err();
     kill();
     i32::from(has_failed)
 }

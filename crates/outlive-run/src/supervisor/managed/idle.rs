@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Interval between two questions to the manager while the host has all that it needs.
 const CHECK_EVERY: Duration = Duration::from_secs(15);
 /// The same while it lacks something.
-const RECHECK_EVERY: Duration = Duration::from_secs(2);
+const RECHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// Watches until it is dropped, and stops the service whenever something else has started it.
 pub(in crate::supervisor) struct Idle {
@@ -46,7 +46,7 @@ fn keep_idle(service: &Service, ends: &Receiver<()>, remarks: &SyncSender<String
     while ends.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
         let census = cgroups::census(&[]);
         let pause = service.lack().map_or(CHECK_EVERY, |_| RECHECK_EVERY);
-        if census != known || checked_at.elapsed() >= pause {
+        if census != known || !service.is_checked() || checked_at.elapsed() >= pause {
             service.check();
             (known, checked_at) = (census, Instant::now());
         }
@@ -57,7 +57,7 @@ fn keep_idle(service: &Service, ends: &Receiver<()>, remarks: &SyncSender<String
             && matches!(turn.take(&is_wanted), Ok(true))
         {
             service.kill();
-            let stopped = managed.stop(Patience::QUESTION);
+            let stopped = service.stop(Patience::QUESTION);
             drop(remarks.try_send(format!(
                 "the {managed} was started on this backup host, and was killed: let only `outlive run` start it{}",
                 stopped.err().map(|failure| format!("; {failure}")).unwrap_or_default()

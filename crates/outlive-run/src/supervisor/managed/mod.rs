@@ -8,41 +8,53 @@
 //! The [manager](Managed) starts and stops the service, which so keeps its user, sandbox and
 //! limits. Safety never waits for the manager: the [guard] freezes and kills the service through
 //! its [cgroups]. They are found by their names each time, since a restart makes new ones.
+//!
+//! - The manager's own records say what runs. The owner keeps a [record] of that in the region, and
+//!   another host starts the service only if it would run the same.
+//! - The [volumes] of containers move into the directory, and leave [links] behind.
+//! - [Conditions](conditions) keep the manager from starting the service on another host.
 
 mod cgroups;
 mod command;
+mod conditions;
 mod containers;
+mod engine;
+mod first_start;
 pub(crate) mod guard;
+mod hostnames;
 mod idle;
 mod kept_mount;
+mod links;
+mod project;
+mod record;
 mod run;
+mod service;
 mod unit;
 mod volumes;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::time::Duration;
+use std::path::PathBuf;
 
-use outlive_directory::lock;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::cgroups::move_to_guards;
-pub use self::containers::Engine;
+pub(super) use self::cgroups::{container_of, move_to_guards};
+pub use self::engine::Engine;
+pub use self::first_start::put_back;
 pub(super) use self::idle::Idle;
 pub(super) use self::run::Run;
+pub(super) use self::service::{Recorder, Service};
 
 use self::cgroups::Member;
 use self::command::{Patience, call};
-use self::volumes::Volume;
-use super::SupervisorError;
-use crate::cgroup::Cgroup;
+use self::containers::Container;
+use self::record::Record;
+use self::unit::Unit;
 
 /// A service that another manager starts and stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Managed {
-    /// The unit of systemd with this name.
+    /// The unit of systemd with this name, and the units that stop with it.
     Unit(String),
     /// A container that exists already.
     Container {
@@ -51,7 +63,7 @@ pub enum Managed {
         /// `None`: the engine that has a container of this name.
         engine: Option<Engine>,
     },
-    /// The project of Docker Compose in the file with this absolute path.
+    /// The project of Docker Compose that uses the file with this absolute path.
     Compose(PathBuf),
 }
 
@@ -63,71 +75,61 @@ struct Look {
     /// The parts that must have processes now.
     running: Vec<Member>,
     failures: Vec<Failure>,
-    /// The writable ones.
-    volumes: Vec<Volume>,
-    /// The paths at which its containers have a folder or file of the host.
-    destinations: Vec<PathBuf>,
-    /// The manager passes sockets to the service, and those belong to another cgroup.
-    inherits_sockets: bool,
+    /// Somebody is replacing a part, or waits for one to get ready.
+    is_changing: bool,
+    /// The oldest first, without those of `docker compose run`.
+    containers: Vec<Container>,
+    unit: Option<Unit>,
 }
 
-/// A part of a service that has ended badly.
+/// A part of a service that should run, and does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Failure {
-    /// Its name in a sentence.
-    part: String,
+    /// What has happened, as a sentence.
+    what: String,
     code: u8,
-    /// It had files to save, and has ended by SIGKILL, as after its manager's time for a stop.
-    was_killed: bool,
-    /// The manager's words for the time, which tell one failure of a container from the next.
-    at: String,
+    /// Its name in a sentence, if it had files to save and has ended by SIGKILL, as after its
+    /// manager's time for a stop.
+    killed: Option<String>,
 }
 
 impl Managed {
-    fn look(&self, patience: Patience<'_>) -> Result<Look, String> {
+    /// The record names the parts that should run.
+    fn look(&self, record: &Record, patience: Patience<'_>) -> Result<Look, String> {
         match self {
-            Self::Unit(name) => unit::look(name, patience),
-            Self::Container { name, .. } => self.engine()?.inspect(&[name], patience),
-            Self::Compose(file) => containers::look_at_project(file, patience),
+            Self::Unit(name) => unit::look(name, record, patience),
+            Self::Container { name, .. } => containers::look_at_one(self.engine()?, name, patience),
+            Self::Compose(file) => Ok(containers::judge(project::containers(file, patience)?, record)),
         }
     }
 
-    /// Makes the service's parts, so that they are known before they run.
-    fn create(&self, patience: Patience<'_>) -> Result<(), String> {
+    /// Starts the parts that the record names. They must exist.
+    fn start(&self, look: &Look, record: &Record, patience: Patience<'_>) -> Result<(), String> {
         match self {
-            Self::Unit(name) => {
-                // Starts on the empty mount point may have used up the unit's limit. The command
-                // fails for a unit that has never run.
-                drop(call(unit::systemctl("reset-failed", name), patience));
-                Ok(())
+            Self::Unit(name) => unit::start(name, look, patience),
+            Self::Container { name, .. } => {
+                call(self.engine()?.on_containers("start", &[name]), patience).map(drop)
             }
-            Self::Container { .. } => Ok(()),
-            Self::Compose(file) => call(containers::compose(file, &["up", "--no-start"]), patience).map(drop),
+            Self::Compose(_) => project::order("start", &look.containers, |it| record.has(it), patience),
         }
     }
 
-    fn start(&self, patience: Patience<'_>) -> Result<(), String> {
-        let command = match self {
-            Self::Unit(name) => unit::systemctl("start", name),
-            Self::Container { name, .. } => self.engine()?.command("start", &[name]),
-            Self::Compose(file) => containers::compose(file, &["up", "--detach"]),
-        };
-        call(command, patience).map(drop)
+    fn stop(&self, record: &Record, patience: Patience<'_>) -> Result<(), String> {
+        match self {
+            Self::Unit(name) => unit::stop(name, record, patience),
+            Self::Container { name, .. } => {
+                call(self.engine()?.on_containers("stop", &[name]), patience).map(drop)
+            }
+            Self::Compose(file) => project::stop(file, patience),
+        }
     }
 
-    fn stop(&self, patience: Patience<'_>) -> Result<(), String> {
-        let command = match self {
-            Self::Unit(name) => unit::systemctl("stop", name),
-            Self::Container { name, .. } => self.engine()?.command("stop", &[name]),
-            Self::Compose(file) => return containers::stop_project(file, patience),
-        };
-        call(command, patience).map(drop)
-    }
-
+    /// A unit's is that of Quadlet, and is asked only for such a unit.
     fn engine(&self) -> Result<Engine, String> {
         match self {
+            Self::Unit(_) => Ok(Engine::Podman),
             Self::Container { name, engine } => engine.map_or_else(|| Engine::with_container(name), Ok),
-            _ => Ok(Engine::Docker),
+            Self::Compose(_) => Ok(Engine::Docker),
         }
     }
 }
@@ -144,159 +146,5 @@ impl fmt::Display for Managed {
                 file.file_name().unwrap_or_default().display()
             ),
         }
-    }
-}
-
-/// A managed service on this host, whether or not it runs.
-pub(super) struct Service {
-    managed: Mutex<Managed>,
-    /// The mount point.
-    directory: PathBuf,
-    /// Paths in a container whose loss the operator has accepted.
-    not_kept: Vec<PathBuf>,
-    /// What the manager has said last.
-    known: Mutex<Look>,
-    /// What the last [check](Self::check) has found: a warning, or why this host cannot start it.
-    fitness: Mutex<Result<Option<String>, String>>,
-}
-
-impl Service {
-    /// Fails if this host can never run a managed service, or not with this directory.
-    pub(super) fn new(
-        managed: &Managed,
-        directory: &Path,
-        not_kept: &[PathBuf],
-    ) -> Result<Self, SupervisorError> {
-        cgroups::require().map_err(SupervisorError::Managed)?;
-        if let Managed::Compose(file) = managed
-            && file
-                .canonicalize()
-                .as_ref()
-                .unwrap_or(file)
-                .starts_with(directory)
-        {
-            return Err(SupervisorError::Managed(format!(
-                "{} is inside --dir, which is empty on a backup host: keep the file outside, or give --dir the subfolder with the data",
-                file.display()
-            )));
-        }
-        let service = Self {
-            managed: Mutex::new(managed.clone()),
-            directory: directory.to_owned(),
-            not_kept: not_kept.to_vec(),
-            known: Mutex::default(),
-            fitness: Mutex::new(Ok(None)),
-        };
-        service.check();
-        Ok(service)
-    }
-
-    /// Why this host cannot start the service, as far as is known.
-    pub(super) fn lack(&self) -> Option<String> {
-        lock(&self.fitness).clone().err()
-    }
-
-    /// Names the volumes that would not be kept if this host started the service.
-    pub(super) fn warning(&self) -> Option<String> {
-        lock(&self.fitness).clone().ok().flatten()
-    }
-
-    /// Stops the service in good order, before its directory is moved.
-    pub(super) fn stop(&self, limit: Duration) -> Result<(), String> {
-        match self.lack() {
-            Some(lack) => Err(lack),
-            None => self.managed().stop(Patience::of(limit)),
-        }
-    }
-
-    /// The processes in its cgroups.
-    pub(super) fn processes(&self) -> Vec<u32> {
-        self.cgroups().iter().flat_map(Cgroup::processes).collect()
-    }
-
-    /// Whether this thread is in one of its cgroups. `None` if `/proc` does not tell.
-    pub(super) fn has_thread(&self, thread: u32) -> Option<bool> {
-        let cgroup = Cgroup::of_thread(thread)?;
-        let known = lock(&self.known);
-        Some(
-            cgroup
-                .path()
-                .ancestors()
-                .any(|it| known.members.iter().any(|member| member.has_cgroup(it))),
-        )
-    }
-
-    /// Whether it sends through sockets that were not created in its cgroups.
-    pub(super) fn inherits_sockets(&self) -> bool {
-        lock(&self.known).inherits_sockets
-    }
-
-    /// Whether its files have the same paths as on the host.
-    pub(super) fn is_unit(&self) -> bool {
-        matches!(*lock(&self.managed), Managed::Unit(_))
-    }
-
-    /// Asks the manager whether this host has all that a start needs.
-    fn check(&self) {
-        let checked = self.look(Patience::QUESTION).and_then(|look| {
-            if let Managed::Compose(file) = self.managed() {
-                containers::find_images(&file)?;
-            }
-            self.judge_volumes(look.volumes, Patience::QUESTION)
-        });
-        *lock(&self.fitness) = checked;
-    }
-
-    /// [Judges](volumes::judge_planned) the volumes before a start. `listed` are those of the
-    /// containers that exist.
-    fn judge_volumes(
-        &self,
-        mut listed: Vec<Volume>,
-        patience: Patience<'_>,
-    ) -> Result<Option<String>, String> {
-        match self.managed() {
-            Managed::Unit(_) => return Ok(None),
-            Managed::Compose(file) => listed = containers::volumes_of_project(&file, patience)?,
-            container @ Managed::Container { .. } => {
-                for volume in &mut listed {
-                    if let Some(name) = &volume.name
-                        && let Some(folder) = container.engine()?.bound_folder(name, patience)?
-                    {
-                        volume.source = folder;
-                    }
-                }
-            }
-        }
-        volumes::judge_planned(&listed, &self.directory, &self.not_kept)
-    }
-
-    fn look(&self, patience: Patience<'_>) -> Result<Look, String> {
-        let mut managed = self.managed();
-        // Once it is known, a hung daemon of the other engine delays nothing.
-        let found = managed.engine()?;
-        if let Managed::Container { engine, .. } = &mut managed {
-            *engine = Some(found);
-        }
-        lock(&self.managed).clone_from(&managed);
-        let look = managed.look(patience)?;
-        lock(&self.known).clone_from(&look);
-        Ok(look)
-    }
-
-    fn managed(&self) -> Managed {
-        lock(&self.managed).clone()
-    }
-
-    pub(super) fn cgroups(&self) -> Vec<Cgroup> {
-        let members = lock(&self.known).members.clone();
-        cgroups::of(&members)
-    }
-
-    fn has_processes(&self) -> bool {
-        self.cgroups().iter().any(Cgroup::is_populated)
-    }
-
-    pub(super) fn kill(&self) {
-        self.cgroups().iter().for_each(Cgroup::kill);
     }
 }

@@ -1,93 +1,245 @@
-//! Which volumes of a service's containers are kept.
+//! Where the writable volumes of a service's containers are, and where they belong.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use outlive_directory::is_expendable;
 
-use crate::supervisor::health::outside::{device_of, is_transient};
+use super::cgroups::ID_DIGITS;
+use super::links;
+use crate::supervisor::health::outside::is_transient;
 
 /// As many symbolic links as Linux follows in one path.
 const MOST_LINKS: usize = 40;
+/// Only the key of an anonymous volume has this sign.
+const ANONYMOUS: char = '@';
 
-/// A folder or file of the host that a container may write.
+/// A folder or file of the host that a container has mounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Volume {
-    pub(super) container: String,
-    /// The engine's name for it, if it is a named volume.
-    pub(super) name: Option<String>,
-    /// Its path on the host, or its name in a project that has not run here.
-    pub(super) source: PathBuf,
+    /// The container's service, or else its name.
+    pub(super) part: String,
+    /// Tells the container from the others of its service, alike on each host.
+    pub(super) holder: String,
     /// Its path in the container.
     pub(super) destination: PathBuf,
+    /// The name that a user has given to a volume of the engine.
+    pub(super) name: Option<String>,
+    pub(super) storage: Storage,
+    pub(super) is_writable: bool,
 }
 
-/// A warning about the volumes of a service that runs. Their file system decides whether they are
-/// in the mount at `directory`.
-pub(super) fn judge_mounted(volumes: &[Volume], directory: &Path, accepted: &[PathBuf]) -> Option<String> {
-    let device = device_of(directory)?;
-    let is_kept = |volume: &&Volume| device_of(&volume.source) == Some(device);
-    let (kept, others): (Vec<_>, Vec<_>) = volumes.iter().partition(is_kept);
-    name_lost(&others, directory, accepted).or_else(|| kept.is_empty().then(|| none_kept(directory)))
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Storage {
+    /// A path that the user has chosen.
+    Path(PathBuf),
+    /// The engine's own folder, once the volume exists.
+    Engine(Option<PathBuf>),
+    Memory,
+    /// A device, a network's file system, or a plugin.
+    Foreign,
 }
 
-/// The same before a start, when only the paths can tell. Fails if nothing would be kept, because
-/// the service would then answer without its data.
-pub(super) fn judge_planned(
-    volumes: &[Volume],
-    directory: &Path,
-    accepted: &[PathBuf],
-) -> Result<Option<String>, String> {
-    let is_kept = |volume: &&Volume| leads_into(&volume.source, directory);
-    let (kept, others): (Vec<_>, Vec<_>) = volumes.iter().partition(is_kept);
-    match kept.is_empty() {
-        true => Err(none_kept(directory)),
-        false => Ok(name_lost(&others, directory, accepted)),
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// At this path in the directory.
+    Kept(PathBuf),
+    /// The folder `source` is to move into the directory, and the volume is then at `path` there.
+    Due {
+        key: String,
+        source: Option<PathBuf>,
+        path: PathBuf,
+    },
+    /// It need not survive its host, or the container only reads it.
+    Expendable,
+    Lost,
+}
+
+impl Volume {
+    /// Whether an engine has made this name up, for an anonymous volume.
+    pub(super) fn is_made_up(name: &str) -> bool {
+        name.len() == ID_DIGITS && name.bytes().all(|it| it.is_ascii_hexdigit())
     }
 }
 
-/// Follows links also where they dangle, since the directory is empty on a backup host.
-fn leads_into(path: &Path, directory: &Path) -> bool {
+impl Place {
+    /// Stands for it on any host, unless it is not in the directory.
+    pub(super) fn text(&self) -> Option<String> {
+        let (Self::Kept(path) | Self::Due { path, .. }) = self else {
+            return None;
+        };
+        let text = PathBuf::from_iter(path.components())
+            .to_string_lossy()
+            .into_owned();
+        // Compose does not say beforehand which container will hold an anonymous volume.
+        let is_anonymous = path.starts_with(links::FOLDER) && text.contains(ANONYMOUS);
+        Some(if is_anonymous { ANONYMOUS.into() } else { text })
+    }
+}
+
+/// Finds the place of each volume of one service.
+pub(super) struct Places<'a> {
+    pub(super) directory: &'a Path,
+    /// Paths in a container whose loss the operator has accepted.
+    pub(super) accepted: &'a [PathBuf],
+    /// The folder of a Compose project, and the files that Compose needs.
+    pub(super) project: Option<(PathBuf, Vec<PathBuf>)>,
+    pub(super) volumes: Vec<&'a Volume>,
+}
+
+impl Places<'_> {
+    pub(super) fn of(&self, volume: &Volume) -> Place {
+        if let Storage::Path(path) | Storage::Engine(Some(path)) = &volume.storage
+            && let Some(inside) = within(path, self.directory)
+        {
+            return Place::Kept(inside);
+        }
+        match &volume.storage {
+            _ if self.is_accepted(volume) => Place::Expendable,
+            Storage::Engine(source) => {
+                let anonymous = || format!("{}{ANONYMOUS}{}", volume.holder, escaped(&volume.destination));
+                let key = volume.name.clone().unwrap_or_else(anonymous);
+                let (path, source) = (links::path_of(&key), source.clone());
+                Place::Due { key, source, path }
+            }
+            Storage::Path(path) => self.of_path(path),
+            Storage::Memory => Place::Expendable,
+            Storage::Foreign => Place::Lost,
+        }
+    }
+
+    /// The key and the folder of each volume that is to move into the directory.
+    pub(super) fn due(&self) -> Vec<(String, PathBuf)> {
+        let mut due = Vec::<(String, PathBuf)>::new();
+        for volume in &self.volumes {
+            if let Place::Due {
+                key,
+                source: Some(source),
+                ..
+            } = self.of(volume)
+                && due.iter().all(|(_, other)| *other != source)
+            {
+                due.push((key, source));
+            }
+        }
+        due
+    }
+
+    /// Fails if a volume would be lost with this host, or if nothing would be kept.
+    pub(super) fn refuse_loss(&self) -> Result<(), String> {
+        let directory = self.directory.display();
+        let lost = self
+            .volumes
+            .iter()
+            .filter(|it| self.of(it) == Place::Lost)
+            .map(|it| {
+                let source = match &it.storage {
+                    Storage::Path(path) => path.display().to_string(),
+                    _ => format!("the volume {}", it.name.as_deref().unwrap_or("of a driver")),
+                };
+                format!("{} of {} (from {source})", it.destination.display(), it.part)
+            });
+        if let Some(lost) = lost.reduce(|first, next| format!("{first}, {next}")) {
+            return Err(format!(
+                "these writable volumes would not survive this host, which refuses a start: {lost}. Mount each from a folder in {directory}, make it read-only, or accept its loss with `--not-kept PATH_IN_CONTAINER`"
+            ));
+        }
+        match self
+            .volumes
+            .iter()
+            .any(|it| it.is_writable && self.of(it).text().is_some())
+        {
+            true => Ok(()),
+            false => Err(format!(
+                "no container has a writable volume, so none of the service's data would be kept: give it a named volume, or mount {directory} into it"
+            )),
+        }
+    }
+
+    /// Names a path that a container mounts, and that neither this host nor the directory has.
+    pub(super) fn missing(&self) -> Option<(&Volume, &Path)> {
+        let due = self.due();
+        self.volumes.iter().find_map(|volume| {
+            let Storage::Path(path) = &volume.storage else {
+                return None;
+            };
+            let is_hosts =
+                self.of(volume) == Place::Expendable && due.iter().all(|(_, it)| !path.starts_with(it));
+            (is_hosts && !is_transient(path) && !path.exists()).then_some((*volume, &**path))
+        })
+    }
+
+    fn is_accepted(&self, volume: &Volume) -> bool {
+        !volume.is_writable || self.accepted.iter().any(|it| volume.destination.starts_with(it))
+    }
+
+    fn of_path(&self, path: &Path) -> Place {
+        // An engine makes a folder where nothing is.
+        let is_special = path.metadata().is_ok_and(|it| !it.is_dir() && !it.is_file());
+        if is_special || is_transient(path) || is_expendable(path) {
+            return Place::Expendable;
+        }
+        let own = self
+            .volumes
+            .iter()
+            .filter(|it| !self.is_accepted(it))
+            .filter_map(|it| match &it.storage {
+                Storage::Path(outer) if path.starts_with(outer) => Some((outer, self.in_project(outer)?)),
+                _ => None,
+            });
+        own.min().map_or(Place::Lost, |(outer, relative)| {
+            let key = format!("+{}", escaped(relative));
+            Place::Due {
+                path: links::path_of(&key).join(path.strip_prefix(outer).unwrap_or(path)),
+                source: Some(outer.clone()),
+                key,
+            }
+        })
+    }
+
+    /// The relative path of a folder in the project's own that can move, such as `./data`.
+    fn in_project<'p>(&self, path: &'p Path) -> Option<&'p Path> {
+        let (folder, files) = self.project.as_ref()?;
+        let is_needed = self.directory.starts_with(path) || files.iter().any(|it| it.starts_with(path));
+        let is_folder = path.symlink_metadata().ok().is_none_or(|it| it.is_dir());
+        let relative = path.strip_prefix(folder).ok()?;
+        (is_folder && !is_needed && path != folder).then_some(relative)
+    }
+}
+
+/// A path as one name.
+fn escaped(path: &Path) -> String {
+    let text = PathBuf::from_iter(path.components())
+        .to_string_lossy()
+        .into_owned();
+    text.replace('%', "%25")
+        .replace('/', "%2F")
+        .replace(ANONYMOUS, "%40")
+}
+
+/// Where a path leads in the directory. It follows links also where they dangle, since the
+/// directory is empty on a backup host, and it never asks the mount.
+fn within(path: &Path, directory: &Path) -> Option<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MOST_LINKS {
-        let is_directory = |it: &Path| it.canonicalize().is_ok_and(|it| it == directory);
-        if path.starts_with(directory) || path.ancestors().any(is_directory) {
-            return path.is_absolute();
+        if let Ok(inside) = path.strip_prefix(directory) {
+            return Some(inside.to_owned());
         }
-        let target = |link: &Path| Some(link.parent()?.join(fs::read_link(link).ok()?));
-        match path.ancestors().find_map(target) {
-            Some(target) => path = target,
-            None => break,
+        let mut outermost_first = Vec::from_iter(path.ancestors()).into_iter().rev();
+        let (link, target) = outermost_first.find_map(|it| Some((it, fs::read_link(it).ok()?)))?;
+        let mut next = link.parent()?.to_owned();
+        for part in target
+            .components()
+            .chain(path.strip_prefix(link).ok()?.components())
+        {
+            match part {
+                Component::ParentDir => drop(next.pop()),
+                part => next.push(part),
+            }
         }
+        path = next;
     }
-    false
-}
-
-fn name_lost(others: &[&Volume], directory: &Path, accepted: &[PathBuf]) -> Option<String> {
-    let lost = others.iter().filter(|it| {
-        // An engine makes a folder where nothing is.
-        let found = it.source.metadata().ok();
-        found.is_none_or(|it| it.is_dir() || it.is_file())
-            && !is_transient(&it.source)
-            && !is_expendable(&it.source)
-            && !accepted.iter().any(|path| it.destination.starts_with(path))
-    });
-    let named = lost.map(|it| {
-        let (destination, source) = (it.destination.display(), it.source.display());
-        format!("{destination} of {} (from {source})", it.container)
-    });
-    let named = named.reduce(|first, next| format!("{first}, {next}"))?;
-    Some(format!(
-        "these writable volumes do not survive this host: {named}. Mount each from a folder in {}, make it read-only, or accept that with `--not-kept PATH_IN_CONTAINER`",
-        directory.display()
-    ))
-}
-
-fn none_kept(directory: &Path) -> String {
-    format!(
-        "no container has a writable volume in {}, so none of the service's data is kept: mount that folder into it",
-        directory.display()
-    )
+    None
 }
 
 #[cfg(test)]
@@ -96,31 +248,55 @@ mod tests {
 
     use super::*;
 
+    /// The place of the first of these paths, in a project whose folder is `root`.
+    fn place(root: &Path, sources: &[&str]) -> Place {
+        let volumes = Vec::from_iter(sources.iter().map(|source| Volume {
+            part: "db".to_owned(),
+            holder: "db1".to_owned(),
+            destination: Path::new("/in").join(source.trim_start_matches('/')),
+            name: None,
+            storage: Storage::Path(root.join(source)),
+            is_writable: true,
+        }));
+        let places = Places {
+            directory: &root.join("shop"),
+            accepted: &["/in/cache".into()],
+            project: Some((root.to_owned(), vec![root.join("settings/.env")])),
+            volumes: volumes.iter().collect(),
+        };
+        places.of(&volumes[0])
+    }
+
     #[test]
-    fn a_volume_is_planned_in_the_directory_also_through_links_and_while_that_is_empty() {
+    fn a_path_is_kept_in_the_directory_also_through_links_and_while_that_is_empty() {
         let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().canonicalize().unwrap();
-        let directory = root.join("shop");
-        fs::create_dir(&directory).unwrap();
-        for (link, target) in [("whole", "shop"), ("part", "whole/db"), ("loop", "loop")] {
+        let root = &folder.path().canonicalize().unwrap();
+        fs::create_dir(root.join("sub")).unwrap();
+        for (link, target) in [("whole", "shop"), ("sub/part", "../whole/db"), ("loop", "loop")] {
             symlink(target, root.join(link)).unwrap();
         }
-        let judge = |sources: &[&str]| {
-            let volumes = sources.iter().map(|source| Volume {
-                container: "shop".to_owned(),
-                name: None,
-                source: root.join(source),
-                destination: "/data".into(),
-            });
-            judge_planned(&Vec::from_iter(volumes), &directory, &[])
-        };
-        for kept in ["shop", "shop/db", "whole/db", "part/files"] {
-            assert_eq!(judge(&[kept]), Ok(None), "{kept}");
+        for (source, inside) in [("shop", ""), ("whole/db", "db"), ("sub/part/files", "db/files")] {
+            assert_eq!(place(root, &[source]), Place::Kept(inside.into()), "{source}");
         }
-        for lost in ["shopp", "loop", "."] {
-            assert!(judge(&[lost]).unwrap_err().contains("no container has"), "{lost}");
+        assert_eq!(place(root, &["loop"]), Place::Lost);
+    }
+
+    #[test]
+    fn only_folders_of_the_project_move_and_an_inner_one_moves_with_the_outer() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = &folder.path().canonicalize().unwrap();
+        fs::write(root.join("app.conf"), "").unwrap();
+        let text = |sources| place(root, sources).text();
+        assert_eq!(text(&["data/db"]).unwrap(), ".outlive-volumes/+data%2Fdb/data");
+        assert_eq!(
+            text(&["data/db", "data"]).unwrap(),
+            ".outlive-volumes/+data/data/db"
+        );
+        for lost in ["app.conf", "settings", "", "/srv/other"] {
+            assert_eq!(place(root, &[lost]), Place::Lost, "{lost}");
         }
-        let named = judge(&["shop", "/srv/mistyped"]).unwrap().unwrap();
-        assert!(named.contains("/data of shop (from /srv/mistyped)"), "{named}");
+        for expendable in ["cache", "/run/docker.sock", "/dev/null"] {
+            assert_eq!(place(root, &[expendable]), Place::Expendable, "{expendable}");
+        }
     }
 }

@@ -61,6 +61,10 @@ pub struct Supervision {
     /// The program is a service that another manager starts. The [command](ProgramOptions::command)
     /// is not used then.
     pub managed: Option<Managed>,
+    /// Variables of the service's containers that need not be the same on each host.
+    pub may_differ: Vec<String>,
+    /// The service's next start on this host need not match what the last owner ran.
+    pub accepts_changes: bool,
     /// The host's name as the program, its checks and entered commands see it.
     pub hostname: Hostname,
     /// Paths, as the program sees them, whose files need not survive this host.
@@ -93,6 +97,8 @@ impl Default for Supervision {
         Self {
             workdir: None,
             managed: None,
+            may_differ: Vec::new(),
+            accepts_changes: false,
             hostname: Hostname::default(),
             not_kept: Vec::new(),
             trusts_syncs: false,

@@ -57,9 +57,11 @@ impl Supervisor<'_> {
         self.keeping().refuse_source(&self.files())?;
         let chosen = self.launch.choose(last_surroundings(&self.files()))?;
         self.find_program(&self.launch.folder(&chosen))?;
-        self.seal()?;
-        // The unit's own medium may be among those files, and would grow with the region.
-        refuse_writers(&self.files())?;
+        // The unit's own medium may be among those files, and would grow with the region. A managed
+        // service may still run.
+        if self.service.is_none() {
+            refuse_writers(&self.files())?;
+        }
         let most = self.supervision.max_size.unwrap_or(u64::MAX);
         let create = |region| {
             self.session
@@ -217,7 +219,7 @@ impl Supervisor<'_> {
         }
     }
 
-    pub(super) fn keeping(&self) -> Keeping {
+    pub(in crate::supervisor) fn keeping(&self) -> Keeping {
         Keeping {
             adopt: self.supervision.adopt && !self.is_joined.get(),
             has_joined: self.is_joined.get(),

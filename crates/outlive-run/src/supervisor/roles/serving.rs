@@ -82,6 +82,9 @@ impl Supervisor<'_> {
         held.directory.remark_on_links();
         self.warn(Topic::FailedHere, None);
         self.surround_with(held.directory.history().surroundings());
+        self.service
+            .iter()
+            .for_each(|it| it.follow(held.directory.before()));
         let mut hint = self.launch.hint(&self.workdir());
         loop {
             if self.has_started.get() && !self.is_service() && self.input.is_stream() {
@@ -124,12 +127,18 @@ impl Supervisor<'_> {
                 Ok(Cause::HookFailed) => return self.hand_over(held, Note::HookFailed),
                 Ok(Cause::Damaged(what)) => return Err(self.leave_damaged(held, what)),
                 Ok(Cause::Lost(reason)) => return self.leave_lost(held, reason),
-                Err(error @ SupervisorError::Astray { .. }) => {
+                Err(error @ (SupervisorError::Astray { .. } | SupervisorError::Managed(_))) => {
                     return Err(self.fail(held, Note::HandedOver, error));
                 }
                 Err(error) => return Err(error),
             };
             self.pass_on(held.directory.remarks());
+            if self.may_undo_first_start() {
+                let error = SupervisorError::Managed(format!(
+                    "the service has failed in the kept directory ({failure}{detail}): repair that, and start again with --adopt"
+                ));
+                return Err(self.fail(held, Note::HandedOver, error));
+            }
             let has_failed_at_start = matches!(failure, Failure::Code(1..)) && ran_for < FAILS_AT_START;
             if let Some(hint) = hint.take().filter(|_| has_failed_at_start) {
                 self.remark(hint);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
-use outlive_directory::{Chooser, Follower, LOST, Owned, RunError, Surroundings, clock};
+use outlive_directory::{Chooser, Follower, History, LOST, Owned, RunError, Surroundings, clock};
 
 use super::joining::OWNER_MAY_COME;
 use super::lease;
@@ -38,6 +38,8 @@ struct Standby<'a> {
     is_announced: bool,
     /// What the region remembered when this host last chose the program's surroundings.
     remembered: Option<Surroundings>,
+    /// Why this host would not run the owner's service, as it has said last.
+    lack: Option<String>,
     /// Since when it has suspected the owner.
     suspects_since: Option<Instant>,
 }
@@ -69,6 +71,7 @@ impl Supervisor<'_> {
             fitness: Fitness::new(self)?,
             is_announced: false,
             remembered: None,
+            lack: None,
             suspects_since: None,
         };
         let awaited = loop {
@@ -110,6 +113,13 @@ impl Supervisor<'_> {
                 Ok(End::Over(outcome))
             }
         }
+    }
+
+    /// Why this host cannot run a managed service as the last owner of this history did.
+    fn lack_after(&self, history: &History) -> Option<String> {
+        let service = self.service.as_ref()?;
+        service.follow(history);
+        Some(format!("it cannot take over: {}", service.lack()?))
     }
 
     /// Returns the backup with the result, unless this host is told to stop.
@@ -203,6 +213,7 @@ impl Standby<'_> {
                 return Err(SupervisorError::Fails { failure });
             }
             _ if self.stays_back(since.elapsed()) || self.is_behind() => return Ok(Step::StayBack),
+            _ if host.lack_after(self.follower.history()).is_some() => return Ok(Step::StayBack),
             _ => {}
         }
         Ok(Step::Turn(Turn::Due(suspicion)))
@@ -328,6 +339,7 @@ impl Standby<'_> {
             return Ok(());
         }
         host.has_joined();
+        host.end_first_start();
         host.unread_from.set(Some(region.generation));
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
         let difference = settings::difference(&host.settings, &settings::of_owner(self.follower.history()));
@@ -338,9 +350,17 @@ impl Standby<'_> {
             self.remembered = remembered;
         }
         self.fitness.look(host, &region.owner);
-        host.state.set(Doing::Following {
-            generation: region.generation,
-            sequence,
+        let lack = host.lack_after(self.follower.history());
+        if lack != self.lack && host.service.as_ref().is_some_and(|it| it.is_checked()) {
+            lack.iter().for_each(|text| host.remark(text.clone()));
+            self.lack.clone_from(&lack);
+        }
+        host.state.set(match lack {
+            Some(why) => Doing::Starting { why },
+            None => Doing::Following {
+                generation: region.generation,
+                sequence,
+            },
         });
         let refusal = host.state.membership.refusal().map(|refusal| {
             format!("this host only follows, and cannot take over until its identity may own the region: {refusal}")

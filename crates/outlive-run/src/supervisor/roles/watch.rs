@@ -17,6 +17,7 @@ use outlive_directory::{OwnedStatus, clock, processes};
 use self::ending::Ending;
 use super::hooks::Hook;
 use super::serving::Cause;
+use crate::cgroup::Cgroup;
 use crate::enter::{Registration, shell_beside};
 use crate::mount::{self, Mounted, Writers};
 use crate::program::{Program, ProgramError, make_directory};
@@ -28,7 +29,7 @@ use crate::supervisor::health::check::Checked;
 use crate::supervisor::health::mounts::{Mounts, OwnMount};
 use crate::supervisor::health::outside::Outside;
 use crate::supervisor::health::unused::Unused;
-use crate::supervisor::managed::Run;
+use crate::supervisor::managed::{Recorder, Run, container_of};
 use crate::supervisor::network::lockout::Lockout;
 use crate::supervisor::network::ports;
 use crate::supervisor::shell::Shell;
@@ -86,6 +87,8 @@ struct Watch<'a> {
     unready: Option<String>,
     lockout: Lockout,
     ending: Option<Ending>,
+    /// A container that serves in the program's place, and its process in words.
+    runaway: Option<(Cgroup, String)>,
 }
 
 impl Supervisor<'_> {
@@ -100,6 +103,7 @@ impl Supervisor<'_> {
             Some(service) => Some(Run::start(
                 service,
                 [stage.device.as_fd(), program.as_fd()],
+                Arc::new(held.directory.service_recorder()),
                 held.leased_until(),
                 self.supervision.ready_within,
             )?),
@@ -193,12 +197,20 @@ impl Supervisor<'_> {
         let (init, service) = (program.init(), self.service.clone());
         let writers = Arc::new(Writers::new(move |thread| match &service {
             Some(service) => service.has_thread(thread),
+            None if container_of(thread).is_some() => Some(false),
             None => is_programs(init, thread),
         }));
         if self.service.is_none() {
             held.safeguard.enclose(init);
         }
-        let (usage, must_wait) = (self.unused.usage(), held.safeguard.must_wait());
+        let (usage, mut must_wait) = (self.unused.usage(), held.safeguard.must_wait());
+        if let Some(service) = self.service.clone() {
+            let recorder: Recorder = Arc::new(held.directory.service_recorder());
+            must_wait = Box::new(move |thread| {
+                service.note_writer(thread, &recorder);
+                must_wait(thread)
+            });
+        }
         let has_lost_pages = Arc::new(AtomicBool::default());
         let (has_lost, service) = (Arc::clone(&has_lost_pages), self.service.clone());
         let on_loss = Arc::new(move || {
@@ -278,7 +290,7 @@ impl<'a> Watch<'a> {
                 .map_or_else(|| processes::family(init), |it| it.processes());
             learn_ports(&family);
             // A container's engine names its volumes.
-            match service.as_ref().is_none_or(|it| it.is_unit()) {
+            match service.as_ref().is_none_or(|it| it.sees_hosts_files()) {
                 true => family,
                 false => Vec::new(),
             }
@@ -302,10 +314,22 @@ impl<'a> Watch<'a> {
             told_lease: None,
             has_disk_problem: false,
             ending: None,
+            runaway: None,
         })
     }
 
     fn run(mut self) -> Result<Cause, SupervisorError> {
+        let cause = self.await_cause();
+        let Some((container, process)) = self.runaway else {
+            return cause;
+        };
+        container.kill();
+        Err(SupervisorError::Managed(format!(
+            "the program has left the directory to {process} in a container, which `run` could neither freeze nor stop in a takeover, so both were ended: create that container, and name it with --container in place of the command"
+        )))
+    }
+
+    fn await_cause(&mut self) -> Result<Cause, SupervisorError> {
         loop {
             if let Some(cause) = self.mind_directory() {
                 return Ok(cause);
@@ -339,7 +363,7 @@ impl<'a> Watch<'a> {
                     return Ok(lost);
                 }
                 // A service manager signals the program and its supervisor together.
-                let told = self.ending.map(|ending| ending.told);
+                let told = self.ending.as_ref().map(|ending| ending.told);
                 let told = told.or_else(|| self.host.orders.wait(NOTICE));
                 if let (Some(_), Cause::Itself(ended)) = (told, &cause)
                     && let Some(code @ 1..128) = ended.status.code()
@@ -383,6 +407,11 @@ impl<'a> Watch<'a> {
         let outside = self.outside.findings();
         self.host.warn(Topic::NotKept, outside.not_kept);
         self.host.warn(Topic::OtherWriter, outside.other_writer);
+        if self.managed.is_none() && self.runaway.is_none() {
+            self.runaway = outside.sole_container;
+        }
+        let remarks = self.managed.iter().flat_map(Run::remarks);
+        remarks.for_each(|text| self.host.remark(text));
         self.host
             .warn(Topic::Volumes, self.managed.as_ref().and_then(Run::warning));
         self.host
@@ -440,6 +469,7 @@ impl<'a> Watch<'a> {
         // Until then, only something that the manager is about to stop could pass.
         if self.managed.as_ref().is_some_and(|it| !it.has_started()) {
             results.try_iter().for_each(drop);
+            health.excuse(Instant::now());
             return None;
         }
         let (host, now) = (self.host, Instant::now());
@@ -469,7 +499,8 @@ impl<'a> Watch<'a> {
     /// A switchover goes back at once from a host on which another process has the files.
     fn mind_readiness(&mut self) -> Option<Cause> {
         let writer = self.below.writer();
-        if self.unready.is_none() && writer.is_none() || self.ending.is_some() {
+        let is_changing = self.managed.as_ref().is_some_and(|it| !it.has_started());
+        if self.unready.is_none() && writer.is_none() && !is_changing || self.ending.is_some() {
             return None;
         }
         self.unready_at = Instant::now();

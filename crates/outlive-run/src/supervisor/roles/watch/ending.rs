@@ -31,7 +31,7 @@ impl Watch<'_> {
     pub(super) fn mind_orders(&mut self) -> Result<Option<Cause>, SupervisorError> {
         let (host, told) = (self.host, self.host.orders.wait(Duration::ZERO));
         let Some(ending) = &mut self.ending else {
-            let told = told.or_else(|| {
+            let told = told.or(self.runaway.as_ref().map(|_| Told::Stop)).or_else(|| {
                 host.finds_relief(self.held, Duration::ZERO)
                     .then_some(Told::HandOver)
             });
