@@ -54,6 +54,8 @@ impl Protected<'_> {
             step("restart by the manager, and a hung run", &|owner, backup| {
                 site.on(owner, self.restart);
                 clients.await_writes(owner);
+                // No host takes over until the owner has recorded what the new containers run.
+                site.await_pair();
                 let _reads = clients.only_read(owner);
                 signal(owner, "main", "STOP");
                 clients.await_writes(backup);

@@ -166,6 +166,8 @@ impl<'a> Trial<'a> {
         if let (Fault::KilledRun | Fault::PowerCut, Some(restart)) = (fault, scenario.restart) {
             site.on(owner, restart);
             self.await_serving(owner);
+            // No host takes over until the owner has recorded what the new containers run.
+            self.await_hosts();
         }
         let heal = match fault {
             Fault::Partition => {
