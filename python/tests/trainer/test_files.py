@@ -116,7 +116,7 @@ def test_a_job_resumes_from_the_last_step_that_has_the_added_files(make, session
 
 
 @pytest.mark.parametrize("file", ["config.json", "schedule.py", "README.md"])
-def test_a_callbacks_file_may_have_any_name(make, train, session, name, tmp_path, file):
+def test_a_callbacks_file_may_have_any_name(make, train, session, name, tmp_path, file):  # noqa: PLR0913, PLR0917
     class Notes(transformers.TrainerCallback):
         def on_save(self, args, state, control, **_):
             Path(args.output_dir, f"checkpoint-{state.global_step}", file).write_text('{"own": 1}')
