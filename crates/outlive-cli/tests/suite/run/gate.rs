@@ -291,6 +291,7 @@ fn a_program_is_killed_before_a_write_fails() {
         take_over: true,
         ..outlive::OpenOptions::default()
     };
+    let session = session.declaring(outlive::layers::Declaration::maintenance());
     let _other = session.primary(&hosts.name, &fence).unwrap();
     await_end();
     assert_eq!(hosts.read("failed"), "", "the owner was fenced");
