@@ -22,14 +22,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [docs, timing, processes, simulation, chaos, bugs, python, queues, systemd, gate, upgrade, semver, bench, browser, vm, arm, torch]
+        part: [docs, advisories, timing, processes, simulation, chaos, bugs, python, queues, systemd, gate, upgrade, bench, browser, vm, arm, torch]
     steps:
       - uses: actions/checkout@v4
         with:
-          # The parts `upgrade` and `semver` build earlier releases.
+          # The part `upgrade` builds the previous release.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
       - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring debootstrap python3-venv redis-server
+      - if: matrix.part == 'advisories'
+        run: cargo install --locked cargo-deny
       - if: matrix.part == 'arm'
         run: |
           rustup target add aarch64-unknown-linux-gnu

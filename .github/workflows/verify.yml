@@ -24,4 +24,5 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      - run: cargo install --locked --debug cargo-deny
       - run: .ci/run

@@ -22,6 +22,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
 use std::time::Duration;
 
+use outlive_procfs::{MMPermissions, MemoryMaps};
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -114,11 +115,9 @@ fn disconnect_files(kept: RawFd) -> Option<RawFd> {
 
 /// Makes any use of memory fatal that the copy could change for the parent.
 fn hide_shared_memory() -> Option<()> {
-    for line in String::from_utf8_lossy(&fs::read("/proc/self/maps").ok()?).lines() {
-        let (range, rights) = line.split_once(' ')?;
-        if let [_, b'w', _, b's', ..] = rights.as_bytes() {
-            let (start, end) = range.split_once('-')?;
-            let [start, end] = [start, end].map(|it| usize::from_str_radix(it, 16).ok());
+    for map in outlive_procfs::read::<MemoryMaps>("self", "maps").ok()? {
+        if map.perms.contains(MMPermissions::WRITE | MMPermissions::SHARED) {
+            let [start, end] = <[u64; 2]>::from(map.address).map(|it| usize::try_from(it).ok());
             let (at, flags) = (
                 ptr::without_provenance_mut(start?),
                 MapFlags::PRIVATE | MapFlags::FIXED,

@@ -26,7 +26,7 @@ fn unpin() {
 #[pyfunction]
 fn close_inherited(py: Python<'_>) -> PyResult<()> {
     let mut inherited = Vec::new();
-    outlive::each_inherited_connection(|descriptor| inherited.push(descriptor));
+    outlive::layers::each_inherited_connection(|descriptor| inherited.push(descriptor));
     for descriptor in inherited {
         py.import("os")?.call_method1("close", (descriptor,))?;
     }

@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use outlive::{Backup, LoadOptions, Overrun, TakeoverOptions};
+use outlive::reading::Overrun;
+use outlive::{Backup, LoadOptions, TakeoverOptions};
 use pyo3::prelude::*;
 
 use crate::arguments::duration;
@@ -142,9 +143,9 @@ impl Reader {
             self.with(py, |backup| backup.await_failure(time))
         })?;
         Ok(found.map(|suspicion| match suspicion {
-            outlive::Suspicion::OwnerLost => "its connection is lost".to_owned(),
-            outlive::Suspicion::Silent { since } => format!("it has been silent for {since:.1?}"),
-            outlive::Suspicion::Closed => "it has closed the region".to_owned(),
+            outlive::reading::Suspicion::OwnerLost => "its connection is lost".to_owned(),
+            outlive::reading::Suspicion::Silent { since } => format!("it has been silent for {since:.1?}"),
+            outlive::reading::Suspicion::Closed => "it has closed the region".to_owned(),
             other => format!("{other:?}"),
         }))
     }
@@ -152,7 +153,9 @@ impl Reader {
     /// What the region holds: "checkpoints", "pair", "directory", "heap", "training_run" or
     /// "group". None if it is empty.
     fn content(&self, py: Python<'_>) -> PyResult<Option<&'static str>> {
-        Ok(self.with(py, Backup::content)?.map(outlive::Content::name))
+        Ok(self
+            .with(py, Backup::content)?
+            .map(outlive::layers::Content::name))
     }
 
     /// Makes this process the region's owner. The former owner is stopped first, and not a byte

@@ -5,7 +5,8 @@ use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use outlive::layers::threads;
-use outlive::{Approval, LoadOptions, Primary, Reshape, SaveOptions};
+use outlive::writing::{Approval, SaveOptions};
+use outlive::{LoadOptions, Primary, Reshape};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 

@@ -3,10 +3,10 @@
 use std::path::{self, PathBuf};
 use std::sync::Mutex;
 
-use outlive::{
-    BackupOptions, Content, Context, Declaration, Error, OpenOptions, RegionSpec, RegionView, SessionOptions,
-    TakeoverOptions,
-};
+use outlive::connecting::SessionOptions;
+use outlive::layers::{Content, Declaration};
+use outlive::status::RegionView;
+use outlive::{BackupOptions, Context, Error, OpenOptions, RegionSpec, TakeoverOptions};
 use outlive_pair::PairConfig;
 use pyo3::prelude::*;
 use pyo3::types::PyType;

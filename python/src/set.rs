@@ -5,7 +5,7 @@
 
 use std::ffi::c_int;
 
-use outlive::Finding;
+use outlive::reading::Finding;
 use pyo3::exceptions::PyBufferError;
 use pyo3::ffi;
 use pyo3::prelude::*;
@@ -116,7 +116,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(py: Python<'_>, sets: outlive::Sets) -> PyResult<Self> {
+    pub(crate) fn new(py: Python<'_>, sets: outlive::reading::Sets) -> PyResult<Self> {
         let set = |set: outlive::Set| Py::new(py, Set::from(set));
         Ok(Self {
             snapshot: sets.snapshot.map(set).transpose()?,
@@ -167,8 +167,8 @@ pub(crate) struct SetInfo {
     verified: bool,
 }
 
-impl From<outlive::SetInfo> for SetInfo {
-    fn from(set: outlive::SetInfo) -> Self {
+impl From<outlive::reading::SetInfo> for SetInfo {
+    fn from(set: outlive::reading::SetInfo) -> Self {
         Self {
             kind: set.kind.to_string(),
             generation: set.generation,
@@ -205,8 +205,8 @@ pub(crate) struct SnapshotInfo {
     pinned: bool,
 }
 
-impl From<outlive::SnapshotInfo> for SnapshotInfo {
-    fn from(snapshot: outlive::SnapshotInfo) -> Self {
+impl From<outlive::reading::SnapshotInfo> for SnapshotInfo {
+    fn from(snapshot: outlive::reading::SnapshotInfo) -> Self {
         Self {
             generation: snapshot.generation,
             sequence: snapshot.sequence,

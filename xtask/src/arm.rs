@@ -41,7 +41,7 @@ const OF_THE_COMMAND: [&str; 7] = [
 ];
 
 pub(crate) fn check() -> Result<Verdict, Failure> {
-    let mut toolchain = Command::new(root().join("testing/arm/toolchain.sh"));
+    let mut toolchain = Command::new(root().join("lab/arm/toolchain.sh"));
     let sysroot = match captured(toolchain.arg(root().join(FOLDER))) {
         Err(failure) if failure.is_impossible_here() => {
             return Ok(Verdict::Skipped("a tool for aarch64 is missing".to_owned()));

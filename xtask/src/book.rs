@@ -136,8 +136,8 @@ mod tests {
             "[a](README.md) and b (`crates/README.md`)"
         );
         assert_eq!(
-            readme_without_sources("[a](docs/a.md) [b](#b) [c](testing/c.md)"),
-            "[a](docs/a.md) [b](#b) c (`testing/c.md`)"
+            readme_without_sources("[a](docs/a.md) [b](#b) [c](lab/c.md)"),
+            "[a](docs/a.md) [b](#b) c (`lab/c.md`)"
         );
     }
 

@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use crate::step::{Failure, Verdict, describe, root, shown};
 
 const CHART: &str = "packaging/helm/outlive";
-const VALUES: &str = "testing/kube/values.yaml";
+const VALUES: &str = "lab/kube/values.yaml";
 
 /// Values that the test cluster leaves at their defaults, each with a text that it must cause.
 const ACCEPTED: [(&str, &str); 13] = [

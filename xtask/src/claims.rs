@@ -1,4 +1,4 @@
-//! Checks `testing/claims.md`: every claim names a test, and every named test exists.
+//! Checks `lab/claims.md`: every claim names a test, and every named test exists.
 //!
 //! A claim is a list item; the tests are the items below it, each `path` or `path::test` in a code
 //! span. The path ends in `.rs`, `.py` or `.js`.
@@ -7,7 +7,7 @@ use std::fs;
 
 use crate::step::{Failure, root};
 
-const DOCUMENT: &str = "testing/claims.md";
+const DOCUMENT: &str = "lab/claims.md";
 /// Number of requirements for each letter of their ids.
 const REQUIREMENTS: [(char, u32); 5] = [('U', 7), ('M', 8), ('C', 9), ('P', 5), ('X', 6)];
 

@@ -1,6 +1,5 @@
 //! The project's own commands: `cargo verify`, the long campaigns, and packaging.
 
-mod advisories;
 mod arm;
 mod book;
 mod chart;
@@ -46,7 +45,6 @@ Commands:
                 the quick tier of checks, which CI runs, or with --all the long tier too (the same as `cargo verify`);
                 with --changed only the edited crates; `cargo verify --help` lists the parts
   dependencies  only the dependency and licence check
-  advisories    only the check against known vulnerabilities (skipped without a local database)
   crash-states [--seed N] [--states N]
                 cut the power of simulated media at every event of seeded scenarios, until so many distinct
                 crash states (1,000,000) were survived; `--seed N --states 1` replays a seed that failed
@@ -99,7 +97,6 @@ fn main() -> ExitCode {
     let result = match arguments.as_slice() {
         ["verify", arguments @ ..] => return verify::command(arguments),
         ["dependencies"] => verify::dependencies(),
-        ["advisories"] => verify::advisories(),
         ["chart"] => verify::chart(),
         ["sources"] => verify::sources(),
         ["python"] => verify::python_lints().and_then(|()| verify::python()),

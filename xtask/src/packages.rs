@@ -101,7 +101,7 @@ pub(crate) fn check_features() -> Result<(), Failure> {
     }
     let others: Vec<_> = found.difference(&wanted).collect();
     for other in &others {
-        println!("error: the workspace has more features than {other}: add them in testing/features");
+        println!("error: the workspace has more features than {other}: add them in lab/features");
     }
     Failure::if_findings("features", others.len())
 }

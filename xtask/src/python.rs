@@ -22,7 +22,7 @@ with outlive.testing.server() as server, server.connect().open('r', size='1MiB')
 ";
 /// Seen from the package's folder.
 const GROWTH: &str = "../xtask/growth";
-const QUEUES: &str = "../testing/queues";
+const QUEUES: &str = "../lab/queues";
 const HOSTS: &str = "../crates/outlive-cli/tests/systemd";
 const MODULE: &str = "python/outlive/_outlive.abi3.so";
 /// The tests of the quick tier. All others belong to the long tier.

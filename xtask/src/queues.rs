@@ -1,12 +1,12 @@
 //! `cargo verify --all queues`: runs real job queues and locks on `outlive kv` while its primary
-//! fails, through `outlive proxy` and with Sentinel. The test is in `testing/queues`.
+//! fails, through `outlive proxy` and with Sentinel. The test is in `lab/queues`.
 
 use std::process::Command;
 
 use crate::python;
 use crate::step::{Failure, Verdict, root, shown};
 
-pub(crate) const SOURCES: &str = "testing/queues";
+pub(crate) const SOURCES: &str = "lab/queues";
 
 pub(crate) fn check() -> Result<Verdict, Failure> {
     let sources = root().join(SOURCES);

@@ -9,7 +9,7 @@ use std::{env, fs};
 
 use crate::step::{Failure, captured, root};
 
-const SWITCH: &str = "crates/outlive-layout/src/bugs.rs";
+const SWITCH: &str = "core/outlive-layout/src/bugs.rs";
 const PROBE: &str = r#"
 mod bugs;
 

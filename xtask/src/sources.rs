@@ -132,16 +132,16 @@ mod tests {
     fn unsafe_is_opened_only_where_it_may() {
         let text = "//! Head.\n#![allow(unsafe_code)]\n";
         assert_eq!(
-            findings_in("crates/outlive-media/src/mapping.rs", text),
+            findings_in("core/outlive-media/src/mapping.rs", text),
             Vec::<String>::new()
         );
-        let findings = findings_in("crates/outlive/src/lib.rs", text);
+        let findings = findings_in("core/outlive/src/lib.rs", text);
         assert_eq!(
             findings,
-            ["crates/outlive/src/lib.rs:2: opens `unsafe` outside the files that may"]
+            ["core/outlive/src/lib.rs:2: opens `unsafe` outside the files that may"]
         );
         assert_eq!(
-            findings_in("crates/outlive/src/lib.rs", "#![deny(unsafe_code)]"),
+            findings_in("core/outlive/src/lib.rs", "#![deny(unsafe_code)]"),
             Vec::<String>::new()
         );
     }

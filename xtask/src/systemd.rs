@@ -22,7 +22,7 @@ pub(crate) fn check_gate() -> Result<Verdict, Failure> {
 
 fn run_tests(filter: &[&str]) -> Result<Verdict, Failure> {
     let debian = env::var_os(DEBIAN).map_or_else(|| root().join("target/machines-debian"), PathBuf::from);
-    let script = root().join("crates/outlive-harness/src/machines/debian.sh");
+    let script = root().join("lab/harness/src/machines/debian.sh");
     match shown(Command::new(script).arg(&debian)) {
         Err(failure) if failure.is_impossible_here() => {
             return Ok(Verdict::Skipped("this machine cannot run the hosts".to_owned()));

@@ -1,4 +1,4 @@
-//! Reads `testing/tiers.txt`, which decides when each Rust test runs.
+//! Reads `lab/tiers.txt`, which decides when each Rust test runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::claims;
 use crate::step::{Failure, root};
 
-const FILE: &str = "testing/tiers.txt";
+const FILE: &str = "lab/tiers.txt";
 
 /// The quick tier, or a part of the long tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! `cargo verify --all upgrade semver`: tests today's build with the previous release.
+//! `cargo verify --all upgrade`: tests today's build with the previous release.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -10,17 +10,11 @@ use crate::step::{self, Failure, Verdict, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::Tier;
 
-/// It must read the documentation's format of our version of Rust.
-const SEMVER_CHECKS: &str = "cargo-semver-checks@0.51.0";
-/// The crates that programs use. All other libraries are internal.
-const FOR_PROGRAMS: [&str; 7] = [
-    "outlive",
-    "outlive-c",
-    "outlive-embedded",
-    "outlive-heap",
-    "outlive-kv",
-    "outlive-pair",
-    "outlive-testing",
+/// The crates with examples for Rust programs, each with the folder that has it today.
+const WITH_EXAMPLES: [(&str, &str); 3] = [
+    ("outlive", "core"),
+    ("outlive-embedded", "crates"),
+    ("outlive-pair", "crates"),
 ];
 
 /// The previous release.
@@ -48,6 +42,7 @@ pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
         let linked = symlink(command(&folder)?, folder.join("outlive"));
         linked.map_err(|error| Failure::check(format!("cannot write to {FOLDER}"), error))
     })?;
+    step::run("the previous examples in Rust", || check_examples(&folder))?;
     step::run("upgrades, and the previous guides", || {
         test_runner::run(Tier::Upgrade, summary)
     })?;
@@ -56,23 +51,31 @@ pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
     })
 }
 
-/// Compares the crates for programs with those of the previous release. The tool is built on the
-/// first run.
-pub(crate) fn check_signatures() -> Result<Verdict, Failure> {
-    if let Some(skipped) = missing() {
-        return Ok(skipped);
+/// Checks the previous release's examples in a copy of today's sources.
+fn check_examples(previous: &Path) -> Result<(), Failure> {
+    let today = previous.join("today");
+    fs::create_dir(&today).map_err(|error| Failure::check(format!("cannot write to {FOLDER}"), error))?;
+    let copy = |from: &[PathBuf], to: &Path| shown(Command::new("cp").arg("-a").args(from).arg(to));
+    let sources = [
+        "Cargo.toml",
+        "Cargo.lock",
+        "core",
+        "crates",
+        "lab",
+        "python",
+        "xtask",
+    ];
+    copy(&sources.map(|it| root().join(it)), &today)?;
+    let mut check = cargo(&["check", "--locked", "--examples", "--target-dir"]);
+    check.arg(root().join("target/previous-examples"));
+    for (name, folder) in WITH_EXAMPLES {
+        copy(
+            &[previous.join("crates").join(name).join("examples")],
+            &today.join(folder).join(name),
+        )?;
+        check.args(["--package", name]);
     }
-    unpack()?;
-    let tool = root().join("target/semver-tool");
-    let mut install = cargo(&["install", "--locked", "--debug", SEMVER_CHECKS, "--root"]);
-    shown(install.arg(&tool))?;
-    // Before 1.0, the version number alone would allow any break.
-    let mut check = Command::new(tool.join("bin/cargo-semver-checks"));
-    check.args(["semver-checks", "--release-type=minor", "--default-features"]);
-    check.args(["--baseline-root", FOLDER]).current_dir(root());
-    let libraries = FOR_PROGRAMS.iter().filter(|name| **name != "outlive-c");
-    shown(check.args(libraries.map(|name| format!("--package={name}"))))?;
-    Ok(Verdict::Holds)
+    shown(check.current_dir(today))
 }
 
 fn missing() -> Option<Verdict> {

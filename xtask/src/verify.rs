@@ -9,8 +9,7 @@ use crate::step::{self, Failure, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::{self, Tier};
 use crate::{
-    advisories, book, chart, claims, console, dependencies, links, manual, python, release, sources, vm,
-    walks, weight,
+    book, chart, claims, console, dependencies, links, manual, python, release, sources, vm, walks, weight,
 };
 
 /// Checks that can be run by name.
@@ -32,6 +31,11 @@ const PARTS: &[Part] = &[
         name: "docs",
         about: "the crates' documentation, and the manual's site",
         run: |_| documentation(),
+    },
+    Part {
+        name: "advisories",
+        about: "no dependency has a known vulnerability",
+        run: |_| step::run_if_possible("advisories", || dependencies::check(dependencies::ADVISORIES)),
     },
     Part {
         name: "timing",
@@ -82,11 +86,6 @@ const PARTS: &[Part] = &[
         name: "upgrade",
         about: "to and from the previous release; OUTLIVE_PREVIOUS may name its built command",
         run: crate::upgrade::verify,
-    },
-    Part {
-        name: "semver",
-        about: "programs that compile with the previous release's crates still do",
-        run: |_| step::run_if_possible("cargo-semver-checks", crate::upgrade::check_signatures),
     },
     Part {
         name: "bench",
@@ -199,7 +198,7 @@ Usage: cargo verify                 run the quick tier
 
 Parts:
 {}
-testing/tiers.txt assigns each Rust test to a part.
+lab/tiers.txt assigns each Rust test to a part.
 
 Exit codes: 0 nothing failed, 1 a check failed, 2 wrong usage
 ",
@@ -212,7 +211,6 @@ fn quick(tested: Tested, summary: &mut Summary) -> Result<(), Failure> {
     format()?;
     sources()?;
     dependencies()?;
-    advisories()?;
     chart()?;
     python_lints()?;
     console::lint()?;
@@ -312,15 +310,12 @@ fn documentation() -> Result<(), Failure> {
 
 /// Checks the licences, origins and kinds of all dependencies.
 pub(crate) fn dependencies() -> Result<(), Failure> {
-    step::run("dependencies and licences", dependencies::check)?;
+    step::run_if_possible("dependencies and licences", || {
+        dependencies::check(dependencies::POLICY)
+    })?;
     step::run("features of the builds", packages::check_features)?;
     step::run("deliberate bugs in a release", release::check)?;
     step::run("weight of the client library", weight::check)
-}
-
-/// Checks for known vulnerabilities, if a database is installed.
-pub(crate) fn advisories() -> Result<(), Failure> {
-    step::run_if_possible("advisories", advisories::check)
 }
 
 /// Checks the Helm chart, if Helm is installed.

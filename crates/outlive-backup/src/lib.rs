@@ -24,7 +24,6 @@
 //! | `format` | the bytes; no I/O and no clock |
 
 mod catalog;
-mod compat;
 mod contents;
 mod error;
 mod family;
@@ -61,14 +60,6 @@ pub use verify::{Verified, verify};
 
 /// Is told the number of bytes that were just handled.
 pub type Progress<'a> = &'a dyn Fn(u64);
-
-/// The format level of a site from which new backups have format 2.
-const LEVEL_OF_FORMAT_2: u32 = 2;
-
-fn require_format_2(session: &outlive::Session, feature: &str) -> Result<()> {
-    outlive_proto::formats::require(session.format_level()?, LEVEL_OF_FORMAT_2, feature)
-        .map_err(|error| Error::Refused(error.message))
-}
 
 /// A length as an index. Outlive builds only where those have 64 bits.
 fn index_of(length: u64) -> usize {

@@ -1,7 +1,9 @@
 //! Reads a region in bounded pieces: its seals, its sets, and the bytes of its snapshots.
 
 use bytes::Bytes;
-use outlive::{Backup, DirectRead, Lineage, RawRegion};
+use outlive::Backup;
+use outlive::layers::{DirectRead, Lineage};
+use outlive::writing::RawRegion;
 use outlive_directory::continued_from;
 use outlive_layout::lineage::Records;
 use outlive_layout::recognise::is_pair_beginning;

@@ -314,7 +314,7 @@ impl From<outlive_heap::Heap> for Heap {
 }
 
 impl Options {
-    /// The size of these options in the headers of release 0.1.0.
+    /// The fields from this offset on may be missing.
     const FIRST_BYTES: usize = std::mem::offset_of!(Self, max_size);
 
     pub(crate) fn read(options: &Growing<Self>) -> Result<outlive_heap::Options> {
@@ -326,7 +326,6 @@ impl Options {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
         }
         let mut options = outlive_heap::Options::new(self.size);
-        options.has_first_defaults = self.struct_size == Self::FIRST_BYTES;
         options.max_size = Some(self.max_size).filter(|size| *size > 0);
         options.layout = self.layout;
         options.migrates_from = self.migrates_from.read()?.to_vec();

@@ -142,7 +142,7 @@ extern "C" fn outlive_wait(
 extern "C" fn outlive_confirm(primary: Borrowed<'_, Primary>) -> c_int {
     code_of(|| {
         let Primary { inner, commits, .. } = handle::value(primary)?;
-        commits.noting(inner.confirm().and_then(outlive::Confirm::wait))
+        commits.noting(inner.confirm().and_then(outlive::writing::Confirm::wait))
     })
 }
 
@@ -275,7 +275,7 @@ extern "C" fn outlive_backup_close(backup: Owned<Mutex<Backup>>) -> c_int {
 }
 
 /// The callback sees only that the state begins again.
-fn warn_of_loss(backup: &outlive::Backup, diverged: Option<outlive::Overrun>) {
+fn warn_of_loss(backup: &outlive::Backup, diverged: Option<outlive::reading::Overrun>) {
     if let Some(lost) = diverged {
         tracing::warn!(
             target: "outlive_c",

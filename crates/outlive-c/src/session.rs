@@ -10,7 +10,8 @@ use std::mem::MaybeUninit;
 use std::path::Path;
 use std::sync::Once;
 
-use outlive::{Content, Context, Declaration, Session};
+use outlive::layers::{Content, Declaration};
+use outlive::{Context, Session};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
@@ -67,7 +68,7 @@ fn prepare() {
 /// Runs in each forked child. The parent's connections must end with the parent.
 extern "C" fn after_fork() {
     handle::count_fork();
-    outlive::each_inherited_connection(|descriptor| {
+    outlive::layers::each_inherited_connection(|descriptor| {
         // SAFETY: it belongs to a handle of the parent, which is neither used nor dropped here.
         unsafe { libc::close(descriptor) };
     });

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outlive::{Backup, BackupOptions, Content, Error, RegionKind, RegionView, Session};
+use outlive::layers::Content;
+use outlive::status::RegionView;
+use outlive::writing::RegionKind;
+use outlive::{Backup, BackupOptions, Error, Session};
 
 use crate::exit::Exit;
 use crate::failure::Failure;

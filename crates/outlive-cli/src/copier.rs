@@ -5,9 +5,11 @@ mod room;
 mod shards;
 
 use outlive::group::Manifest;
-use outlive::{
-    Backup, Content, Error, Growth, Lineage, Primary, RegionId, SaveOptions, SetKind, SnapshotInfo,
-};
+use outlive::layers::{Content, Lineage};
+use outlive::reading::SnapshotInfo;
+use outlive::status::RegionId;
+use outlive::writing::SaveOptions;
+use outlive::{Backup, Error, Growth, Primary, SetKind};
 use outlive_backup::Holdings;
 use serde_json::json;
 

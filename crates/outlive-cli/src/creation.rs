@@ -2,7 +2,8 @@
 
 use clap::Args;
 use outlive::group::Group;
-use outlive::{RegionSpec, RegionView, Session};
+use outlive::status::RegionView;
+use outlive::{RegionSpec, Session};
 
 use crate::output::Output;
 use crate::progress;

@@ -6,7 +6,6 @@
 //! (`PR_SET_CHILD_SUBREAPER`), and finds its descendants in `/proc`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -110,55 +109,21 @@ fn descendants(processes: &BTreeMap<u32, Process>, root: u32, child: u32) -> Vec
 }
 
 fn processes() -> BTreeMap<u32, Process> {
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return BTreeMap::new();
+    let process = |id| {
+        let stat: outlive_procfs::Stat = outlive_procfs::read(id, "stat").ok()?;
+        let process = Process {
+            parent: stat.ppid.cast_unsigned(),
+            session: stat.session.cast_unsigned(),
+            is_dead: matches!(stat.state, 'Z' | 'X'),
+        };
+        Some((id, process))
     };
-    entries
-        .flatten()
-        .filter_map(|entry| {
-            let id = entry.file_name().to_str()?.parse().ok()?;
-            let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
-            Some((id, parse_stat(&stat)?))
-        })
-        .collect()
-}
-
-/// Parses `id (name) state parent group session …`. The name may contain any characters.
-fn parse_stat(stat: &str) -> Option<Process> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace();
-    let state = fields.next()?;
-    let parent = fields.next()?.parse().ok()?;
-    let session = fields.nth(1)?.parse().ok()?;
-    Some(Process {
-        parent,
-        session,
-        is_dead: matches!(state, "Z" | "X"),
-    })
+    outlive_procfs::processes().filter_map(process).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_process_is_read_whatever_its_name_is() {
-        let process = Process {
-            parent: 7,
-            session: 5,
-            is_dead: false,
-        };
-        assert_eq!(parse_stat("12 (a) b) (c) S 7 6 5 0 -1"), Some(process));
-        let dead = parse_stat("12 (sh) Z 7 6 5 0 -1");
-        assert_eq!(
-            dead,
-            Some(Process {
-                is_dead: true,
-                ..process
-            })
-        );
-        assert_eq!(parse_stat("12 (sh"), None);
-    }
 
     #[test]
     fn everything_below_is_found_but_daemons() {

@@ -144,6 +144,13 @@ impl From<outlive_heap::Error> for Failure {
     }
 }
 
+impl From<outlive_demo::Failure> for Failure {
+    fn from(failure: outlive_demo::Failure) -> Self {
+        let exit = Exit::of_code(failure.exit_code.into());
+        Self::from_error(exit.unwrap_or(Exit::Failure), &failure)
+    }
+}
+
 /// Advice for a missing or unusable context file.
 fn context_advice(path: &Path) -> String {
     match File::open(path).map_err(|error| error.kind()) {

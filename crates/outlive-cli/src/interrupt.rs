@@ -109,27 +109,7 @@ fn is_started_by_nohup() -> bool {
     static STARTED_BY_NOHUP: OnceLock<bool> = OnceLock::new();
     // Read once, before the first handler replaces the original setting.
     *STARTED_BY_NOHUP.get_or_init(|| {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        ignores(&status, SIGHUP)
+        let status = outlive_procfs::read::<outlive_procfs::Status>("self", "status");
+        status.is_ok_and(|status| status.sigign >> (SIGHUP - 1) & 1 == 1)
     })
-}
-
-/// Whether `/proc/PID/status` lists a signal as ignored.
-fn ignores(status: &str, signal: i32) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ignored_signals_are_read_from_the_mask() {
-        let status = "Name:\toutlive\nSigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\n";
-        assert!(ignores(status, SIGHUP));
-        assert!(!ignores(status, SIGINT));
-        assert!(!ignores("", SIGHUP));
-    }
 }

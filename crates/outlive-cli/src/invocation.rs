@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use outlive::threads::check_room;
-use outlive::{BriefUse, Context, Rdma, Session, SessionOptions};
+use outlive::connecting::{Rdma, SessionOptions};
+use outlive::layers::threads::check_room;
+use outlive::{BriefUse, Context, Session};
 use outlive_server::daemon::ContextFile;
 
 use crate::exit::Exit;

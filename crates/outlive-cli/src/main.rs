@@ -19,7 +19,6 @@ mod groups;
 mod input;
 mod interrupt;
 mod invocation;
-mod lab;
 mod listening;
 mod logging;
 mod member;

@@ -4,7 +4,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Condition, Error, MemberState, MemberView, Session};
+use outlive::status::{Condition, MemberState, MemberView};
+use outlive::{Error, Session};
 use outlive_server::health::fails_clients;
 use outlive_server::health::views::members;
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{Primary, Receipt, RegionView, Session};
+use outlive::status::RegionView;
+use outlive::{Primary, Receipt, Session};
 pub(crate) use outlive_server::health::mirrors::text;
 
 use crate::exit::Exit;

@@ -2,18 +2,23 @@
 
 use std::time::Duration;
 
-use time::format_description::well_known::Iso8601;
-use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
-use tz::TimeZone;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::{Offset, TimeZone};
 
 use crate::output::time;
 use crate::quantity::parse_any_time;
 
-const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+/// What `date` prints in English locales and with `-R`, without the zone. `T` is the time of day.
+const LAYOUTS: [&str; 5] = [
+    "%a %b %d T %Y",
+    "%a %d %b T %Y",
+    "%a %d %b %Y T",
+    "%a, %d %b %Y T",
+    "%a %Y-%m-%d T",
 ];
-const DAY_S: i64 = 86_400;
+const CLOCKS: [&str; 2] = ["%H:%M:%S", "%I:%M:%S %p"];
 const BEFORE_1970: &str = "it is before 1970";
 
 /// A point in time.
@@ -29,16 +34,13 @@ impl Moment {
     /// `2026-12-20`. Also accepts `now`, `yesterday`, `3h ago`, `@1797789600.25` (seconds since
     /// 1970), and what `date` prints in English.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        Self::parse_at(text, OffsetDateTime::now_utc(), local_zone().as_ref())
+        Self::parse_at(text, Timestamp::now(), local_zone().as_ref())
     }
 
-    fn parse_at(text: &str, now: OffsetDateTime, local: Option<&TimeZone>) -> Result<Self, String> {
+    fn parse_at(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Self, String> {
         let text = text.trim();
         let is_yesterday = text == "yesterday";
-        let ago = |time: Duration| {
-            let moment = time.try_into().ok().and_then(|time| now.checked_sub(time));
-            moment.ok_or(BEFORE_1970)
-        };
+        let ago = |time: Duration| now.checked_sub(time).map_err(|_| BEFORE_1970);
         if let Some(seconds) = text.strip_prefix('@') {
             // Round: a binary fraction is rarely a whole number of milliseconds.
             let rounded = parse_any_time(seconds)?.saturating_add(Duration::from_micros(500));
@@ -54,7 +56,7 @@ impl Moment {
             (_, Some(time)) => ago(parse_any_time(time)?)?,
             (_, None) => calendar(text, local)?,
         };
-        let unix_ms = u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).map_err(|_| BEFORE_1970)?;
+        let unix_ms = u64::try_from(moment.as_millisecond()).map_err(|_| BEFORE_1970)?;
         Ok(Self {
             unix_ms,
             is_yesterday,
@@ -68,158 +70,77 @@ impl Moment {
     }
 }
 
-fn calendar(text: &str, local: Option<&TimeZone>) -> Result<OffsetDateTime, String> {
-    if has_point_before_seconds(text) {
-        return Err("write the time of day with colons, as in 14:30 or 14:30:15".to_owned());
-    }
-    match iso(text) {
-        Some((moment, true)) => return Ok(moment),
-        Some((moment, false)) => return without_zone(moment, local),
-        None => {}
-    }
-    let (moment, zone) = worded(text).ok_or_else(|| {
-        format!("{text:?} is no time; write for example 2026-12-20T18:00+01:00, yesterday, \"3h ago\", or what `date -R` prints")
-    })?;
-    let Some(zone) = zone else {
-        return without_zone(moment, local);
+fn calendar(text: &str, local: Option<&TimeZone>) -> Result<Timestamp, String> {
+    let is_zone = |word: &&str| {
+        let is_name = word.bytes().all(|it| it.is_ascii_uppercase()) && !["AM", "PM"].contains(word);
+        is_name || word.starts_with(['+', '-'])
     };
-    let offset = offset_s(zone, moment.unix_timestamp(), local)
-        .and_then(|seconds| UtcOffset::from_whole_seconds(seconds).ok())
-        .ok_or_else(|| format!("the zone {zone} is not this host's on that day, and such names are ambiguous: write its offset, as in +01:00"))?;
-    Ok(moment.replace_offset(offset))
+    let (zones, words): (Vec<_>, Vec<_>) = text.split_whitespace().partition(is_zone);
+    let wrong = || {
+        format!(
+            "{text:?} is no time; write for example 2026-12-20T18:00+01:00 with its colons, yesterday, \"3h ago\", or what `date -R` prints"
+        )
+    };
+    let (clock, offset) = clock_and_offset(&words.join(" ")).ok_or_else(wrong)?;
+    let offset = match (offset, zones.as_slice()) {
+        (Some(offset), []) => offset,
+        (None, []) => without_zone(clock, local)?,
+        (None, ["UTC" | "GMT" | "Z"]) => Offset::UTC,
+        (None, [zone]) if zone.starts_with(['+', '-']) => {
+            clock_and_offset(&format!("{clock}{zone}")).and_then(|it| it.1).ok_or_else(wrong)?
+        }
+        (None, [zone]) => local_offsets(clock, local).find(|(_, name)| name == zone).map(|it| it.0).ok_or_else(|| {
+            format!("the zone {zone} is not this host's on that day, and such names are ambiguous: write its offset, as in +01:00")
+        })?,
+        _ => return Err(wrong()),
+    };
+    offset.to_timestamp(clock).map_err(|error| error.to_string())
+}
+
+fn clock_and_offset(text: &str) -> Option<(DateTime, Option<Offset>)> {
+    if let Ok(iso) = Pieces::parse(text) {
+        let clock = iso.date().to_datetime(iso.time().unwrap_or_default());
+        // A zone in brackets would be ignored.
+        return iso
+            .time_zone_annotation()
+            .is_none()
+            .then_some((clock, iso.to_numeric_offset()));
+    }
+    let mut layouts = LAYOUTS
+        .iter()
+        .flat_map(|layout| CLOCKS.map(|clock| layout.replace('T', clock)));
+    layouts.find_map(|layout| Some((DateTime::strptime(layout, text).ok()?, None)))
+}
+
+/// The offsets and names of the local zone while its clocks show this time. When they change, a
+/// time of day comes twice.
+fn local_offsets(clock: DateTime, local: Option<&TimeZone>) -> impl Iterator<Item = (Offset, String)> {
+    local.into_iter().flat_map(move |zone| {
+        let moments = zone.to_ambiguous_timestamp(clock);
+        let moments = [moments.earlier(), moments.later()].into_iter().flatten();
+        moments
+            .map(|at| zone.to_offset_info(at))
+            .map(|it| (it.offset(), it.abbreviation().to_owned()))
+    })
 }
 
 /// Outlive prints UTC, and the host's clock shows local time. A time without a zone may come from
 /// either, so it is accepted only if both mean the same moment.
-fn without_zone(as_utc: OffsetDateTime, local: Option<&TimeZone>) -> Result<OffsetDateTime, String> {
-    let offset_at = |unix_s| Some(local?.find_local_time_type(unix_s).ok()?.ut_offset());
-    let clock_s = as_utc.unix_timestamp();
-    // When the clocks change, a time of day comes twice or never.
-    let near = [clock_s - DAY_S, clock_s + DAY_S].map(offset_at);
-    let mut valid = near
-        .into_iter()
-        .flatten()
-        .filter(|it| offset_at(clock_s - i64::from(*it)) == Some(*it));
-    let offset = match valid.clone().find(|offset| *offset != 0) {
-        None if valid.next().is_some() => return Ok(as_utc),
-        None => "+HH:MM".to_owned(),
-        Some(seconds) => {
-            let (sign, minutes) = (if seconds < 0 { '-' } else { '+' }, seconds.abs() / 60);
-            format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
-        }
+fn without_zone(clock: DateTime, local: Option<&TimeZone>) -> Result<Offset, String> {
+    let offset = match local_offsets(clock, local).find(|(offset, _)| *offset != Offset::UTC) {
+        None if local.is_some() => return Ok(Offset::UTC),
+        None => format!("{clock}+HH:MM"),
+        Some((offset, _)) => Pieces::from(clock).with_offset(offset).to_string(),
     };
-    let utc = time(u64::try_from(as_utc.unix_timestamp_nanos() / 1_000_000).map_err(|_| BEFORE_1970)?);
-    let clock = utc.trim_end_matches('Z').trim_end_matches(".000");
     Err(format!(
-        "it has no zone, and this host's is not UTC: write {clock}{offset} for local time, or {clock}Z for UTC"
+        "it has no zone, and this host's is not UTC: write {offset} for local time, or {clock}Z for UTC"
     ))
 }
 
-/// People mean 14:30 by 14.30, which in ISO 8601 is 14:18.
-fn has_point_before_seconds(text: &str) -> bool {
-    let mut parts = text
-        .split([' ', 'T'])
-        .skip(1)
-        .filter_map(|word| word.split_once(['.', ',']));
-    parts.any(|(whole, fraction)| !fraction.is_empty() && whole.replace(':', "").len() < "hhmmss".len())
-}
-
-/// Also returns whether the text has a zone. Without one, the time is read as if it were UTC.
-fn iso(text: &str) -> Option<(OffsetDateTime, bool)> {
-    let text = text.replacen(' ', "T", 1);
-    // `date` and PostgreSQL put a space before the zone.
-    let text = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
-    if let Ok(moment) = OffsetDateTime::parse(&text, &Iso8601::DEFAULT) {
-        return Some((moment, true));
-    }
-    // These parsers would ignore a time or an offset that they cannot use.
-    let moment = match text.split_once('T') {
-        Some((_, clock)) if clock.contains(['+', '-']) => return None,
-        Some(_) => PrimitiveDateTime::parse(&text, &Iso8601::DEFAULT),
-        None => Date::parse(&text, &Iso8601::DEFAULT).map(Date::midnight),
-    };
-    Some((moment.ok()?.assume_utc(), false))
-}
-
-/// Reads the words of `Sun Dec 20 06:00:00 PM CET 2026`, whose order differs between locales.
-/// Returns the time as if it were UTC, and the zone.
-fn worded(text: &str) -> Option<(OffsetDateTime, Option<&str>)> {
-    let [
-        mut date,
-        mut year,
-        mut month,
-        mut day,
-        mut clock,
-        mut half,
-        mut zone,
-    ] = [None::<&str>; 7];
-    for word in text.split_whitespace().flat_map(fields) {
-        let field = match word {
-            _ if word.is_empty() || WEEKDAYS.contains(&word) => continue,
-            _ if MONTHS.contains(&word) => &mut month,
-            "AM" | "PM" | "am" | "pm" => &mut half,
-            _ if !word.starts_with(|first: char| first.is_ascii_digit()) => &mut zone,
-            _ if word.contains(':') => &mut clock,
-            _ if word.contains('-') => &mut date,
-            _ if word.len() == 4 => &mut year,
-            _ => &mut day,
-        };
-        if field.replace(word).is_some() {
-            return None;
-        }
-    }
-    let date = match (date, year, month, day) {
-        (Some(date), None, None, None) => date.to_owned(),
-        (None, Some(year), Some(month), Some(day)) => {
-            let month = MONTHS.iter().position(|name| *name == month)? + 1;
-            format!("{year}-{month:02}-{day:0>2}")
-        }
-        _ => return None,
-    };
-    let (hour, rest) = clock?.split_once(':')?;
-    let hour = match (hour.parse::<u8>().ok()?, half) {
-        (hour, None) => hour,
-        (hour @ 1..=12, Some("AM" | "am")) => hour % 12,
-        (hour @ 1..=12, Some(_)) => hour % 12 + 12,
-        _ => return None,
-    };
-    Some((iso(&format!("{date}T{hour:02}:{rest}Z"))?.0, zone))
-}
-
-/// Splits a word such as `2026-12-20T18:00+0100` into date, time and zone. Two may be empty.
-fn fields(word: &str) -> [&str; 3] {
-    if !word.contains(':') {
-        return [word.trim_end_matches(','), "", ""];
-    }
-    let (date, rest) = word.split_once('T').unwrap_or(("", word));
-    let (clock, zone) = rest.split_at(rest.find(['+', '-', 'Z']).unwrap_or(rest.len()));
-    [date, clock, zone]
-}
-
-/// The offset of `+01`, `-0330` or `+01:00`, or of a name that the local zone has near that time.
-fn offset_s(zone: &str, near_s: i64, local: Option<&TimeZone>) -> Option<i32> {
-    if ["UTC", "GMT", "Z"].contains(&zone) {
-        return Some(0);
-    }
-    if zone.starts_with(['+', '-']) {
-        let digits = Some(zone.replace(':', "")).filter(|it| matches!(it.len(), 3 | 5))?;
-        let both: i32 = format!("{digits:0<5}").parse().ok()?;
-        return Some(both / 100 * 3600 + both % 100 * 60);
-    }
-    [near_s - DAY_S, near_s + DAY_S]
-        .into_iter()
-        .filter_map(|at_s| local?.find_local_time_type(at_s).ok())
-        .find(|kind| kind.time_zone_designation() == zone)
-        .map(|kind| kind.ut_offset())
-}
-
-/// `None` if `TZ` names a zone that is not known.
+/// `None` if `TZ` names a zone that is not known. A host that names none has UTC.
 fn local_zone() -> Option<TimeZone> {
-    match std::env::var("TZ").as_deref() {
-        Ok("" | "UTC") => Some(TimeZone::utc()),
-        Ok(name) => TimeZone::from_posix_tz(name).ok(),
-        Err(_) => Some(TimeZone::local().unwrap_or_else(|_| TimeZone::utc())),
-    }
+    let known = TimeZone::try_system().ok();
+    known.or_else(|| std::env::var_os("TZ").is_none().then_some(TimeZone::UTC))
 }
 
 #[cfg(test)]
@@ -230,7 +151,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
 
     fn parse_moment(text: &str) -> Result<u64, String> {
-        Moment::parse_at(text, OffsetDateTime::now_utc(), Some(&TimeZone::utc())).map(|moment| moment.unix_ms)
+        Moment::parse_at(text, Timestamp::now(), Some(&TimeZone::UTC)).map(|moment| moment.unix_ms)
     }
 
     #[test]
@@ -260,7 +181,7 @@ mod tests {
 
     #[test]
     fn what_date_prints_is_understood() {
-        let berlin = TimeZone::from_posix_tz("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
         let read = |text| calendar(text, Some(&berlin));
         for text in [
             "Sun Dec  6 18:00:00 UTC 2026",
@@ -279,7 +200,7 @@ mod tests {
         // This time of day comes twice.
         let [summer, winter] =
             ["Sun Oct 25 02:30:00 CEST 2026", "Sun Oct 25 02:30:00 CET 2026"].map(|text| read(text).unwrap());
-        assert_eq!((winter - summer).whole_minutes(), 60);
+        assert_eq!(winter.duration_since(summer).as_mins(), 60);
         assert!(
             read("Sun Dec  6 18:00:00 IST 2026")
                 .unwrap_err()
@@ -326,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_time_without_a_zone_is_refused_where_local_time_differs() {
-        let read = |text, zone| calendar(text, Some(&TimeZone::from_posix_tz(zone).unwrap()));
+        let read = |text, zone| calendar(text, Some(&TimeZone::posix(zone).unwrap()));
         let london = "GMT0BST,M3.5.0/1,M10.5.0";
         assert_eq!(
             read("2026-12-20 18:00", london),

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use outlive::{
-    Backup, BackupOptions, BriefUse, Content, Declaration, Duty, Error, Level, OpenOptions, Primary,
-    PurposeView, RegionKind, RegionView, Session,
-};
-use outlive_proto::sentences::COPY_OWNER;
+use outlive::layers::{Content, Declaration, Duty};
+use outlive::status::{PurposeView, RegionView};
+use outlive::writing::RegionKind;
+use outlive::{Backup, BackupOptions, BriefUse, Error, Level, OpenOptions, Primary, Session};
+use outlive_proto::owner_labels::COPY_OWNER;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;

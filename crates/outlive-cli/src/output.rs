@@ -1,15 +1,12 @@
 //! Standard output: lines and tables for people, one JSON value per line for programs.
 
 use std::io::{self, Write};
-use std::num::NonZeroU8;
 
+use jiff::Timestamp;
 pub(crate) use outlive_harness::table;
-pub(crate) use outlive_server::text::{count, hex, size};
+pub(crate) use outlive_server::text::{count, size};
 use rustix::io::Errno;
 use serde::Serialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Iso8601;
-use time::format_description::well_known::iso8601::{Config, EncodedConfig, TimePrecision};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -84,20 +81,12 @@ pub(crate) fn require_delivery() -> Result<(), Failure> {
     }
 }
 
-/// The end of the year 9999. A damaged medium can name any time.
-const LATEST_MS: u64 = 253_402_300_799_999;
-/// With milliseconds.
-const TIME: EncodedConfig = Config::DEFAULT
-    .set_time_precision(TimePrecision::Second {
-        decimal_digits: NonZeroU8::new(3),
-    })
-    .encode();
-
-/// Formats milliseconds since 1970 as a UTC time.
+/// Formats milliseconds since 1970 as a UTC time. A damaged medium can name any time.
 pub(crate) fn time(unix_ms: u64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms.min(LATEST_MS)) * 1_000_000);
-    let written = time.expect("a time before the latest").format(&Iso8601::<TIME>);
-    written.expect("a year of four digits")
+    let time = i64::try_from(unix_ms)
+        .ok()
+        .and_then(|it| Timestamp::from_millisecond(it).ok());
+    format!("{:.3}", time.unwrap_or(Timestamp::MAX))
 }
 
 /// Prints one JSON value on one line.

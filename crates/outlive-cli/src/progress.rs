@@ -4,12 +4,14 @@ use std::io::{self, IsTerminal, Read};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use outlive::{Commit, Progress, Receipt};
+use outlive::writing::Progress;
+use outlive::{Commit, Receipt};
+pub(crate) use outlive_harness::spinner;
 
 /// Work that takes less time than this shows no progress.
 const BEFORE_SHOWING: Duration = Duration::from_millis(300);
 
-/// Interval between two updates of a spinner.
+/// Interval between two updates of a bar.
 const REDRAW_EVERY: Duration = Duration::from_millis(100);
 
 /// Smaller inputs are read before a user could see a bar.
@@ -39,20 +41,6 @@ fn any_bytes(what: &'static str, total: Option<u64>) -> ProgressBar {
             .progress_chars("=> "),
     );
     bar.set_message(what);
-    bar
-}
-
-/// A spinner for work of unknown length.
-pub(crate) fn spinner(what: &'static str) -> ProgressBar {
-    if !io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    bar.set_style(
-        ProgressStyle::with_template("{msg} {spinner} {elapsed}").expect("the template is well-formed"),
-    );
-    bar.set_message(what);
-    bar.enable_steady_tick(REDRAW_EVERY);
     bar
 }
 

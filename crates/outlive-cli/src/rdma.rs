@@ -1,7 +1,7 @@
 //! `--rdma`: whether data goes by RDMA.
 
 use clap::ValueEnum;
-use outlive::Rdma;
+use outlive::connecting::Rdma;
 
 /// When RDMA carries data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, io};
 
-use outlive::{MemberKind, MemberView};
+use outlive::status::{MemberKind, MemberView};
+use outlive_directory::processes::listening_addresses;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
@@ -23,14 +24,11 @@ pub(crate) struct RunningServer {
 
 /// All servers that this user can see.
 pub(crate) fn servers() -> impl Iterator<Item = RunningServer> {
-    let processes = fs::read_dir("/proc").into_iter().flatten();
-    processes.filter_map(|entry| {
-        let path = entry.ok()?.path();
-        let process = path.file_name()?.to_str()?.parse().ok()?;
-        let arguments = words(&path.join("cmdline"));
+    outlive_procfs::processes().filter_map(|process| {
+        let arguments = words(process, "cmdline");
         is_server(&arguments).then(|| {
             // The environment is readable only for the same user.
-            let environment = words(&path.join("environ"));
+            let environment = words(process, "environ");
             RunningServer {
                 process,
                 context: context(&arguments, &environment),
@@ -44,47 +42,12 @@ pub(crate) fn servers() -> impl Iterator<Item = RunningServer> {
 pub(crate) fn listening_at(address: &str) -> Option<u32> {
     let is_here = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
     let addresses: Vec<_> = address.to_socket_addrs().ok()?.filter(is_here).collect();
-    let tables = ["tcp", "tcp6"]
-        .map(|table| fs::read_to_string(format!("/proc/self/net/{table}")).unwrap_or_default());
-    let lines = tables.iter().flat_map(|table| table.lines());
-    let sockets: Vec<_> = lines.filter_map(|line| listener(line, &addresses)).collect();
-    let listens = |process: &u32| {
-        let mut open = fs::read_dir(format!("/proc/{process}/fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
+    let is_meant = |it: &SocketAddr| {
+        let mut named = addresses.iter();
+        named.any(|named| it == named || it.ip().is_unspecified() && it.port() == named.port())
     };
+    let listens = |process: &u32| listening_addresses(&[*process]).iter().any(is_meant);
     servers().map(|server| server.process).find(listens)
-}
-
-/// The socket in a line of `/proc/net/tcp`, as `/proc/PID/fd` names it, if it listens at one of
-/// these addresses.
-#[expect(
-    clippy::host_endian_bytes,
-    reason = "the kernel prints addresses in that order"
-)]
-fn listener(line: &str, addresses: &[SocketAddr]) -> Option<PathBuf> {
-    const LISTENS: &str = "0A";
-    let fields: Vec<_> = line.split_whitespace().collect();
-    let (ip, port) = fields.get(1)?.split_once(':')?;
-    let is_meant = |address: &SocketAddr| {
-        let bytes = match address {
-            SocketAddr::V4(address) => address.ip().octets().to_vec(),
-            SocketAddr::V6(address) => address.ip().octets().to_vec(),
-        };
-        let words = bytes
-            .as_chunks()
-            .0
-            .iter()
-            .map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
-        let is_any = ip.bytes().all(|digit| digit == b'0');
-        port == format!("{:04X}", address.port()) && (is_any || ip == words.collect::<String>())
-    };
-    let inode = fields
-        .get(9)
-        .filter(|_| fields[3] == LISTENS && addresses.iter().any(is_meant))?;
-    Some(format!("socket:[{inode}]").into())
 }
 
 /// A process of this machine. Another one that gets its id later is not mistaken for it.
@@ -102,7 +65,7 @@ impl Process {
         let id = u32::try_from(member.process_id).ok()?;
         let process = Self::open(id).ok()?;
         // The id may be one of a container that has this machine's name.
-        let arguments = words(Path::new(&format!("/proc/{id}/cmdline")));
+        let arguments = words(id, "cmdline");
         (is_this_host(&member.host_name) && is_member(&arguments, member.kind?, pair)).then_some(process)
     }
 
@@ -129,8 +92,8 @@ pub(crate) fn is_this_host(name: &str) -> bool {
 }
 
 /// The strings in a file of `/proc`, each ended by a zero byte.
-fn words(path: &Path) -> Vec<String> {
-    let text = fs::read(path).unwrap_or_default();
+fn words(process: u32, file: &str) -> Vec<String> {
+    let text = fs::read(format!("/proc/{process}/{file}")).unwrap_or_default();
     let words = text.split(|byte| *byte == 0).filter(|word| !word.is_empty());
     words
         .map(|word| String::from_utf8_lossy(word).into_owned())

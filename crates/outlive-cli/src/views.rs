@@ -3,16 +3,16 @@
 //! The library's views of the status serialize themselves. What is composed here has names, units
 //! or sums in JSON that the library's types do not have.
 
-use outlive::{
-    ArchiveView, Certificate, Connected, Finding, Fresh, PairView, Receipt, RegionView, Set, SetInfo,
-};
+use outlive::reading::{Finding, SetInfo};
+use outlive::status::{ArchiveView, Connected, PairView, RegionView};
+use outlive::{Certificate, Fresh, Receipt, Set};
 pub(crate) use outlive_server::health::views::{lag, members, owner, unit_name};
 pub(crate) use outlive_server::text::{age_text, duration_text, micros};
 use serde_json::{Value, json};
 
 use crate::fetch::Item;
 use crate::mirrors;
-use crate::output::{hex, size, table};
+use crate::output::{size, table};
 
 pub(crate) fn region(region: &RegionView) -> Value {
     json!(region)
@@ -119,7 +119,7 @@ pub(crate) fn missing(fresh: &Fresh) -> Vec<(Value, String)> {
 }
 
 /// The warning for an earlier snapshot of a pair that a smaller region does not get.
-pub(crate) fn left_out(snapshot: &outlive::SnapshotInfo) -> String {
+pub(crate) fn left_out(snapshot: &outlive::reading::SnapshotInfo) -> String {
     format!(
         "the earlier snapshot of {} ({}) does not fit, and is left out; the pair's state is complete without it",
         crate::output::time(snapshot.unix_ms),
@@ -128,7 +128,7 @@ pub(crate) fn left_out(snapshot: &outlive::SnapshotInfo) -> String {
 }
 
 /// The warning for a snapshot that a renewed copy does not get.
-pub(crate) fn passed(snapshot: &outlive::SnapshotInfo) -> String {
+pub(crate) fn passed(snapshot: &outlive::reading::SnapshotInfo) -> String {
     format!(
         "the earlier snapshot of {} ({}) is left out, because the copy has later commits already; a new copy gets it",
         crate::output::time(snapshot.unix_ms),
@@ -156,7 +156,7 @@ pub(crate) fn set_with_payload(of: &Set) -> Value {
     let mut value = set(of);
     match std::str::from_utf8(&of.bytes) {
         Ok(text) => value["text"] = text.into(),
-        Err(_) => value["hex"] = hex(&of.bytes).into(),
+        Err(_) => value["hex"] = hex::encode(&of.bytes).into(),
     }
     value
 }

@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use outlive::{Place, Primary, RegionId, Set, SetKind};
+use outlive::status::{Place, RegionId};
+use outlive::{Primary, Set, SetKind};
 
 use crate::backlog::has_changes;
 use crate::change::{Change, FileId, changes, note_in, note_set};

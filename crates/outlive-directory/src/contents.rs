@@ -10,7 +10,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use outlive::{Error, Saving};
+use outlive::Error;
+use outlive::writing::Saving;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 

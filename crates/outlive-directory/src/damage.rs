@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use outlive::{Error, RawRegion};
+use outlive::Error;
+use outlive::writing::RawRegion;
 
 use crate::change::FileId;
 use crate::chunks::{Chunk, Table, sum};

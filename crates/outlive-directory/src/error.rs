@@ -3,7 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use outlive::{RegionId, Set};
+use outlive::Set;
+use outlive::status::RegionId;
 use thiserror::Error as ThisError;
 
 use crate::change::BadRecord;
@@ -185,7 +186,7 @@ pub enum RunError {
     /// The region must grow for the directory, and cannot now.
     #[error(
         "region {region} must grow to take this directory beside its present files, but {}, or choose another --name",
-        outlive::Obstacle::Mirror
+        outlive::writing::Obstacle::Mirror
     )]
     LacksMirror {
         /// The region's name.

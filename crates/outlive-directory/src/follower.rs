@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{Backup, Error, Place, RawRegion, RegionId, Relation, Set, SetKind};
+use outlive::layers::Relation;
+use outlive::status::{Place, RegionId};
+use outlive::writing::RawRegion;
+use outlive::{Backup, Error, Set, SetKind};
 
 use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of, history_with};
 use crate::change::{Change, FileId, changes, note_in};
@@ -25,8 +28,8 @@ use crate::tree::Tree;
 const COMMITS_WITHIN: Duration = Duration::from_secs(1);
 
 /// A directory that follows a region. Feed it with the sets that a [`Backup`] reads, in their
-/// order. With [`Follow::Updates`](outlive::Follow::Updates) it reads only one snapshot. A snapshot
-/// makes the directory equal to it, and costs little for what is there already.
+/// order. With [`Follow::Updates`](outlive::reading::Follow::Updates) it reads only one snapshot. A
+/// snapshot makes the directory equal to it, and costs little for what is there already.
 ///
 /// After an error it is broken: open it again, and read everything again.
 pub struct Follower {

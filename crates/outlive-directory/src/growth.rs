@@ -4,7 +4,8 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive::{Error, Growth, Obstacle, Primary, Session};
+use outlive::writing::Obstacle;
+use outlive::{Error, Growth, Primary, Session};
 
 use crate::chunks::Places;
 use crate::locks::lock;

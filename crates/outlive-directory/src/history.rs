@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outlive::{Epoch, Level, Lineage, Relation};
+use outlive::Level;
+use outlive::layers::{Epoch, Lineage, Relation};
 use serde::{Deserialize, Serialize};
 
 use crate::surroundings::{Surroundings, Workdir};

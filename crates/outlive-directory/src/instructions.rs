@@ -15,7 +15,8 @@ pub struct Instructions {
     not_kept: Vec<PathBuf>,
     is_stopping: AtomicBool,
     has_interrupted: AtomicBool,
-    /// The [pause count](outlive::MemberOrders::pause_count), and the marker that stores it.
+    /// The [pause count](outlive::membership::MemberOrders::pause_count), and the marker that
+    /// stores it.
     pause: Mutex<(u64, Weak<Marker>)>,
 }
 

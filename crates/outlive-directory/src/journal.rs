@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
-use outlive::{Commit, Error, JournalUsage, OwnerReader, Primary, RawRegion, Saving};
+use outlive::writing::{JournalUsage, OwnerReader, RawRegion, Saving};
+use outlive::{Commit, Error, Primary};
 use rustix::io::Errno;
 
 use self::gathered::{Gathered, Need, Set};
@@ -450,10 +451,10 @@ impl Journal {
     }
 
     /// The lineage of what is committed, also after the primary has ended.
-    pub(crate) fn lineage(&self) -> outlive::Lineage {
+    pub(crate) fn lineage(&self) -> outlive::layers::Lineage {
         read(&self.primary)
             .as_ref()
-            .map_or_else(outlive::Lineage::unknown, Primary::lineage)
+            .map_or_else(outlive::layers::Lineage::unknown, Primary::lineage)
     }
 
     /// That ends each wait for a commit.

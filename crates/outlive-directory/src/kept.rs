@@ -1,10 +1,11 @@
 //! Recognises the directories of `outlive run` among a host's folders.
 
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::{fs, io};
 
+use outlive_procfs::MountInfo;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 
 use crate::chunks::LEAST_CHUNK_BYTES;
@@ -40,11 +41,8 @@ pub fn is_our_mount(file: &OwnedFd) -> io::Result<bool> {
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
     let found = statx(file, "", flags, StatxFlags::empty()).ok();
     let device = found.map(|found| format!("0:{}", found.stx_dev_minor));
-    let mounts = fs::read("/proc/self/mountinfo")?;
-    let is_it = |line: &str| {
-        line.split(' ').nth(2) == device.as_deref() && line.contains(&format!(" - {MOUNT_TYPE} "))
-    };
-    Ok(String::from_utf8_lossy(&mounts).lines().any(is_it))
+    let is_it = |mount: &MountInfo| device.as_ref() == Some(&mount.majmin) && mount.fs_type == MOUNT_TYPE;
+    Ok(outlive_procfs::mounts("self")?.iter().any(is_it))
 }
 
 /// Refuses a directory inside one that another process keeps or follows. A follower would set its

@@ -13,8 +13,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use outlive::RegionId;
 use outlive::membership::{boot_id, is_same_boot};
+use outlive::status::RegionId;
 use rustix::fs::{AtFlags, Mode, OFlags, fstat, openat, renameat, unlinkat};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
@@ -66,7 +66,8 @@ pub(crate) struct State {
     pub(crate) applied: Option<Point>,
     /// The [origin](super::history::History::origin) of the files.
     pub(crate) origin: Option<u64>,
-    /// The last [pause count](outlive::MemberOrders::pause_count) that this host was told.
+    /// The last [pause count](outlive::membership::MemberOrders::pause_count) that this host was
+    /// told.
     pub(crate) pause: u64,
     /// Changes with each start of the host.
     pub(crate) boot: String,

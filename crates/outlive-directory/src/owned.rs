@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use outlive::{JournalUsage, Primary, TakenOver};
+use outlive::Primary;
+use outlive::reading::TakenOver;
+use outlive::writing::JournalUsage;
 
 use crate::admission::{history_of, note_loss};
 use crate::change::{Change, Entry, FileId, Time};
@@ -319,7 +321,7 @@ impl Owned {
     }
 
     /// The region's history as this owner has written it.
-    pub fn lineage(&self) -> outlive::Lineage {
+    pub fn lineage(&self) -> outlive::layers::Lineage {
         self.recorder.journal.lineage()
     }
 

@@ -1,16 +1,15 @@
 //! What `/proc` tells about the host's processes, as far as this one may inspect them.
 
 use std::collections::{HashMap, HashSet};
-use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
+pub use outlive_procfs::processes as all;
+use outlive_procfs::{MMPermissions, MMapPath, MemoryMap, MemoryMaps, Stat, Status, read};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -35,12 +34,6 @@ pub struct WrittenFile {
     pub inode: u64,
     /// It has no name any more.
     pub is_deleted: bool,
-}
-
-/// The ids of all processes.
-pub fn all() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// This process and its descendants.
@@ -83,48 +76,23 @@ pub fn is_foreign(mut thread: u32) -> Option<bool> {
 /// The process of a thread in words, with its id and name. `None` if the thread has ended.
 pub fn describe(thread: u32) -> Option<String> {
     let id = process_of(thread)?;
-    let name = fs::read(format!("/proc/{id}/comm")).ok()?;
-    Some(format!(
-        "process {id} ({})",
-        String::from_utf8_lossy(&name).trim()
-    ))
+    Some(format!("process {id} ({})", read::<Stat>(id, "stat").ok()?.comm))
 }
 
 fn process_of(thread: u32) -> Option<u32> {
-    status_field(thread, "Tgid")?.parse().ok()
-}
-
-/// A value in `/proc/PID/status`.
-pub fn status_field(id: u32, name: &str) -> Option<String> {
-    let status = fs::read(format!("/proc/{id}/status")).ok()?;
-    let status = String::from_utf8_lossy(&status);
-    let mut lines = status.lines();
-    lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))
+    Some(read::<Status>(thread, "status").ok()?.tgid.cast_unsigned())
 }
 
 /// For how long process 1 has run. Nobody has worked on this host for longer.
 pub(crate) fn age_of_first() -> Option<Duration> {
-    let ticks: u64 = stat_field(1, 22)?;
+    let ticks = read::<Stat>(1, "stat").ok()?.starttime;
     let started = Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second());
     crate::clock::now().checked_sub(started)
 }
 
 /// The process that has started this one, or has inherited it.
 pub fn parent(id: u32) -> Option<u32> {
-    stat_field(id, 4)
-}
-
-/// A field of `/proc/PID/stat` after the name, by its number in proc(5).
-fn stat_field<T: FromStr>(id: u32, number: usize) -> Option<T> {
-    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-    // The name comes before, in parentheses, and may hold any byte.
-    let fields = stat.rsplit(|byte| *byte == b')').next()?;
-    str::from_utf8(fields)
-        .ok()?
-        .split_whitespace()
-        .nth(number - 3)?
-        .parse()
-        .ok()
+    Some(read::<Stat>(id, "stat").ok()?.ppid.cast_unsigned())
 }
 
 /// The files that this process has open for writing.
@@ -176,9 +144,14 @@ pub fn sockets(ids: &[u32]) -> HashSet<u32> {
 
 /// The TCP ports at which these processes listen.
 pub fn listening_ports(ids: &[u32]) -> Vec<u16> {
+    listening_addresses(ids).iter().map(SocketAddr::port).collect()
+}
+
+/// The same with their addresses.
+pub fn listening_addresses(ids: &[u32]) -> Vec<SocketAddr> {
     // The kernel lists the listeners first, and a busy host has very many other sockets.
     let listeners = tcp_sockets(ids, |socket| socket.is_listening);
-    listeners.iter().map(|socket| socket.local.port()).collect()
+    listeners.iter().map(|socket| socket.local).collect()
 }
 
 /// The TCP connections of these processes, each as its local address and its peer's. An IPv4
@@ -189,7 +162,7 @@ pub fn connections(ids: &[u32]) -> Vec<(SocketAddr, SocketAddr)> {
     connected.map(|socket| (socket.local, socket.peer)).collect()
 }
 
-/// A line of the kernel's table of TCP sockets.
+/// A line of the kernel's table of TCP sockets. `procfs-core` can only parse the whole table.
 struct TcpSocket {
     inode: u32,
     local: SocketAddr,
@@ -244,22 +217,18 @@ fn socket_address(field: &str) -> Option<SocketAddr> {
 
 /// The inodes and paths on `device` that a process has mapped so that it can change them.
 pub fn mapped_files(id: u32, device: u64) -> Vec<(u64, PathBuf)> {
-    let maps = fs::read(format!("/proc/{id}/maps")).unwrap_or_default();
-    let lines = maps.split(|byte| *byte == b'\n');
-    lines.filter_map(|line| mapping(line, device)).collect()
+    let maps = read::<MemoryMaps>(id, "maps").into_iter().flatten();
+    maps.filter_map(|map| mapping(id, map, device)).collect()
 }
 
-fn mapping(line: &[u8], device: u64) -> Option<(u64, PathBuf)> {
-    let (fields, path) = line.split_at(line.iter().position(|byte| *byte == b'/')?);
-    let mut fields = str::from_utf8(fields).ok()?.split_ascii_whitespace();
-    fields
-        .nth(1)
-        .filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
-    let (major, minor) = fields.nth(1)?.split_once(':')?;
-    let number = |digits| u32::from_str_radix(digits, 16).ok();
-    let is_there = makedev(number(major)?, number(minor)?) == device;
-    let inode = fields.next().filter(|_| is_there)?.parse().ok()?;
-    Some((inode, OsStr::from_bytes(path).into()))
+fn mapping(id: u32, map: MemoryMap, device: u64) -> Option<(u64, PathBuf)> {
+    let (MMapPath::Path(path), (major, minor), (start, end)) = (map.pathname, map.dev, map.address) else {
+        return None;
+    };
+    let changes = map.perms.contains(MMPermissions::WRITE | MMPermissions::SHARED);
+    // The link has the exact name, even one that is not UTF-8.
+    let exact = || fs::read_link(format!("/proc/{id}/map_files/{start:x}-{end:x}")).unwrap_or(path);
+    (changes && makedev(major.cast_unsigned(), minor.cast_unsigned()) == device).then(|| (map.inode, exact()))
 }
 
 /// Returns what a search finds, and the processor time that it took.
@@ -293,7 +262,14 @@ mod tests {
 
     #[test]
     fn only_a_shared_and_writable_mapping_changes_its_file() {
-        let line = |rights| format!("7f00-7f10 {rights} 00000000 fe:1a 42    /srv/my db").into_bytes();
+        let line = |rights| format!("7f00-7f10 {rights} 00000000 fe:1a 42    /srv/my db");
+        let map = |line: &str| {
+            <MemoryMaps as outlive_procfs::FromRead>::from_read(line.as_bytes())
+                .unwrap()
+                .0
+                .remove(0)
+        };
+        let mapping = |line: &str, device| mapping(0, map(line), device);
         let device = makedev(0xfe, 0x1a);
         assert_eq!(mapping(&line("rw-s"), device), Some((42, "/srv/my db".into())));
         assert_eq!(mapping(&line("rw-s"), device + 1), None);

@@ -43,7 +43,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard};
 
-use outlive::RegionId;
+use outlive::status::RegionId;
 use rustix::fs::{
     AtFlags, FallocateFlags, FlockOperation, Gid, Mode, OFlags, RenameFlags, Timespec, Uid, XattrFlags,
     chmodat, chownat, fallocate, fchmod, fgetxattr_query, flock, fremovexattr, fsetxattr, fstat, linkat,

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use outlive::{Context, Error, RegionSpec, Session, SessionOptions, TakenOver, TakeoverOptions};
+use outlive::connecting::SessionOptions;
+use outlive::reading::TakenOver;
+use outlive::{Context, Error, RegionSpec, Session, TakeoverOptions};
 use thiserror::Error as ThisError;
 
 use crate::folder::Folder;

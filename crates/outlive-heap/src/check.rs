@@ -1,8 +1,8 @@
 //! Looks for the mistakes that a successor would otherwise be the first to meet.
 
-use std::fs;
 use std::ops::Range;
 
+use outlive_procfs::{MMPermissions, MMapPath, MemoryMap, MemoryMaps};
 use zerocopy::FromBytes;
 
 use crate::arena::Arena;
@@ -36,11 +36,11 @@ pub(crate) fn pointers(view: &mut View) -> Result<Vec<(Location, String)>> {
     if view.shape.address != view.mapping.address() {
         return Ok(Vec::new());
     }
-    let maps = fs::read("/proc/self/maps").map_err(Error::system("read /proc/self/maps"))?;
-    let maps = String::from_utf8_lossy(&maps);
+    let maps: MemoryMaps =
+        outlive_procfs::read("self", "maps").map_err(Error::system("read /proc/self/maps"))?;
     let own = view.local.address()..view.mapping.address() + view.mapping.len();
     let others: Vec<_> = maps
-        .lines()
+        .into_iter()
         .filter_map(readable)
         .filter(|(range, _)| !own.contains(&range.start))
         .collect();
@@ -51,7 +51,7 @@ pub(crate) fn pointers(view: &mut View) -> Result<Vec<(Location, String)>> {
         .filter(|(_, word)| **word != 0)
         .filter_map(|(index, word)| {
             let (range, name) = others.get(others.partition_point(|(range, _)| range.end <= *word))?;
-            range.contains(word).then_some((index * WORD_BYTES, *name))
+            range.contains(word).then_some((index * WORD_BYTES, name))
         });
     let found: Vec<_> = found.take(MOST_LISTED).collect();
     Ok(found
@@ -60,18 +60,16 @@ pub(crate) fn pointers(view: &mut View) -> Result<Vec<(Location, String)>> {
         .collect())
 }
 
-/// Parses a line of proc_pid_maps(5).
-fn readable(line: &str) -> Option<(Range<usize>, &str)> {
-    let mut fields = line.splitn(6, ' ');
-    let (start, end) = fields.next()?.split_once('-')?;
-    let range = usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?;
-    fields.next().filter(|access| access.starts_with('r'))?;
-    let name = match fields.nth(3).unwrap_or_default().trim() {
-        "" => "anonymous memory",
-        "[heap]" => "the memory of malloc",
-        name => name,
+/// The addresses and the name of a mapping that can be read.
+fn readable(map: MemoryMap) -> Option<(Range<usize>, String)> {
+    let name = match map.pathname {
+        MMapPath::Path(path) => path.display().to_string(),
+        MMapPath::Heap => "the memory of malloc".to_owned(),
+        MMapPath::Stack => "[stack]".to_owned(),
+        _ => "anonymous memory".to_owned(),
     };
-    Some((range, name))
+    let range = usize::try_from(map.address.0).ok()?..usize::try_from(map.address.1).ok()?;
+    map.perms.contains(MMPermissions::READ).then_some((range, name))
 }
 
 pub(crate) fn locate(view: &mut View, offset: usize) -> Location {

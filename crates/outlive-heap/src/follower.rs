@@ -5,7 +5,9 @@
 
 use std::time::Instant;
 
-use outlive::{Backup, Fresh, Overrun, Relation, Set, SetKind, SnapshotInfo};
+use outlive::layers::Relation;
+use outlive::reading::{Overrun, SnapshotInfo};
+use outlive::{Backup, Fresh, Set, SetKind};
 
 use crate::finder::Method;
 use crate::format::{Fault, HEADER_BYTES, Header, Kind};
@@ -116,9 +118,8 @@ impl Follower {
             }
         }
         let mut fresh = std::mem::take(&mut self.fresh);
-        self.backup.read_updates_into(&mut fresh)?;
-        self.note_loss(fresh.diverged);
-        if fresh.overrun.or(fresh.diverged).is_some() {
+        if let Some(why) = self.backup.advance(&mut fresh)? {
+            self.note_loss(why.diverged);
             self.position = Position::Stale;
         }
         self.apply(&fresh.sets)?;

@@ -1,13 +1,11 @@
 //! Grows a heap when an allocation does not fit.
 //!
-//! The region grows first, and then the mappings. The next commit has the new size. Below format
-//! level 3 it is a snapshot, because earlier releases take a new size from no other set.
+//! The region grows first, and then the mappings. The next commit has the new size.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use outlive::writing::Offer;
-use outlive::{Extender, Obstacle};
+use outlive::writing::{Extender, Obstacle, Offer};
 
 use crate::extension::Extension;
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAX_HEAP_BYTES};
@@ -96,9 +94,7 @@ impl Grower {
 
     /// Prepares the next growth if it is near, after an allocation has raised the top by `rise`.
     pub(crate) fn prepare(&mut self, view: &View, rise: usize, owner: &Mutex<Owner>) {
-        if !self.options.has_first_defaults
-            && let Some(size) = self.extension.due(view, rise, self.limit)
-        {
+        if let Some(size) = self.extension.due(view, rise, self.limit) {
             self.extension.begin(&lock(owner).recorder, view, size);
         }
     }
@@ -119,9 +115,6 @@ impl Grower {
 
     /// The size that the heap needs, if the options allow it.
     fn least_size(&self, view: &View, shortage: &Shortage) -> Result<usize, String> {
-        if self.options.has_first_defaults {
-            return Err("open it with a larger size".to_owned());
-        }
         if shortage.least_size > self.limit {
             return Err("open it with a larger max_size".to_owned());
         }
@@ -168,7 +161,6 @@ impl Plan {
         // This waits for an absent unit, which would seem to have no room.
         recorder.primary.confirm()?.wait()?;
         let (_, expands) = self.check_room()?;
-        recorder.level.refresh(&self.rescue.session)?;
         if !expands {
             recorder.end_fold();
         }

@@ -30,14 +30,13 @@ struct Search<'a> {
 
 impl Guard {
     pub(crate) fn new(resource: usize) -> Self {
-        // This is field 47 of proc_pid_stat(5). The second one is a name in parentheses.
-        let status = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        let field = status
-            .rsplit_once(") ")
-            .and_then(|(_, rest)| rest.split(' ').nth(47 - 3));
+        let stat = outlive_procfs::read::<outlive_procfs::Stat>("self", "stat");
         Self {
             resource,
-            data_start: field.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX),
+            data_start: stat
+                .ok()
+                .and_then(|it| it.start_brk?.try_into().ok())
+                .unwrap_or(usize::MAX),
             has_warned: false,
         }
     }

@@ -6,7 +6,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{Backup, Fresh, MemberState, RegionView, Relation, SnapshotInfo};
+use outlive::layers::Relation;
+use outlive::reading::SnapshotInfo;
+use outlive::status::{MemberState, RegionView};
+use outlive::{Backup, Fresh};
 
 use crate::Result;
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, Header, Kind};
@@ -77,8 +80,7 @@ struct Trail {
 
 impl Trail {
     fn new(recorder: &Recorder) -> Result<Self> {
-        let mut backup = recorder.rescue.session.backup(&recorder.rescue.name)?;
-        backup.rewind()?;
+        let backup = recorder.rescue.session.backup(&recorder.rescue.name)?;
         let mut own = recorder.image().header;
         own.commit = own.commit.wrapping_sub(recorder.is_staged.into());
         Ok(Self {
@@ -119,8 +121,7 @@ impl Trail {
         let mut fresh = Fresh::default();
         fresh.more = true;
         while fresh.more {
-            self.backup.read_updates_into(&mut fresh)?;
-            if fresh.overrun.or(fresh.diverged).is_some() {
+            if self.backup.advance(&mut fresh)?.is_some() {
                 self.backup.rewind()?;
                 fresh.more = true;
             }
@@ -144,7 +145,6 @@ impl Trail {
         }
     }
 
-    /// Below format level 3, a successor with a larger size first saves the heap.
     fn changes_nothing(&mut self, snapshot: &SnapshotInfo, recorder: &Recorder) -> Result<bool> {
         let mut bytes = vec![0; 16 * GRAIN_BYTES];
         self.backup

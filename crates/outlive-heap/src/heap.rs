@@ -7,7 +7,9 @@ mod rank;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use outlive::{Commit, Confirm, SessionOptions};
+use outlive::Commit;
+use outlive::connecting::SessionOptions;
+use outlive::writing::Confirm;
 use zerocopy::{FromBytes, IntoBytes};
 
 use self::home::Home;
@@ -103,7 +105,7 @@ impl Heap {
         options: &Options,
         home: impl FnOnce(bool) -> Result<Home>,
     ) -> Result<Self> {
-        let has_new_defaults = !options.has_first_defaults && Arena(&mut view).read(EDITION)? > 0;
+        let has_new_defaults = Arena(&mut view).read(EDITION)? > 0;
         let grower = Grower::new(options, view.shape.size, has_new_defaults);
         grower.post(&seat.board, view.shape.size);
         seat.board.post_used(Arena(&mut view).used());

@@ -54,7 +54,6 @@ mod findings;
 mod follower;
 #[doc(hidden)]
 pub mod format;
-mod format_level;
 mod growth;
 mod guard;
 mod handover;

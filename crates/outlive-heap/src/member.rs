@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use outlive::membership::{Member, Membership, Profile, Reporter, Standing};
-use outlive::{Condition, MemberKind, MemberOrders, MemberState};
+use outlive::membership::{Member, MemberOrders, Membership, Profile, Reporter, Standing};
+use outlive::status::{Condition, MemberKind, MemberState};
 
 use crate::format::GRAIN_BYTES;
 use crate::recorder::lock;

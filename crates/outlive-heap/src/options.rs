@@ -53,10 +53,6 @@ pub struct Options {
     /// Whether a heap of 128 MiB or more [starts a keeper](outlive_pair::start_keeper). Turn this
     /// off in a process that will call `exec`.
     pub starts_keeper: bool,
-    /// The program was built with the C headers of release 0.1.0. It gets that release's defaults
-    /// for growth and outages, and so does a heap that it creates.
-    #[doc(hidden)]
-    pub has_first_defaults: bool,
 }
 
 /// Where a heap is mapped.
@@ -89,7 +85,6 @@ impl Options {
             suspect_after: Duration::from_secs(3),
             retry_for: None,
             starts_keeper: true,
-            has_first_defaults: false,
         }
     }
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{Commit, MemberState};
+use outlive::Commit;
+use outlive::status::MemberState;
 
 use crate::growth::Plan;
 use crate::member::{Board, Order};

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use outlive::{Commit, Primary, Relation, bugs};
+use outlive::layers::Relation;
+use outlive::{Commit, Primary, bugs};
 
 use crate::comparison::Comparison;
 use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
-use crate::format_level::FormatLevel;
 use crate::guard::Guard;
 use crate::image::Image;
 use crate::memory::View;
@@ -31,7 +31,6 @@ const ASKS_AT_CLOSE: Duration = Duration::from_secs(1);
 pub(crate) struct Recorder {
     pub(crate) primary: Primary,
     pub(crate) rescue: Rescue,
-    pub(crate) level: FormatLevel,
     pub(crate) guard: Option<Guard>,
     image: Arc<Mutex<Image>>,
     fold: Option<JoinHandle<Result<Commit>>>,
@@ -45,18 +44,11 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new(
-        primary: Primary,
-        image: Image,
-        owes_snapshot: bool,
-        rescue: Rescue,
-        level: FormatLevel,
-    ) -> Self {
+    pub(crate) fn new(primary: Primary, image: Image, owes_snapshot: bool, rescue: Rescue) -> Self {
         let recorder = Self {
             primary,
             rescue,
             image: Arc::new(Mutex::new(image)),
-            level,
             guard: None,
             fold: None,
             verifier: None,
@@ -85,7 +77,7 @@ impl Recorder {
     /// Records the view as the next commit. After an error, image and region may differ.
     pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
         let (header, last) = (self.next_header(view), self.image().header);
-        let may_follow = self.level.grows_in_place() && header.shape.extends(&last.shape);
+        let may_follow = header.shape.extends(&last.shape);
         self.owes_snapshot |= header.shape != last.shape && !may_follow;
         let pages = view.open.find(&view.mapping, view.top)?;
         let update = self.changes(&header, view.mapping.bytes(), pages);
@@ -392,10 +384,7 @@ mod tests {
             name: "h".to_owned(),
             open: Default::default(),
         };
-        (
-            Recorder::new(primary, image, false, rescue, FormatLevel::default()),
-            view,
-        )
+        (Recorder::new(primary, image, false, rescue), view)
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! The checkpoint region that holds a heap.
 
-use outlive::{Content, Error, Extender, Growth, Primary, RegionSpec, RegionView, Result, Session};
+use outlive::layers::Content;
+use outlive::status::RegionView;
+use outlive::writing::Extender;
+use outlive::{Error, Growth, Primary, RegionSpec, Result, Session};
 
 use crate::format::HEADER_BYTES;
 

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-use outlive::{Epoch, OpenOptions, Primary, Relation, Session, Setback};
+use outlive::layers::{Epoch, Relation, Setback};
+use outlive::{OpenOptions, Primary, Session};
 
 use crate::format::Kind;
 use crate::image::Image;

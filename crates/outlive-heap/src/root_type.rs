@@ -24,8 +24,6 @@ pub struct RootType {
     pub caveat: String,
     /// Unless it is empty, no root of this type is created, for this reason.
     pub flaw: String,
-    /// Ignored. It remains for programs of release 0.2.0.
-    pub root_name_bytes: Option<usize>,
 }
 
 impl RootType {

@@ -4,14 +4,14 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{
-    BackupOptions, Certificate, Content, Declaration, Duty, Follow, MemberState, Session, TakeoverOptions,
-};
+use outlive::layers::{Content, Declaration, Duty};
+use outlive::reading::Follow;
+use outlive::status::MemberState;
+use outlive::{BackupOptions, Certificate, Session, TakeoverOptions};
 
 use crate::arena::{Arena, EDITION, used_in};
 use crate::finder::Method;
 use crate::follower::Follower;
-use crate::format_level::FormatLevel;
 use crate::member::{Board, Order, Seat};
 use crate::recorder::Recorder;
 use crate::rescue::Rescue;
@@ -34,7 +34,6 @@ const OWNER_COMES_FIRST: Duration = Duration::from_secs(2);
 pub struct Standby {
     follower: Follower,
     takeover: TakeoverOptions,
-    level: FormatLevel,
     /// A generation that had no living owner when the heap was opened. A backup would give that
     /// owner some seconds to connect.
     vacant: Option<u64>,
@@ -75,8 +74,8 @@ impl Standby {
         let method = Method::choose(options.finder)?;
         let region = region::provide(session, name, options.shape()?.size, options.copies)?;
         region::check_may_own(session, &region)?;
-        let mut level = FormatLevel::default();
-        level.refresh(session)?;
+        // The standbys of a site that is too old could not follow this owner.
+        session.format_level()?;
         let mut takeover = TakeoverOptions::owner(label(&options.owner, method.finder()));
         takeover.open.level = options.level;
         takeover.open.retry_for = options.retry_for;
@@ -106,7 +105,6 @@ impl Standby {
         let mut standby = Self {
             follower,
             takeover,
-            level,
             vacant: (!region.owner_alive).then_some(region.generation),
             types_checked: None,
             is_failing: false,
@@ -323,11 +321,10 @@ impl Standby {
             image,
             owes_snapshot || must_save,
             follower.rescue.clone(),
-            self.level,
         );
         let doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
         doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
-        if stored.commit == 0 && !follower.options.has_first_defaults {
+        if stored.commit == 0 {
             Arena(&mut view).write(EDITION, 1)?;
         }
         if must_save || stored.shape != view.shape {
@@ -346,7 +343,7 @@ impl Standby {
     }
 
     fn owned(&self) -> Error {
-        let outlive::RegionView {
+        let outlive::status::RegionView {
             name: region,
             owner,
             generation,

@@ -8,6 +8,8 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
+use outlive_procfs::{MMapPath, MemoryMaps, Status};
+
 /// The library's lasting threads, which write to no heap. Any other counts as the program's.
 const LIBRARY_THREADS: [&str; 9] = [
     "outlive-control",
@@ -53,27 +55,22 @@ pub(crate) fn ensure_none() -> io::Result<()> {
     // A listing can miss threads while others end. The count cannot, and each known thread was
     // alive both before and after it.
     let known = known_threads()?;
-    let status = read_text("/proc/self/status".into())?;
-    let field = |name| {
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix(name))
-            .map(str::trim)
-    };
-    if field("Threads:") != Some(&known.len().to_string()) || !known.iter().all(|thread| thread.exists()) {
+    let status: Status = outlive_procfs::read("self", "status")?;
+    if status.threads != known.len() as u64 || !known.iter().all(|thread| thread.exists()) {
         return refuse("other threads");
     }
-    let caught = field("SigCgt:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
-    if caught.is_none_or(has_unusual_signal) {
+    if has_unusual_signal(status.sigcgt) {
         return refuse("signal handlers");
     }
-    if field("VmPin:") != Some("0 kB") {
+    if status.vmpin != Some(0) {
         return refuse("pinned memory");
     }
     // That count lacks the pins of GPUs and of asynchronous reads.
-    for line in read_text("/proc/self/maps".into())?.lines() {
-        let name = line.split_whitespace().nth(5).unwrap_or_default();
-        if may_pin(name) || name.starts_with("socket:") {
+    for map in outlive_procfs::read::<MemoryMaps>("self", "maps")? {
+        if let MMapPath::Path(name) = map.pathname
+            && let name = name.to_string_lossy()
+            && (may_pin(&name) || name.starts_with("socket:"))
+        {
             return refuse(&format!("mapped {name}"));
         }
     }
@@ -95,7 +92,7 @@ fn known_threads() -> io::Result<Vec<PathBuf>> {
     let mut known = Vec::new();
     for thread in fs::read_dir("/proc/self/task")? {
         let thread = thread?.path();
-        let name = read_text(thread.join("comm"))?;
+        let name = String::from_utf8_lossy(&fs::read(thread.join("comm"))?).into_owned();
         if thread.file_name() != caller.file_name() && !LIBRARY_THREADS.contains(&name.trim_end()) {
             return refuse(&format!("another thread, named {:?}", name.trim_end()));
         }
@@ -111,10 +108,6 @@ fn has_unusual_signal(mask: u64) -> bool {
 fn may_pin(name: &str) -> bool {
     let is_among = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
     is_among(&["/dev/", "anon_inode:", "/[aio]"]) && !is_among(&PIN_NOTHING)
-}
-
-fn read_text(path: PathBuf) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
 }
 
 fn refuse<T>(what: &str) -> io::Result<T> {

@@ -1,13 +1,14 @@
 //! Counts what a client copies and registers for its RDMA adapter.
 //!
 //! The counts are those of the whole process, so these tests have a program of their own, and run
-//! one at a time. `testing/vm/copies.sh` starts their units.
+//! one at a time. `lab/vm/copies.sh` starts their units.
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use std::io::Write;
 use std::time::Duration;
 
-use outlive::{Bytes, Context, OpenOptions, Primary, Rdma, RegionSpec, Session};
+use outlive::connecting::Rdma;
+use outlive::{Bytes, Context, OpenOptions, Primary, RegionSpec, Session};
 use outlive_fabric::testing::noise;
 use outlive_fabric::verbs::Totals;
 use outlive_heap::{Heap, Options};

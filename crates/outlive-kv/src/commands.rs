@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 
 use hashbrown::HashTable;
 
-use crate::compat::{self, versions};
 use crate::error::CommandError;
+use crate::journal_versions;
 use crate::number::count;
 use crate::reply::Reply;
 use crate::sessions;
@@ -162,7 +162,6 @@ const FAMILIES: &[&[Command]] = &[
     crate::script::COMMANDS,
     TRANSACTIONS,
     SESSIONS,
-    compat::COMMANDS,
 ];
 
 /// The forms of a transaction, and the commands that begin to watch its keys.
@@ -225,7 +224,7 @@ impl Command {
             movable_keys: None,
             idle_reply: None,
             manner: Manner::Usual,
-            version: versions::NEWEST,
+            version: journal_versions::NEWEST,
             is_for_scripts: true,
             is_internal: false,
             is_random: false,
@@ -309,7 +308,7 @@ impl Command {
         static ALL: LazyLock<Vec<Command>> = LazyLock::new(|| {
             let mut all = FAMILIES.concat();
             for command in &mut all {
-                command.version = versions::version_of(command.name);
+                command.version = journal_versions::version_of(command.name);
             }
             all
         });

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use outlive::{ClientAccess, Session};
+use outlive::Session;
+use outlive::status::ClientAccess;
 use outlive_pair::{Member, PairConfig, Role, RoleView, StartError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -240,7 +241,7 @@ impl Server {
         if options.pair.advertise.is_empty() {
             options.pair.advertise = address.to_string();
         }
-        options.pair.kind = outlive::MemberKind::KeyValue;
+        options.pair.kind = outlive::status::MemberKind::KeyValue;
         options.pair.clients = Some(options.client_access(address, sentinel_address));
         options.pair.certificate_validity = options.tls.as_ref().and_then(Tls::validity);
         let (pair, advertise) = (options.pair.pair.clone(), options.pair.advertise.clone());

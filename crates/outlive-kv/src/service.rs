@@ -3,15 +3,14 @@
 
 use std::io::BufRead;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use outlive_pair::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 use crate::commands::blocking::WAIT;
 use crate::commands::{Args, Call, Handler};
-use crate::compat::versions::{NEEDS_LEVEL_2, VERSION_OF_STEPS, check_level, journal_version};
 use crate::databases::Databases;
 use crate::error::CommandError;
+use crate::journal_versions::journal_version;
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::memory::{self, in_slabs};
 use crate::reply::Reply;
@@ -76,11 +75,6 @@ impl Kv {
             return Some(Led::new(self.read(request, turn.at), Journalled::Read));
         };
         let version = journal_version(&words, Some(&whole));
-        if let Err(error) = check_level(version, turn.format_level)
-            && (turn.is_numbered || can_change(&whole))
-        {
-            return Some(self.refuse(whole, error, turn));
-        }
         let (tag, call) = match whole.command.handler {
             Handler::Sessions => return Some(self.change_sessions(whole, turn)),
             Handler::Once => match Tag::split(&whole) {
@@ -176,8 +170,7 @@ impl Kv {
     /// so backups need an entry, unless the state is loaded again.
     fn take_back(&self, turn: Turn) -> Led {
         let mut led = refusal(CommandError::NoMemory);
-        led.rolls_back =
-            self.databases.has_written || check_level(VERSION_OF_STEPS, turn.format_level).is_err();
+        led.rolls_back = self.databases.has_written;
         if !led.rolls_back {
             let entry = Encoded::default().into_entry(Some(if turn.is_numbered { &led.reply } else { &[] }));
             led.journalled = entry.map_or(Journalled::Nothing, Journalled::Instead);
@@ -187,8 +180,9 @@ impl Kv {
 
     /// Answers a request that changes nothing.
     fn read(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        // A journal of format level 1 has this in place of a numbered request that was refused so.
         if request.is_empty() {
-            return refuse_until_upgraded().reply;
+            return b"-ERR this command needs format level 2, and the site's upgrade is not finished: run `outlive upgrade finish`\r\n".into();
         }
         let view = |database: usize| Some(self.databases.stores.get(database)?.view_at(at.unix_ms));
         let read = |call: Call<'_>| self.databases.read(call, at.unix_ms);
@@ -230,17 +224,6 @@ impl Kv {
         self.lead_with(&[&name, &change], turn)
     }
 
-    /// Refuses a request that is too new for the site. If the site allows steps, the refusal is a
-    /// step, so that backups of every release remember the same reply to a numbered request.
-    fn refuse(&mut self, call: Call<'_>, refusal: CommandError, turn: Turn) -> Led {
-        if check_level(VERSION_OF_STEPS, turn.format_level).is_err() {
-            return refuse_until_upgraded();
-        }
-        let mut step = Step::new(&mut self.databases, &self.local, turn);
-        step.abort(refusal);
-        step.lead(call)
-    }
-
     /// Carries out a journal entry. Its tag, if it has one, may be split off already.
     fn apply_entry(&mut self, tag: Option<Tag>, call: Result<Call<'_>, CommandError>, at: Moment) -> Vec<u8> {
         self.databases.advance(at.unix_ms);
@@ -253,14 +236,6 @@ impl Kv {
 /// The result of a request that has not run. Its number, if it has one, stays free.
 fn refusal(error: CommandError) -> Led {
     Led::new(Reply::from(error).to_vec(), Journalled::Nothing)
-}
-
-/// A numbered request is journalled all the same, in a set that is older than itself. There it uses
-/// up its number, and backups get an empty request in its place.
-fn refuse_until_upgraded() -> Led {
-    let mut led = Led::new(Reply::from(NEEDS_LEVEL_2).to_vec(), Journalled::Read);
-    led.journal_version = Some(VERSION_OF_STEPS - 1);
-    led
 }
 
 fn can_change(call: &Call<'_>) -> bool {
@@ -299,7 +274,6 @@ impl Service for Kv {
     }
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
-        self.local.format_level.store(turn.format_level, Relaxed);
         if std::mem::take(&mut self.has_followed) {
             memory::forget_allowance();
         }
@@ -509,7 +483,7 @@ mod tests {
     fn stamps_in_the_journal_of_an_earlier_build_still_decide() {
         let (mut kv, at) = (Kv::default(), Moment { unix_ms: 1 });
         kv.apply(&encode(&["SET", "key", "value"]), at);
-        let then = crate::compat::stamps::stamp(kv.databases.stores[0].view().entry(b"key"));
+        let then = crate::stamps::stamp(kv.databases.stores[0].view().entry(b"key"));
         let words: [&[u8]; 8] = [b"outlive.exec", b"1", b"0", b"key", &then, b"2", b"DEL", b"key"];
         assert_eq!(kv.apply(&encode(&words), at), b"*1\r\n:1\r\n");
         assert_eq!(kv.apply(&encode(&words), at), b"*-1\r\n");

@@ -6,17 +6,15 @@
 //! of them, as it does in a backup. A step without an entry in the journal leaves every byte alone.
 
 use std::collections::{HashSet, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
 use outlive_pair::{Journalled, Led, Turn};
 
 use crate::channels::{Channels, NOTE, Note};
 use crate::commands::{Args, Call, Handler, Manner, Outcome, address};
-use crate::compat::versions::{LEVEL_OF_RENEWALS, NEWEST, VERSION_OF_STEPS, check_level};
 use crate::databases::{Databases, each};
 use crate::error::CommandError;
+use crate::journal_versions::{NEWEST, VERSION_OF_STEPS};
 use crate::limits::MAX_EFFECT_BYTES;
 use crate::memory;
 use crate::reply::{LONG_BYTES, Reply};
@@ -47,17 +45,9 @@ pub(crate) struct Local {
     pub channels: Channels,
     pub waiters: Waiters,
     pub holders: Holders,
-    /// The site's format level at the last request, or 0.
-    pub format_level: Arc<AtomicU32>,
 }
 
 impl Local {
-    /// Whether every member that can take over knows what a link may rely on since 0.4.0: renewed
-    /// watches, and sessions of which their proxy has not heard.
-    pub(crate) fn has_no_older_successor(&self) -> bool {
-        self.format_level.load(Relaxed) >= LEVEL_OF_RENEWALS
-    }
-
     /// Whether the call is more than a backup could repeat.
     pub(crate) fn needs_step(&self, call: &Call<'_>) -> bool {
         match call.command.handler {
@@ -290,7 +280,6 @@ impl<'a> Step<'a> {
     }
 
     fn write(&mut self, call: Call<'_>) -> Outcome {
-        check_level(call.command.version, self.turn.format_level)?;
         if let Some(idle_reply) = call.command.idle_reply
             && let Some(reply) = idle_reply(self.view(call.database), call.args())?
         {

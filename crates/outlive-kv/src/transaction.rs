@@ -27,7 +27,7 @@
 //! That form, with an empty reply if need be, also holds effects on [sessions](crate::sessions).
 //!
 //! `WATCHED` is above 0 only in [`ABORTED`], and in the journals of earlier releases, which have
-//! [stamps](crate::compat::stamps).
+//! [stamps](crate::stamps).
 
 use bytes::Bytes;
 

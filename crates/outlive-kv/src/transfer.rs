@@ -50,7 +50,6 @@ impl Transfer {
         };
         let mut source = Link::to_primary("source", source, tls, timeout)?;
         let mut target = Link::to_primary("target", target, tls, timeout)?;
-        target.check_upgraded()?;
         if let Some((from, to)) = databases {
             source.confine(from)?;
             target.confine(to)?;

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Barrier, Mutex};
 use std::time::{Duration, Instant};
 
-use outlive::{Content, Declaration, OpenOptions, Primary, RegionSpec, TakeoverOptions};
+use outlive::layers::{Content, Declaration};
+use outlive::{OpenOptions, Primary, RegionSpec, TakeoverOptions};
 use outlive_kv::{Kv, request};
 use outlive_pair::batch::{self, Body, Entry, Record};
 use outlive_pair::replica::Replica;

@@ -219,16 +219,6 @@ pub fn is_new(set: &[u8]) -> bool {
     )
 }
 
-/// The lowest format level at which a primary writes this set.
-pub(crate) fn format_level(set: &[u8]) -> u32 {
-    match set.first().copied() {
-        None | Some(..VERSION_OF_LEVEL_2) => 1,
-        Some(VERSION_OF_LEVEL_2) => 2,
-        Some(version) if version < VERSION_OF_LEVEL_4 => 3,
-        _ => 4,
-    }
-}
-
 /// Decodes a set.
 ///
 /// # Errors
@@ -334,11 +324,11 @@ mod tests {
     }
 
     #[test]
-    fn a_set_proves_the_level_of_its_requests_and_is_never_taken_for_a_check() {
+    fn a_set_has_the_version_of_its_requests_and_is_never_taken_for_a_check() {
         let record = requests(&[], 7);
-        for (asked, version, level) in [(0, 1, 1), (2, 2, 1), (3, 3, 2), (4, 5, 3), (5, 5, 3), (7, 7, 4)] {
+        for (asked, version) in [(0, 1), (2, 2), (3, 3), (4, 5), (5, 5), (7, 7)] {
             let set = encode_as(asked, &record);
-            assert_eq!((set[0], format_level(&set)), (version, level));
+            assert_eq!(set[0], version);
             assert_eq!(decode(&set).expect("this build reads it"), record);
         }
         assert!(matches!(decode(&[6, 2, 0]), Err(BatchError::Version(6))));

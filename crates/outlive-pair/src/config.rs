@@ -68,10 +68,10 @@ pub struct PairConfig {
     pub accept_replay: Option<u64>,
     /// What `outlive status` calls this member.
     #[doc(hidden)]
-    pub kind: outlive::MemberKind,
+    pub kind: outlive::status::MemberKind,
     /// The settings on which this member's clients depend, for `outlive status`.
     #[doc(hidden)]
-    pub clients: Option<outlive::ClientAccess>,
+    pub clients: Option<outlive::status::ClientAccess>,
     /// When the certificate that this member shows to clients is valid.
     #[doc(hidden)]
     pub certificate_validity: Option<Range<SystemTime>>,
@@ -101,7 +101,7 @@ impl PairConfig {
             accept_replay: std::env::var(ACCEPT_REPLAY)
                 .ok()
                 .and_then(|number| number.parse().ok()),
-            kind: outlive::MemberKind::Service,
+            kind: outlive::status::MemberKind::Service,
             clients: None,
             certificate_validity: None,
         }

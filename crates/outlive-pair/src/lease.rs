@@ -2,14 +2,11 @@
 //!
 //! A confirmation that succeeds shows that no successor had the region when it was sent. The lease
 //! lasts for [`LEASE`] from then. A successor begins to serve only [`SUCCESSOR_WAITS_MS`] after it
-//! has got the region. Commits never depend on this. `testing/models/src/leasing.rs` is the model.
+//! has got the region. Commits never depend on this. `lab/models/src/leasing.rs` is the model.
 //!
 //! The region records only that a primary holds leases, so both times are part of the format.
 
 use std::time::Duration;
-
-/// The format level from which a region can record leases.
-pub(crate) const LEVEL: u32 = 4;
 
 const LEASE: Duration = Duration::from_millis(35);
 pub(crate) const SUCCESSOR_WAITS_MS: u64 = 45;

@@ -117,7 +117,6 @@
 
 #[doc(hidden)]
 pub mod batch;
-mod compat;
 pub mod config;
 mod deploy;
 #[doc(hidden)]

@@ -52,7 +52,6 @@ pub struct Replica<S> {
     lacks_fingerprint: bool,
     /// Size of the service's snapshot at the last restore or fingerprint.
     service_bytes: usize,
-    proven_level: u32,
 }
 
 /// Result of carrying out one request.
@@ -99,7 +98,6 @@ impl<S: Service> Replica<S> {
             is_time_ahead: false,
             lacks_fingerprint: false,
             service_bytes: 0,
-            proven_level: 1,
         }
     }
 
@@ -258,11 +256,6 @@ impl<S: Service> Replica<S> {
         let _ = guard(|| self.service.step_down());
     }
 
-    /// The format level that the applied sets prove. Their primary may have heard of it first.
-    pub(crate) fn proven_level(&self) -> u32 {
-        self.proven_level
-    }
-
     pub(crate) fn has_trials(&self) -> bool {
         self.has_trials
     }
@@ -351,13 +344,10 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn apply_set(&mut self, set: &[u8]) -> Result<(), ReplicaError> {
-        let level = self.proven_level.max(batch::format_level(set));
         if let Some(check) = Check::decode(set)? {
-            self.proven_level = level;
             return self.apply_check(check);
         }
         let record = batch::decode(set)?;
-        self.proven_level = level;
         match &record {
             Record::Requests { at_ms, entries } if entries.is_empty() && *at_ms < self.at_ms => {
                 self.apply_check_in_time(set, *at_ms);

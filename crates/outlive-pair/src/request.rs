@@ -142,16 +142,6 @@ pub enum CallError {
         /// The id of the newest event.
         last: u64,
     },
-    /// The request needs a key, a timer or an event, which the site's format level does not allow
-    /// yet. It has changed nothing.
-    #[error(
-        "keys, timers and events need format level {}, and the site is at level {level}: upgrade all hosts, and then run `outlive upgrade finish`",
-        crate::ledger::LEVEL
-    )]
-    NeedsUpgrade {
-        /// The site's format level.
-        level: u32,
-    },
 }
 
 impl CallError {

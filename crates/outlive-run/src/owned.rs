@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outlive::{Error, Primary, TakenOver};
+use outlive::reading::TakenOver;
+use outlive::{Error, Primary};
 use outlive_directory::{Change, FileId, Follower, Owned as Directory, OwnedStatus, OwnerOptions, RunError};
 
 use crate::mount::{self, Mounted};

@@ -34,11 +34,6 @@ pub fn count(number: impl Into<u64>, one: &str) -> String {
     format!("{number} {one}{ending}")
 }
 
-/// Lower-case hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Whole microseconds, up to `u64::MAX`.
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)

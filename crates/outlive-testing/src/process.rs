@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context as Task, Poll};
 use std::time::Duration;
 
-use outlive::{Connecting, Context, ControlStream, Session, SessionOptions, Transport};
+use outlive::connecting::{Connecting, ControlStream, SessionOptions, Transport};
+use outlive::{Context, Session};
 use outlive_fabric::tcp::ConnectOptions;
 use outlive_fabric::{Endpoint, FabricError, Ticket};
 use outlive_identity::ConnectError;

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use outlive::{Context, Credentials, Session, SessionOptions};
+use outlive::connecting::{Credentials, SessionOptions};
+use outlive::{Context, Session};
 use outlive_embedded::{ServeError, Serving};
 use outlive_identity::{Authority, DEFAULT_VALIDITY, ServerTls};
 use outlive_unit::{Unit, UnitOptions};

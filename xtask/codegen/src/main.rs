@@ -55,7 +55,7 @@ fn kept() -> PathBuf {
 }
 
 fn proto() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/outlive-proto")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/outlive-proto")
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::step::{Failure, captured, cargo, describe, root};
 
 /// Compiler options for libFuzzer: coverage and traced comparisons. The compiler of every toolchain
-/// supports them. The code is optimised as in a release, but `testing/fuzz/libfuzzer/Cargo.toml`
+/// supports them. The code is optimised as in a release, but `lab/fuzz/libfuzzer/Cargo.toml`
 /// keeps debug assertions and overflow checks on.
 const INSTRUMENTATION: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
@@ -36,10 +36,7 @@ pub(super) fn missing() -> Option<String> {
 /// Builds the binary and returns its path.
 pub(super) fn binary() -> Result<PathBuf, Failure> {
     let host = host()?;
-    let manifest = root()
-        .join("testing/fuzz/libfuzzer/Cargo.toml")
-        .display()
-        .to_string();
+    let manifest = root().join("lab/fuzz/libfuzzer/Cargo.toml").display().to_string();
     let folder = target_folder();
     // Not `--locked`: changes of the workspace's crates do not update this package's own lock file.
     let mut build = cargo(&[

@@ -73,7 +73,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
 /// The names of the targets, which are those of the corpus folders. A test of `outlive-fuzz`
 /// compares these folders with its list of targets.
 fn targets() -> Result<Vec<String>, Failure> {
-    let corpus = root().join("testing/fuzz/corpus");
+    let corpus = root().join("lab/fuzz/corpus");
     let failure = |error| Failure::check(corpus.display().to_string(), error);
     let mut names = Vec::new();
     for entry in std::fs::read_dir(&corpus).map_err(failure)? {

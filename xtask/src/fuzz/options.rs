@@ -11,11 +11,11 @@ Usage: cargo xtask fuzz [OPTIONS] [TARGET]...
 Options:
   --seconds N  for each target (60)
   --jobs N     targets at the same time (1)
-  --keep       add what was new to testing/fuzz/corpus, each target's reduced to what its coverage needs
+  --keep       add what was new to lab/fuzz/corpus, each target's reduced to what its coverage needs
   --list       show the targets, and do nothing
   --json       print the outcomes as JSON on standard output
 
-Without a TARGET all are fuzzed. An input that breaks a promise is made as short as it gets, saved in testing/fuzz/corpus, and
+Without a TARGET all are fuzzed. An input that breaks a promise is made as short as it gets, saved in lab/fuzz/corpus, and
 named with the command that replays it.
 
 Exit codes: 0 nothing was found, 1 something was, or it could not be carried out, 2 wrong usage,

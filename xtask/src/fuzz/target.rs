@@ -36,7 +36,7 @@ impl<'a> Fuzzed<'a> {
             binary,
             name,
             options,
-            corpus: root().join("testing/fuzz/corpus").join(name),
+            corpus: root().join("lab/fuzz/corpus").join(name),
             work: target_folder().join("found").join(name),
         }
     }

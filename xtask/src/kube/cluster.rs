@@ -1,4 +1,4 @@
-//! The test cluster, as `testing/kube/cluster.sh` runs it.
+//! The test cluster, as `lab/kube/cluster.sh` runs it.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -109,5 +109,5 @@ impl Cluster {
 }
 
 fn script(name: &str) -> PathBuf {
-    root().join("testing/kube").join(name)
+    root().join("lab/kube").join(name)
 }

@@ -1,5 +1,5 @@
 //! `cargo xtask kube`: tests the Helm chart on three real kubelets, which the scripts in
-//! `testing/kube` start in namespaces of this machine.
+//! `lab/kube` start in namespaces of this machine.
 
 mod client;
 mod cluster;

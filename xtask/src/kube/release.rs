@@ -11,7 +11,7 @@ use crate::step::Failure;
 
 /// The release, and its StatefulSet.
 pub(super) const SITE: &str = "outlive";
-/// The program and the key-value pair of `testing/kube/values.yaml`.
+/// The program and the key-value pair of `lab/kube/values.yaml`.
 pub(super) const PAIRS: [&str; 2] = ["redis", "kv"];
 /// Bounds each wait. Kubernetes takes a minute to give up a node, and a busy machine is slow.
 pub(super) const PATIENCE: Duration = Duration::from_secs(300);

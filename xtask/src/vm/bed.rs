@@ -1,5 +1,5 @@
 //! The parts of a virtual machine: QEMU, kernels and the guest's files. The scripts in
-//! `testing/vm/` build them once, and each use checks them.
+//! `lab/vm/` build them once, and each use checks them.
 
 use std::fs::{self, File};
 use std::io;
@@ -142,28 +142,28 @@ struct Script {
 }
 
 const SYSTEM: Script = Script {
-    path: "testing/vm/system.sh",
+    path: "lab/vm/system.sh",
     recipe: concat!(
-        include_str!("../../../testing/vm/packages.sh"),
-        include_str!("../../../testing/vm/system.sh")
+        include_str!("../../../lab/vm/packages.sh"),
+        include_str!("../../../lab/vm/system.sh")
     ),
 };
 
 const LINUX: Script = Script {
-    path: "testing/vm/linux.sh",
+    path: "lab/vm/linux.sh",
     recipe: concat!(
-        include_str!("../../../testing/vm/packages.sh"),
-        include_str!("../../../testing/vm/linux.sh"),
-        include_str!("../../../testing/vm/init")
+        include_str!("../../../lab/vm/packages.sh"),
+        include_str!("../../../lab/vm/linux.sh"),
+        include_str!("../../../lab/vm/init")
     ),
 };
 
 /// Software iWARP, which Debian's kernels do not include.
 const SIW: Script = Script {
-    path: "testing/vm/siw.sh",
+    path: "lab/vm/siw.sh",
     recipe: concat!(
-        include_str!("../../../testing/vm/packages.sh"),
-        include_str!("../../../testing/vm/siw.sh")
+        include_str!("../../../lab/vm/packages.sh"),
+        include_str!("../../../lab/vm/siw.sh")
     ),
 };
 

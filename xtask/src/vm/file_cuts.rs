@@ -96,7 +96,7 @@ impl Host {
             &[
                 "bash",
                 "-c",
-                &format!("outlive={outlive}; . testing/vm/file-cuts.sh; {steps}"),
+                &format!("outlive={outlive}; . lab/vm/file-cuts.sh; {steps}"),
             ],
         )
     }

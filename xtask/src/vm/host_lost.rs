@@ -94,7 +94,7 @@ impl Pair {
                 ..Machine::default()
             };
             let script = format!(
-                "outlive={}; work={}; suspect_after={}s; . testing/vm/host-lost.sh; {part}",
+                "outlive={}; work={}; suspect_after={}s; . lab/vm/host-lost.sh; {part}",
                 quoted(&outlive.to_string_lossy()),
                 quoted(&both_see.path().to_string_lossy()),
                 SUSPECT_AFTER.as_secs(),

@@ -75,7 +75,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest("medium=dax:/dev/dax0.0; . testing/vm/round-trip.sh"),
+        steps: Steps::Guest("medium=dax:/dev/dax0.0; . lab/vm/round-trip.sh"),
         short: true,
     },
     Test {
@@ -84,7 +84,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/passive.sh"),
+        steps: Steps::Guest(". lab/vm/passive.sh"),
         short: true,
     },
     Test {
@@ -93,7 +93,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/bench.sh"),
+        steps: Steps::Guest(". lab/vm/bench.sh"),
         short: false,
     },
     Test {
@@ -102,7 +102,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/fence.sh"),
+        steps: Steps::Guest(". lab/vm/fence.sh"),
         short: false,
     },
     Test {
@@ -111,7 +111,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/demo.sh"),
+        steps: Steps::Guest(". lab/vm/demo.sh"),
         short: false,
     },
     Test {
@@ -149,7 +149,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE, test("outlive-heap", "rdma")],
-        steps: Steps::Guest(". testing/vm/copies.sh"),
+        steps: Steps::Guest(". lab/vm/copies.sh"),
         short: false,
     },
     Test {
@@ -159,7 +159,7 @@ pub(super) const TESTS: &[Test] = &[
         dax: Dax::Device,
         programs: &[test("outlive-fabric", "conformance")],
         steps: Steps::Guest(
-            "cd crates/outlive-fabric; ulimit -n 8192; OUTLIVE_PROVIDER=verbs OUTLIVE_RDMA_ADDRESS=10.1.1.1 $conformance every_provider --nocapture",
+            "cd core/outlive-fabric; ulimit -n 8192; OUTLIVE_PROVIDER=verbs OUTLIVE_RDMA_ADDRESS=10.1.1.1 $conformance every_provider --nocapture",
         ),
         short: false,
     },
@@ -170,7 +170,7 @@ pub(super) const TESTS: &[Test] = &[
         dax: Dax::Device,
         programs: &[test("outlive-fabric", "conformance")],
         steps: Steps::Guest(
-            "cd crates/outlive-fabric; ulimit -n 8192; for provider in cached 'cached, keeps'; do OUTLIVE_PROVIDER=$provider OUTLIVE_RDMA_ADDRESS=10.1.1.1 $conformance every_provider --nocapture; done",
+            "cd core/outlive-fabric; ulimit -n 8192; for provider in cached 'cached, keeps'; do OUTLIVE_PROVIDER=$provider OUTLIVE_RDMA_ADDRESS=10.1.1.1 $conformance every_provider --nocapture; done",
         ),
         short: false,
     },
@@ -180,7 +180,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; counts"),
+        steps: Steps::Guest(". lab/vm/file.sh; counts"),
         short: true,
     },
     Test {
@@ -189,7 +189,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; same_bytes"),
+        steps: Steps::Guest(". lab/vm/file.sh; same_bytes"),
         short: false,
     },
     Test {
@@ -198,7 +198,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; growth"),
+        steps: Steps::Guest(". lab/vm/file.sh; growth"),
         short: false,
     },
     Test {
@@ -207,7 +207,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; fence"),
+        steps: Steps::Guest(". lab/vm/file.sh; fence"),
         short: false,
     },
     Test {
@@ -216,7 +216,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; mirrors"),
+        steps: Steps::Guest(". lab/vm/file.sh; mirrors"),
         short: false,
     },
     Test {
@@ -225,7 +225,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; limits"),
+        steps: Steps::Guest(". lab/vm/file.sh; limits"),
         short: false,
     },
     Test {
@@ -234,7 +234,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; bad_disk"),
+        steps: Steps::Guest(". lab/vm/file.sh; bad_disk"),
         short: false,
     },
     Test {
@@ -243,7 +243,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; two_adapters"),
+        steps: Steps::Guest(". lab/vm/file.sh; two_adapters"),
         short: false,
     },
     Test {
@@ -252,7 +252,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[OUTLIVE],
-        steps: Steps::Guest(". testing/vm/file.sh; guide"),
+        steps: Steps::Guest(". lab/vm/file.sh; guide"),
         short: false,
     },
     Test {
@@ -270,7 +270,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Files,
         programs: &[OUTLIVE],
-        steps: Steps::Guest("medium=dax:/mnt/pmem/unit.media,size=64MiB; . testing/vm/round-trip.sh"),
+        steps: Steps::Guest("medium=dax:/mnt/pmem/unit.media,size=64MiB; . lab/vm/round-trip.sh"),
         short: false,
     },
     Test {
@@ -279,7 +279,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Files,
         programs: &[test("outlive-media", "suite")],
-        steps: Steps::Guest("cd crates/outlive-media; TMPDIR=/mnt/pmem OUTLIVE_DAX_FOLDER=/mnt/pmem $suite"),
+        steps: Steps::Guest("cd core/outlive-media; TMPDIR=/mnt/pmem OUTLIVE_DAX_FOLDER=/mnt/pmem $suite"),
         short: false,
     },
     Test {
@@ -288,7 +288,7 @@ pub(super) const TESTS: &[Test] = &[
         net: Net::Rxe,
         dax: Dax::Files,
         programs: &[test("outlive-fabric", "conformance")],
-        steps: Steps::Guest("cd crates/outlive-fabric; ulimit -n 8192; $conformance every_provider"),
+        steps: Steps::Guest("cd core/outlive-fabric; ulimit -n 8192; $conformance every_provider"),
         short: false,
     },
     Test {

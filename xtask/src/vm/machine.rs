@@ -157,7 +157,7 @@ impl Machine {
             },
             quoted(&folder.to_string_lossy()),
             command.join(" "),
-            include_str!("../../../testing/vm/start.sh"),
+            include_str!("../../../lab/vm/start.sh"),
         )
     }
 

@@ -1,5 +1,5 @@
 //! The guest's NVDIMM: the files that hold its contents, and what they lose at a power cut. See
-//! `testing/vm/power.c`.
+//! `lab/vm/power.c`.
 
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -122,15 +122,15 @@ fn compiled(bed: &Bed) -> Result<PathBuf, Trouble> {
     compile(
         bed,
         "power",
-        include_str!("../../../testing/vm/power.c"),
+        include_str!("../../../lab/vm/power.c"),
         &["-shared", "-fPIC", "-fvisibility=hidden"],
     )
 }
 
-/// Compiles a C program of `testing/vm/` with this computer's compiler. C is used only where the
+/// Compiles a C program of `lab/vm/` with this computer's compiler. C is used only where the
 /// project's rules or the purpose exclude Rust.
 pub(super) fn compile(bed: &Bed, name: &str, source: &str, options: &[&str]) -> Result<PathBuf, Trouble> {
-    let failed = |error| Failure::check(format!("cannot write testing/vm/{name}.c into the cache"), error);
+    let failed = |error| Failure::check(format!("cannot write lab/vm/{name}.c into the cache"), error);
     let folder = bed.folder("compiled").map_err(failed)?;
     let (program, known) = (folder.join(name), folder.join(format!("{name}.c")));
     if program.exists() && fs::read(&known).is_ok_and(|known| known == source.as_bytes()) {
@@ -141,9 +141,9 @@ pub(super) fn compile(bed: &Bed, name: &str, source: &str, options: &[&str]) -> 
         .args(["-std=gnu11", "-O2", "-o"])
         .arg(&program)
         .args(options);
-    compiler.arg(root().join("testing/vm").join(format!("{name}.c")));
+    compiler.arg(root().join("lab/vm").join(format!("{name}.c")));
     quiet(&mut compiler)
-        .map_err(|why| Trouble::Unavailable(format!("testing/vm/{name}.c needs a C compiler: {why}")))?;
+        .map_err(|why| Trouble::Unavailable(format!("lab/vm/{name}.c needs a C compiler: {why}")))?;
     fs::write(&known, source).map_err(failed)?;
     Ok(program)
 }

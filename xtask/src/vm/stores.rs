@@ -13,7 +13,7 @@ use crate::step::{Failure, root};
 
 /// Offset of the guest's device DAX in the image. The kernel keeps its own metadata before it.
 pub(super) const DEVICE: u64 = 2 << 20;
-/// Bytes that `testing/vm/stores.c` writes in each way.
+/// Bytes that `lab/vm/stores.c` writes in each way.
 const LENGTH: u64 = 16 * 4096;
 
 /// For each part: how it was stored, with which byte, and whether it must survive the power cut.
@@ -45,13 +45,13 @@ pub(super) fn check() -> Result<(), Trouble> {
     let program = compile(
         &bed,
         "stores",
-        include_str!("../../../testing/vm/stores.c"),
+        include_str!("../../../lab/vm/stores.c"),
         &["-D_GNU_SOURCE"],
     )?;
     machine.shared.extend(program.parent().map(Into::into));
     let end = machine.run(root(), &[&program.to_string_lossy()], &mut machine::show)?;
     if end != End::Status(0) {
-        return Err(Failure::check("testing/vm/stores.c", end).into());
+        return Err(Failure::check("lab/vm/stores.c", end).into());
     }
     let image = File::open(image).map_err(failed)?;
     let mut wrong = 0;

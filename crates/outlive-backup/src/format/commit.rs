@@ -14,7 +14,7 @@ use super::pack::Loose;
 use super::purpose::{Copies, Purpose};
 use super::schedule::Schedule;
 use super::{Head, Id, optional};
-use crate::{Result, compat};
+use crate::Result;
 
 /// The name of the head that lists a site's descriptions. No region has it.
 pub(crate) const SITE: &str = "";
@@ -193,12 +193,12 @@ impl Commit {
                 frame::decode(id, &frame::open(id, Kind::Commit, object)?)?,
             ));
         }
-        Ok((Format::One, compat::open_commit(id, object)?))
+        Ok((Format::One, super::first_commits::open_commit(id, object)?))
     }
 
     pub(crate) fn seal(self, id: Id, format: Format) -> Bytes {
         match format {
-            Format::One => compat::seal_commit(self, id),
+            Format::One => super::first_commits::seal_commit(self, id),
             Format::Two => frame::seal(id, Kind::Commit, &frame::encode(&self)),
         }
     }

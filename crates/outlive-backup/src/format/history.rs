@@ -1,6 +1,6 @@
 //! Remembers that a region has lost commits, until it has them again or an operator gives them up.
 
-use outlive::{Epoch, Lineage, Relation};
+use outlive::layers::{Epoch, Lineage, Relation};
 use serde::{Deserialize, Serialize};
 
 /// What a backup knows of its region's commits. Sets that were only read do not count: they may

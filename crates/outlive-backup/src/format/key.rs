@@ -39,12 +39,18 @@ pub(crate) struct Envelope {
 
 impl Key {
     /// Takes the contents of a key file. In a text, what editors and password managers change does
-    /// not count: white space, a byte-order mark, UTF-16, and lines that begin with `# `.
+    /// not count: white space, a byte-order mark, and lines that begin with `# `.
     ///
     /// # Errors
-    /// [`Error::Refused`] if it is too short.
+    /// [`Error::Refused`] if it is too short, or text in UTF-16.
     pub fn parse(file: &[u8]) -> Result<Self> {
-        let (secret, is_generated) = match text(file) {
+        // As a binary file, it would be another key than the one that its author sees.
+        if let [0xff, 0xfe, _, 0, ..] = file {
+            return Err(Error::Refused(
+                "the key file is not UTF-8 text: save it as UTF-8".to_owned(),
+            ));
+        }
+        let (secret, is_generated) = match str::from_utf8(file).ok() {
             None => (file.to_vec(), false),
             Some(text) => {
                 let lines = text
@@ -136,19 +142,6 @@ impl Envelope {
     }
 }
 
-/// `None` for a binary file.
-fn text(file: &[u8]) -> Option<Zeroizing<String>> {
-    let text = match file.as_chunks::<2>() {
-        // PowerShell redirects output as UTF-16.
-        (pairs @ [[0xff, 0xfe], [_, 0], ..], []) => {
-            let letters = char::decode_utf16(pairs.iter().copied().map(u16::from_le_bytes));
-            letters.map(|letter| letter.ok()).collect::<Option<String>>()?
-        }
-        _ => str::from_utf8(file).ok()?.to_owned(),
-    };
-    Some(text.into())
-}
-
 fn looks_generated(word: &str) -> bool {
     let is_hex = word.bytes().all(|letter| letter.is_ascii_hexdigit());
     word.len() >= GENERATED_BYTES && (is_hex || word.ends_with('='))
@@ -170,9 +163,10 @@ mod tests {
         let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let wrapped = format!("# the site's key\n  {}\n{} \n\n", &HEX[..30], &HEX[30..]);
         let envelope = key(HEX).wrap_new().unwrap();
-        for file in [windows.as_bytes(), &wide, wrapped.as_bytes()] {
+        for file in [windows.as_bytes(), wrapped.as_bytes()] {
             assert!(key(file).open(&envelope).is_some());
         }
+        assert!(matches!(Key::parse(&wide), Err(Error::Refused(why)) if why.contains("UTF-8")));
         assert!(key(&HEX[1..]).open(&envelope).is_none());
         let binary = b"\xff\n".repeat(16);
         assert_eq!(*key(&binary).secret, binary);

@@ -3,6 +3,7 @@
 
 pub(crate) mod cipher;
 pub(crate) mod commit;
+mod first_commits;
 pub(crate) mod frame;
 pub mod fuzzing;
 mod history;

@@ -1,6 +1,7 @@
 //! What a region was declared to be for, with the codes of the catalog, and how it is mirrored.
 
-use outlive::{Content, Duty, PurposeView, RegionView};
+use outlive::layers::{Content, Duty};
+use outlive::status::{PurposeView, RegionView};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::io::{self, Seek, Write};
 
-use outlive::{Backup, Primary, RegionSpec, Saving, Session};
+use outlive::writing::Saving;
+use outlive::{Backup, Primary, RegionSpec, Session};
 use outlive_directory::has_changes;
 use outlive_layout::Cursor;
 
@@ -49,7 +50,11 @@ pub fn copy_directory(
             copied: Copied::default(),
         };
         let (_, _, shape) = copy.look()?;
-        let mut staging = Staging::new(there, vec![name.to_owned()], Some(outlive::Content::Directory))?;
+        let mut staging = Staging::new(
+            there,
+            vec![name.to_owned()],
+            Some(outlive::layers::Content::Directory),
+        )?;
         let primary = staging.create(0, &adjust(shape.spec()), (0, 0))?;
         if let Some((cursor, base)) = copy.snapshot(&primary, shape)?
             && copy.journal(&primary, cursor, base)?
@@ -150,7 +155,7 @@ impl Attempt<'_> {
         loop {
             self.check_stop()?;
             let batch = match self.source.read_directly(Follow {
-                read: outlive::Lineage::unknown(),
+                read: outlive::layers::Lineage::unknown(),
                 not_before_ms: 0,
                 cursor: &cursor,
                 last,

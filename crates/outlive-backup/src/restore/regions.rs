@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use outlive::{Commit, Primary, RegionSpec, SaveOptions, Session};
+use outlive::writing::SaveOptions;
+use outlive::{Commit, Primary, RegionSpec, Session};
 
 use super::sizing::{Creator, Sizing, original_shape};
 use super::staging::Staging;
@@ -74,9 +75,9 @@ impl Restore {
             .iter()
             .map(|(part, _)| format!("{name}{}", part.suffix));
         let content = match self.content {
-            Content::Directory => Some(outlive::Content::Directory),
-            Content::Pair => Some(outlive::Content::Pair),
-            Content::Group => Some(outlive::Content::Group),
+            Content::Directory => Some(outlive::layers::Content::Directory),
+            Content::Pair => Some(outlive::layers::Content::Pair),
+            Content::Group => Some(outlive::layers::Content::Group),
             // A heap or a training run is recognised, until its next owner declares it.
             Content::Sets => None,
         };

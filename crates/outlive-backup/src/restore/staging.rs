@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{Content, Declaration, OpenOptions, Place, Primary, RegionSpec, RegionView, Session};
+use outlive::layers::{Content, Declaration};
+use outlive::status::{Place, RegionView};
+use outlive::{OpenOptions, Primary, RegionSpec, Session};
 use outlive_layout::catalog::{RESTORING, valid_name};
 
 use crate::format::Shape;

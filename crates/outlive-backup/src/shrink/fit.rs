@@ -1,6 +1,8 @@
 //! Divides a smaller region between snapshots and journal, so that it takes what a region holds.
 
-use outlive::{Backup, Content, Reshape, SnapshotInfo};
+use outlive::layers::Content;
+use outlive::reading::SnapshotInfo;
+use outlive::{Backup, Reshape};
 use outlive_layout::geometry::{BLOCK_BYTES, MAX_REGION_BYTES};
 
 use super::too_small;

@@ -3,14 +3,12 @@
 mod directory;
 mod fit;
 
-use outlive::{Content, Primary, Reshape, Session, SnapshotInfo};
-use outlive_proto::formats;
+use outlive::layers::Content;
+use outlive::reading::SnapshotInfo;
+use outlive::{Primary, Reshape, Session};
 
 pub use self::fit::Fit;
 use crate::{Error, Result};
-
-/// The format level from which members accept the region that has replaced theirs.
-const LEVEL_OF_SUCCESSORS: u32 = 3;
 
 /// Shrinks the region of `primary` to `size`, and makes the other `changes` with it. Returns the
 /// earlier snapshots of a pair that were left out. `go_on` is called between the steps.
@@ -28,14 +26,7 @@ pub fn shrink(
     let mut source = session.backup(primary.name())?;
     let content = source.content()?;
     match content {
-        Some(Content::Pair | Content::Directory) => {
-            formats::require(
-                session.format_level()?,
-                LEVEL_OF_SUCCESSORS,
-                "shrinking a service's region",
-            )
-            .map_err(|error| Error::Refused(error.message))?;
-        }
+        Some(Content::Pair | Content::Directory) => {}
         // A heap's region follows from the heap's size, and a manifest names sets by sequence.
         Some(held @ (Content::Heap | Content::Group | Content::Other(_))) => {
             return Err(Error::Refused(format!(

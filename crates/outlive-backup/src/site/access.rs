@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use outlive::WHOLE_SITE;
+use outlive::admin::WHOLE_SITE;
 use outlive_identity::{Credentials, Predecessors};
 use outlive_proto::v1;
 

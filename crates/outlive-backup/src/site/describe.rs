@@ -4,12 +4,15 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use outlive::{AccessRight, BackupOptions, IdentityView, RegionId, RegionKind, RegionView, Session};
+use outlive::admin::{AccessRight, IdentityView};
+use outlive::status::{RegionId, RegionView};
+use outlive::writing::RegionKind;
+use outlive::{BackupOptions, Session};
 use outlive_identity::{Party, SigningRequest};
 use outlive_proto::v1;
 
 use super::description::{Deputy, Description, Identity, Layout, Settings};
-use crate::{Result, Store, lock, require_format_2};
+use crate::{Result, Store, lock};
 
 /// Describes a site again and again, with equal bytes while it does not change.
 pub struct Describer<'a> {
@@ -33,7 +36,6 @@ impl<'a> Describer<'a> {
     /// # Errors
     /// Unless the session is an administrator's, and the site's upgrade is finished.
     pub fn new(session: &'a Session, store: &Store) -> Result<Self> {
-        require_format_2(session, "a backup of the whole site")?;
         session.describe_site(&[])?;
         Ok(Self {
             session,

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outlive::{AccessRight, RegionSpec, RegionView, Session, WHOLE_SITE};
-use outlive_proto::formats;
+use outlive::admin::{AccessRight, WHOLE_SITE};
+use outlive::status::RegionView;
+use outlive::{RegionSpec, Session};
 use outlive_proto::v1::RegionPurpose;
 
 use super::description::{Description, Settings};
 use crate::restore::{Sizing, Staging};
-use crate::{Contents, Error, Progress, Restore, Restored, Result, family, require_format_2};
+use crate::{Contents, Error, Progress, Restore, Restored, Result, family};
 
 /// Hosts that a mirrored region needs, since a third one votes.
 const MIRROR_HOSTS: usize = 3;
@@ -27,7 +28,6 @@ pub struct Target<'a> {
     identity: String,
     /// The most copies that a region can have here.
     most_copies: u32,
-    format_level: u32,
     /// The administrators of the stored site.
     administrators: BTreeSet<String>,
 }
@@ -80,7 +80,6 @@ impl<'a> Target<'a> {
             adjust,
             most_copies,
             identity: session.who_am_i()?.name,
-            format_level: session.format_level()?,
         })
     }
 
@@ -117,9 +116,7 @@ impl<'a> Target<'a> {
                     ..RegionPurpose::default()
                 },
             };
-            if self.format_level >= formats::PURPOSES {
-                self.session.restore_purpose(staged, purpose)?;
-            }
+            self.session.restore_purpose(staged, purpose)?;
             if is_site {
                 region.grant(self.session, staged)
             } else {
@@ -141,7 +138,6 @@ impl<'a> Target<'a> {
         at_ms: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<BTreeMap<String, Result<Outcome>>> {
-        require_format_2(self.session, "the restore of a whole site")?;
         self.session.describe_site(&[])?;
         let regions = self.regions_at(at_ms)?;
         let done = self.done(&regions, at_ms)?;

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outlive::{AccessRight, RegionKind, RegionSpec, RegionView, Session};
+use outlive::admin::AccessRight;
+use outlive::status::RegionView;
+use outlive::writing::RegionKind;
+use outlive::{RegionSpec, Session};
 use outlive_proto::v1::RegionPurpose;
 
 use super::description::{Layout, Settings};

@@ -94,18 +94,16 @@ pub(crate) fn tidy(folder: &Path, epoch: u64) -> io::Result<()> {
 
 /// Whether the folder is in a service's `PrivateTmp=`.
 pub(crate) fn is_private_tmp(folder: &Path) -> bool {
-    fs::read("/proc/self/mountinfo")
-        .is_ok_and(|mounts| is_private_in(&String::from_utf8_lossy(&mounts), folder))
+    outlive_procfs::mounts("self").is_ok_and(|mounts| is_private_in(&mounts, folder))
 }
 
-fn is_private_in(mounts: &str, folder: &Path) -> bool {
-    let above = mounts.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        Some((fields.nth(3)?, fields.next()?)).filter(|(_, point)| folder.starts_with(point))
-    });
+fn is_private_in(mounts: &[outlive_procfs::MountInfo], folder: &Path) -> bool {
+    let above = mounts
+        .iter()
+        .filter(|mount| folder.starts_with(&mount.mount_point));
     // Of several mounts at one point, the last one is on top.
-    let nearest = above.max_by_key(|(_, point)| point.len());
-    nearest.is_some_and(|(source, _)| source.contains("/systemd-private-"))
+    let nearest = above.max_by_key(|mount| &mount.mount_point);
+    nearest.is_some_and(|mount| mount.root.contains("/systemd-private-"))
 }
 
 #[cfg(test)]
@@ -118,9 +116,10 @@ mod tests {
             2 1 8:2 / /var/tmp rw - ext4 /dev/sda2 rw\n\
             3 2 8:2 /systemd-private-1-outlive-backup.service-a/tmp /var/tmp rw - ext4 /dev/sda2 rw\n\
             4 3 8:3 / /var/tmp/bound rw - ext4 /dev/sda3 rw\n";
+        let mounts = Vec::from_iter(mounts.lines().flat_map(outlive_procfs::MountInfo::from_line));
         let folders = ["/var/tmp/site", "/var/tmp/bound/site", "/var/tmp2", "/tmp/site"];
         assert_eq!(
-            folders.map(|it| is_private_in(mounts, it.as_ref())),
+            folders.map(|it| is_private_in(&mounts, it.as_ref())),
             [true, false, false, false]
         );
     }

@@ -108,7 +108,7 @@ impl Store {
             host,
             folder,
         } = target;
-        let runtime = outlive::threads::runtime(WORKERS, "outlive-store").map_err(no_threads)?;
+        let runtime = outlive::layers::threads::runtime(WORKERS, "outlive-store").map_err(no_threads)?;
         let objects = Arc::new(Objects {
             requests: requests::Requests {
                 client,

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use outlive::RegionKind;
+use outlive::writing::RegionKind;
 
 use super::{Plan, Scope, millis, report, retention, roster};
 use crate::format::Head;
 use crate::format::commit::{Format, Root, State};
 use crate::store::folder;
 use crate::store::heads::MOST_SKEW_MS;
-use crate::{Error, LEVEL_OF_FORMAT_2, Result, now_ms, require_format_2};
+use crate::{Error, Result, now_ms};
 
 /// Units by which a commit names its site. The most recently seen ones stay.
 const MOST_UNITS: usize = 32;
@@ -73,14 +73,8 @@ impl Plan<'_> {
                     .to_owned(),
             ));
         }
-        if self.store.is_encrypted() {
-            require_format_2(self.session, "an encrypted backup")?;
-        }
         match self.scope {
-            Scope::Site(describe) => {
-                require_format_2(self.session, "a backup of the whole site")?;
-                describe(&roster::regions(self)?).map(drop)
-            }
+            Scope::Site(describe) => describe(&roster::regions(self)?).map(drop),
             Scope::Region(name) if self.session.describe(name)?.kind == RegionKind::Raw => {
                 Err(Error::Refused(format!(
                     "region {name} is raw, so it has no commits to back up: copy its bytes with `outlive region read`"
@@ -98,9 +92,7 @@ impl Plan<'_> {
         let is_used = state.heads.values().any(|head| head.has_times());
         if !is_used && state.heads.keys().next().is_none_or(|held| held != name) {
             *state = State::default();
-            if self.session.format_level()? >= LEVEL_OF_FORMAT_2 {
-                state.format = Format::Two;
-            }
+            state.format = Format::Two;
             state.heads.insert(name.to_owned(), Arc::new(Head::named(name)));
         }
         // The site's head comes first.
@@ -118,9 +110,6 @@ impl Plan<'_> {
         if !origin.has_written(&state.root, state.heads.values().map(Arc::as_ref)) {
             if is_used && !may_take_over {
                 return Err(self.other_site());
-            }
-            if is_used && state.format == Format::Two {
-                require_format_2(self.session, "continuing this backup")?;
             }
             self.require_restored(state)?;
             disown(state);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::ArchiveReport;
+use outlive::status::ArchiveReport;
 
 use super::Plan;
 use crate::store::heads::MOST_SKEW_MS;
@@ -44,7 +44,7 @@ impl Clock {
 }
 
 /// Refuses a clock that differs from the manager's: the backup would keep states under wrong times.
-/// Returns whether the manager has told its time, which one of an earlier release does not.
+/// Returns whether the manager has told its time.
 fn check(plan: &Plan<'_>, asked_ms: u64) -> Result<bool> {
     let Ok(told_ms) = plan
         .session

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::RegionView;
+use outlive::status::RegionView;
 use outlive_testing::Server;
 
 use self::hooked::{Hooked, Requests};

@@ -37,7 +37,9 @@ use std::ops::RangeInclusive;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-use outlive::{RegionView, Session, WHOLE_SITE};
+use outlive::Session;
+use outlive::admin::WHOLE_SITE;
+use outlive::status::RegionView;
 
 pub use self::report::{forget, forget_target};
 

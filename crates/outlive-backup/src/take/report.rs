@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{ArchiveReport, ArchiveView, Session, WHOLE_SITE};
+use outlive::Session;
+use outlive::admin::WHOLE_SITE;
+use outlive::status::{ArchiveReport, ArchiveView};
 use outlive_proto::with_causes;
 
 use super::{Event, Plan, now_ms, spawn};

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outlive::{Content, RegionKind, RegionView};
+use outlive::layers::Content;
+use outlive::status::RegionView;
+use outlive::writing::RegionKind;
 
 use super::Plan;
 use crate::format::commit::Heads;

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-use outlive::RegionView;
+use outlive::status::RegionView;
 use outlive_proto::with_causes;
 
 use super::clock::Clock;

@@ -470,7 +470,7 @@ fn stored_as(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
     };
     // Without the label, because a part of a group is stored as plain sets.
     Ok(match recognise::snapshot(&head, newest.length(), "") {
-        outlive::Content::Group if !head.starts_with(FILE_LIST) => {
+        outlive::layers::Content::Group if !head.starts_with(FILE_LIST) => {
             // The manifest stays in memory, because it is overwritten sooner than its shards.
             let decoded = newest.read_ahead(tail.region()?)?.map(Manifest::decode);
             tail.look.kept.pop();
@@ -486,7 +486,7 @@ fn stored_as(tail: &mut Tail) -> Result<Option<(Content, Option<Manifest>)>> {
                 .map_err(unknown)?
                 .map(|manifest| (Content::Group, Some(manifest)))
         }
-        outlive::Content::Pair => Some((Content::Pair, None)),
+        outlive::layers::Content::Pair => Some((Content::Pair, None)),
         _ => Some((Content::Sets, None)),
     })
 }

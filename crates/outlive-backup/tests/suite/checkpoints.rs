@@ -4,7 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use object_store::memory::InMemory;
-use outlive::{RegionSpec, SaveOptions};
+use outlive::RegionSpec;
+use outlive::writing::SaveOptions;
 use outlive_backup::{Catalog, Error, Event};
 use outlive_testing::Server;
 
@@ -277,7 +278,7 @@ fn lost_commits_are_reported_until_they_are_accepted_written_back_or_replaced() 
             }
             "written back" => {
                 let (region, sequence) = (holder.region(), holder.sequence());
-                let place = outlive::Place {
+                let place = outlive::status::Place {
                     region: region.id,
                     generation: region.generation,
                     sequence,

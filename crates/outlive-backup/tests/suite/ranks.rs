@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use outlive::SaveOptions;
 use outlive::group::Group;
+use outlive::writing::SaveOptions;
 use outlive_backup::Error;
 use outlive_testing::job::{join, on_each};
 

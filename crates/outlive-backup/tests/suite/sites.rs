@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outlive::Primary;
 use outlive::group::Group;
-use outlive::{Primary, RegionView, SaveOptions};
+use outlive::status::RegionView;
+use outlive::writing::SaveOptions;
 use outlive_backup::{Catalog, Contents, Error, Event, Plan, Restore, Result, Scope, Store, Summary, verify};
 
 use crate::hooked::Hooked;

@@ -111,7 +111,7 @@ impl Site {
 
     pub(crate) fn own(&self, name: &str) -> Primary {
         self.session
-            .declaring(outlive::Declaration::maintenance())
+            .declaring(outlive::layers::Declaration::maintenance())
             .primary(
                 name,
                 &OpenOptions {

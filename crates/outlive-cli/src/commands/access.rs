@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use outlive::{IdentityView, IssueOptions};
+use outlive::admin::{IdentityView, IssueOptions};
 use outlive_identity::{Certificate, Invited, Name, Validity, fixed_end};
 use outlive_server::files;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use super::login::Invitation;
 use crate::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::output::{count, hex, table, time};
+use crate::output::{count, table, time};
 use crate::quantity::parse_validity;
 
 /// The file's name in messages.
@@ -186,7 +186,7 @@ impl Issue {
         {
             invocation.output.warn(&format!(
                 "this ends the certificate {} of {}, the one that was idle longest: an identity has at most four",
-                hex(ended),
+                hex::encode(ended),
                 self.name
             ));
         }
@@ -268,7 +268,7 @@ impl Revoke {
 }
 
 fn value(identity: &IdentityView) -> Value {
-    let serials: Vec<String> = identity.serials.iter().map(|serial| hex(serial)).collect();
+    let serials: Vec<String> = identity.serials.iter().map(hex::encode).collect();
     json!({
         "name": identity.name,
         "administrator": identity.administrator,

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outlive::{Context, IssueOptions};
+use outlive::Context;
+use outlive::admin::IssueOptions;
 use outlive_identity::Name;
 use outlive_server::daemon::host::recovery::access;
 use outlive_server::files;

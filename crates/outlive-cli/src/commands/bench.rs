@@ -11,7 +11,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::lab::bench::{self, Effort, Group, IdleOptions, Named, Peer, Rig, Row};
+use outlive_demo::bench::{self, Effort, Group, IdleOptions, Named, Peer, Rig, Row};
 
 /// Measure a unit against what one would write by hand
 ///
@@ -69,7 +69,7 @@ enum Role {
 
 impl Bench {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let interrupt = Interrupt::catch()?;
+        let interrupt = outlive_demo::Interrupt(Interrupt::catch()?.flag());
         process::prepare();
         let mut groups = self.groups.clone();
         if groups.is_empty() {
@@ -94,7 +94,7 @@ impl Bench {
             bench::draw(&rows, folder)?;
         }
         if let Some(failure) = failed {
-            return Err(failure);
+            return Err(failure.into());
         }
         let met: Vec<bool> = rows.iter().filter_map(Row::met).collect();
         let missed = met.iter().filter(|met| !**met).count();
@@ -128,10 +128,13 @@ fn named(invocation: &Invocation) -> Result<Option<Named>, Failure> {
 
 impl Part {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        // If this fails, the parent has ended, and this process ends with it.
         let ready = || {
-            invocation
-                .output
-                .result(&json!({"event": "ready"}), || "ready".to_owned())
+            drop(
+                invocation
+                    .output
+                    .result(&json!({"event": "ready"}), || "ready".to_owned()),
+            )
         };
         match &self.role {
             Role::Peer { folder } => {
@@ -139,7 +142,7 @@ impl Part {
                 invocation
                     .output
                     .result(&peer.contact, || format!("{:?}", peer.contact))?;
-                peer.serve()
+                Ok(peer.serve()?)
             }
             Role::Own {
                 region,
@@ -151,13 +154,18 @@ impl Part {
                         Failure::new(Exit::Failure, format!("cannot start a keeper: {error}"))
                     })?;
                 }
-                bench::own(&invocation.session()?, region, *resident_bytes, ready)
+                Ok(bench::own(
+                    &invocation.session()?,
+                    region,
+                    *resident_bytes,
+                    ready,
+                )?)
             }
             Role::Inherit { region, bytes } => {
-                bench::serve_heap(&invocation.session()?, region, *bytes, ready)
+                Ok(bench::serve_heap(&invocation.session()?, region, *bytes, ready)?)
             }
             Role::Follow { region, backups } => {
-                bench::follow(&invocation.session()?, region, *backups, ready)
+                Ok(bench::follow(&invocation.session()?, region, *backups, ready)?)
             }
         }
     }

@@ -159,15 +159,13 @@ fn users(folder: &Path) -> Vec<(u32, PathBuf)> {
     let Ok(folder) = fs::canonicalize(folder) else {
         return Vec::new();
     };
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let user = |entry: fs::DirEntry| {
-        let process = entry.file_name().to_str()?.parse().ok()?;
-        let files = fs::read_dir(entry.path().join("fd")).ok()?.flatten();
+    let user = |process| {
+        let files = fs::read_dir(format!("/proc/{process}/fd")).ok()?.flatten();
         let mut files = files.filter_map(|file| fs::read_link(file.path()).ok());
         let open = files.find(|file| file.starts_with(&folder))?;
         Some((process, open))
     };
-    processes.filter_map(user).collect()
+    outlive_procfs::processes().filter_map(user).collect()
 }
 
 fn remove(folder: &Path) -> io::Result<()> {

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use outlive::admin::AccessRight;
 use outlive::group::Group;
-use outlive::layers::Renewal;
-use outlive::{
-    AccessRight, Backup, Content, Duty, Error, RegionKind, RegionSpec, RegionView, Relation, Reshape, Session,
-};
+use outlive::layers::{Content, Duty, Relation, Renewal};
+use outlive::status::RegionView;
+use outlive::writing::RegionKind;
+use outlive::{Backup, Error, RegionSpec, Reshape, Session};
 use outlive_backup::Fit;
 use outlive_layout::Geometry;
 use serde_json::json;

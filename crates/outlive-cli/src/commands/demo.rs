@@ -10,8 +10,10 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::lab::demo::{Audience, DemoOptions, ProgramDemo, SlowDiskOptions, perform, perform_with_program};
 use crate::quantity::{parse_size, parse_time};
+use outlive_demo::demo::{
+    Audience, DemoOptions, ProgramDemo, SlowDiskOptions, perform, perform_with_program,
+};
 
 /// Duration of each flush in the second act, as on a busy shared disk.
 const SLOW_FLUSH: Duration = Duration::from_millis(400);
@@ -81,7 +83,7 @@ enum Program {
 
 impl Demo {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let interrupt = Interrupt::catch()?;
+        let interrupt = outlive_demo::Interrupt(Interrupt::catch()?.flag());
         let seed = match self.seed {
             Some(seed) => seed,
             None => random_seed()?,
@@ -95,7 +97,7 @@ impl Demo {
             clients: self.clients,
             seed,
             keep: self.keep,
-            audience: Audience { watches: self.watch },
+            audience: self.audience(),
             slow_disk: self.second_act(),
             media: self.media.clone(),
             host: self.host,
@@ -105,17 +107,9 @@ impl Demo {
         };
         let report = perform(&options, &interrupt)?;
         invocation.output.result(&report.json(), || report.text())?;
-        let (lost, duplicated) = (report.tally.lost, report.tally.duplicated);
-        let message = if !report.tally.is_clean() {
-            format!("{lost} acknowledged writes were lost, {duplicated} requests were done twice")
-        } else if let Some(act) = report.figures.second_act.as_ref().filter(|act| !act.is_clean()) {
-            act.line()
-        } else if let Some(wrong) = report.figures.hosts.as_ref().and_then(|hosts| hosts.wrong()) {
-            wrong
-        } else {
-            return Ok(());
-        };
-        Err(Failure::new(Exit::Failure, message))
+        report
+            .wrong()
+            .map_or(Ok(()), |wrong| Err(Failure::new(Exit::Failure, wrong)))
     }
 
     fn run_program(
@@ -123,7 +117,7 @@ impl Demo {
         program: Program,
         seed: u64,
         invocation: &Invocation,
-        interrupt: &Interrupt,
+        interrupt: &outlive_demo::Interrupt,
     ) -> Result<(), Failure> {
         let options = ProgramDemo {
             program: match program {
@@ -136,7 +130,7 @@ impl Demo {
             clients: self.clients,
             seed,
             keep: self.keep,
-            audience: Audience { watches: self.watch },
+            audience: self.audience(),
         };
         let counted = perform_with_program(&options, interrupt)?;
         invocation.output.result(&counted.json(), || counted.text())?;
@@ -146,6 +140,12 @@ impl Demo {
                 Exit::Failure,
                 format!("{lost} acknowledged writes were lost"),
             )),
+        }
+    }
+
+    fn audience(&self) -> Audience {
+        Audience {
+            browser: self.watch.then_some(crate::browser::open),
         }
     }
 

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use outlive::{RegionView, Session, UnitView};
+use outlive::Session;
+use outlive::status::{RegionView, UnitView};
 use outlive_identity::Invited;
 use outlive_server::daemon::hosts;
 use outlive_server::health::managers::{self, Manager, Role};
@@ -15,7 +16,7 @@ use super::units::{HOSTS_FOR_MIRRORS, all, find_exactly, hosts_without};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::output::{count, hex};
+use crate::output::count;
 use crate::quantity::parse_any_time;
 
 /// Interval between two looks at the regions that are being moved.
@@ -100,7 +101,7 @@ impl Remove {
             ))
         })?;
         await_end_of_manager(&session, &unit);
-        let shown = json!({"removed": hex(&unit.id), "host": unit.host});
+        let shown = json!({"removed": hex::encode(&unit.id), "host": unit.host});
         invocation
             .output
             .result(&shown, || format!("removed the host {}", unit.host))

@@ -87,7 +87,7 @@ pub(crate) struct Kv {
     remember: Option<PathBuf>,
     /// Give up the state that this member had, and accept the region that the unit has now, or
     /// create an empty one. To keep a running member's state instead, use `outlive rehome`
-    #[arg(long, alias = "rehome")]
+    #[arg(long)]
     discard_state: bool,
     /// Clients at a time, as far as the limit on open files allows
     #[arg(long, default_value_t = 10_000)]
@@ -146,7 +146,7 @@ impl Kv {
         // Half of the cores, because the unit and the clients need processors as well. With a
         // single thread, no request has to wake another thread.
         let workers = std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1));
-        let runtime = outlive::threads::runtime(workers, "clients")
+        let runtime = outlive::layers::threads::runtime(workers, "clients")
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
         runtime.block_on(async {
             let server = Server::start(session.clone(), options).await.map_err(failure)?;

@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 
 use clap::Args;
-use outlive::{Finding, SetInfo};
+use outlive::reading::{Finding, SetInfo};
 
 use crate::exit::Exit;
 use crate::failure::Failure;

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{MemberMove, RegionView, Session};
+use outlive::Session;
+use outlive::status::{MemberMove, RegionView};
 
 use super::host::{ELECTION, LOOK_EVERY};
 use super::units::{all, find_exactly};

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Directed, MemberState, MemberView, PairOrder, Session};
+use outlive::Session;
+use outlive::admin::{Directed, PairOrder};
+use outlive::status::{MemberState, MemberView};
 use outlive_server::health::views::members;
 use serde_json::json;
 

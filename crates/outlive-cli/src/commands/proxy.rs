@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{MemberKind, Session};
+use outlive::Session;
+use outlive::status::MemberKind;
 use outlive_kv::Tls;
 use outlive_kv::proxy::ProxyOptions;
 use outlive_kv::transfer::ClientTls;
@@ -122,7 +123,7 @@ impl Proxy {
             .transpose()?;
         spool::start();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = outlive::threads::check_room(1).and_then(|()| runtime.enable_all().build());
+        let runtime = outlive::layers::threads::check_room(1).and_then(|()| runtime.enable_all().build());
         let runtime =
             runtime.map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
         let cannot_listen = |error| Failure::listening("clients", self.listen, &error, "--listen");

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{Error, Level, RawOptions, RawRegion, Receipt, RegionKind};
+use outlive::writing::{RawRegion, RegionKind};
+use outlive::{Error, Level, RawOptions, Receipt};
 use serde_json::json;
 
 use crate::failure::Failure;

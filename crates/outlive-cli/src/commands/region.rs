@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use outlive::{
-    AccessRight, BackupOptions, Declaration, Duty, Error, OpenOptions, PurposeView, RegionMember, RegionSpec,
-    RegionView, Session,
-};
+use outlive::admin::AccessRight;
+use outlive::layers::{Declaration, Duty};
+use outlive::status::{PurposeView, RegionMember, RegionView};
+use outlive::{BackupOptions, Error, OpenOptions, RegionSpec, Session};
 use outlive_layout::geometry::MIN_SPREAD_SLOTS;
 use serde_json::{Value, json};
 
@@ -545,7 +545,7 @@ pub(super) fn describe(region: &RegionView, max_snapshot: Option<u64>) -> String
             count(region.extents, "extent")
         ),
     ];
-    if region.kind == outlive::RegionKind::Checkpoint {
+    if region.kind == outlive::writing::RegionKind::Checkpoint {
         lines.push(format!(
             "snapshots   {} slots, {} at most each{}",
             region.slots,

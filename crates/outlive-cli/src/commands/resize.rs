@@ -6,7 +6,9 @@
 use std::cell::Cell;
 
 use clap::{ArgGroup, Args};
-use outlive::{Content, Declaration, Error, OpenOptions, Primary, RegionView, Reshape, Session};
+use outlive::layers::{Content, Declaration};
+use outlive::status::RegionView;
+use outlive::{Error, OpenOptions, Primary, Reshape, Session};
 use outlive_backup::Fit;
 
 use crate::exit::Exit;

@@ -1,7 +1,8 @@
 //! `outlive save`: replaces a region's content with a snapshot.
 
 use clap::Args;
-use outlive::{Primary, Receipt, SaveOptions, Session};
+use outlive::writing::SaveOptions;
+use outlive::{Primary, Receipt, Session};
 
 use crate::exit::Exit;
 use crate::failure::Failure;

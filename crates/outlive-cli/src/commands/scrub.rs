@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use outlive::{Error, RegionView, ScrubFinding, ScrubOptions, ScrubReport, Scrubber, Session};
+use outlive::admin::ScrubFinding;
+use outlive::status::RegionView;
+use outlive::{Error, ScrubOptions, ScrubReport, Scrubber, Session};
 use serde_json::{Value, json};
 
 use crate::exit::Exit;

@@ -8,7 +8,8 @@ use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Error, Session, StatusView};
+use outlive::status::StatusView;
+use outlive::{Error, Session};
 use outlive_server::health::views::LABEL;
 use outlive_server::health::{Health, Kind, Severity, managers};
 use serde_json::json;
@@ -199,7 +200,7 @@ fn narrow(status: &mut StatusView, session: &Session, name: &str) -> Result<(), 
     status.pairs.retain(|pair| pair.name == name);
     status
         .archives
-        .retain(|archive| [name, outlive::WHOLE_SITE].contains(&archive.region.as_str()));
+        .retain(|archive| [name, outlive::admin::WHOLE_SITE].contains(&archive.region.as_str()));
     // The status lists only the first regions, so ask for this one.
     status.regions = match session.describe(name) {
         Ok(region) => vec![region],

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{Error, MemberState, Session};
+use outlive::status::MemberState;
+use outlive::{Error, Session};
 use outlive_server::health::{self, Kind};
 use serde_json::json;
 

@@ -1,7 +1,8 @@
 //! `outlive takeover`: fences the old primary and reads the sets that were still unread.
 
 use clap::Args;
-use outlive::{Declaration, Duty, Set, SetKind, TakeoverOptions};
+use outlive::layers::{Declaration, Duty};
+use outlive::{Set, SetKind, TakeoverOptions};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use outlive::{Error, Session, UnitSpec, UnitView};
+use outlive::status::UnitView;
+use outlive::{Error, Session, UnitSpec};
 use outlive_proto::location::parse_zone;
 use outlive_server::daemon::unit_folders;
 use serde_json::json;
@@ -12,7 +13,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::check_contact;
-use crate::output::{count, hex, size, table};
+use crate::output::{count, size, table};
 use crate::views;
 
 /// A mirrored region needs units on this many hosts.
@@ -149,7 +150,7 @@ fn or_dash(text: &str) -> String {
 
 fn row(unit: &UnitView) -> [String; 6] {
     [
-        hex(&unit.id[..unit.id.len().min(4)]),
+        hex::encode(&unit.id[..unit.id.len().min(4)]),
         or_dash(&unit.address),
         or_dash(&unit.host),
         if unit.witness { "votes" } else { "copies" }.to_owned(),
@@ -179,7 +180,7 @@ impl Drain {
         let units = all(&session)?;
         let unit = find(units.clone(), &self.unit)?;
         let regions = session.drain_unit(&unit.id)?;
-        let value = json!({"unit": hex(&unit.id), "regions": regions});
+        let value = json!({"unit": hex::encode(&unit.id), "regions": regions});
         invocation.output.result(&value, || {
             let name = views::unit_name(&unit);
             let moved = count(regions.len() as u64, "region");
@@ -210,9 +211,11 @@ impl Remove {
             true => session.give_up_unit(&unit.id)?,
             false => session.remove_unit(&unit.id)?,
         }
-        invocation.output.result(&json!({"removed": hex(&unit.id)}), || {
-            format!("removed {}", views::unit_name(&unit))
-        })
+        invocation
+            .output
+            .result(&json!({"removed": hex::encode(&unit.id)}), || {
+                format!("removed {}", views::unit_name(&unit))
+            })
     }
 }
 
@@ -235,7 +238,9 @@ pub(super) fn find_exactly(mut units: Vec<UnitView>, named: &str) -> Result<Unit
 /// The unit with this address, host, or beginning of its id.
 pub(super) fn find(units: Vec<UnitView>, named: &str) -> Result<UnitView, Failure> {
     let is_meant = |unit: &UnitView| {
-        unit.address == named || unit.host == named || !named.is_empty() && hex(&unit.id).starts_with(named)
+        unit.address == named
+            || unit.host == named
+            || !named.is_empty() && hex::encode(&unit.id).starts_with(named)
     };
     let mut meant: Vec<UnitView> = units.into_iter().filter(is_meant).collect();
     match meant.len() {

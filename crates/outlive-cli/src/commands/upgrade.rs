@@ -38,9 +38,9 @@ impl Upgrade {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let Action::Finish(Finish { yes }) = self.action;
         let session = invocation.session()?;
-        let before = session.format_level()?;
+        let status = session.status()?;
         // The manager may be newer than this command.
-        let manager = session.status()?.build;
+        let (before, manager) = (status.format_level, status.build);
         let newest = manager.as_ref().map_or(formats::NEWEST, |it| it.format_level);
         // An older manager knows of nothing to finish, although the site lacks this build's level.
         if let Some(older) = manager.filter(|_| before == newest && newest < formats::NEWEST) {

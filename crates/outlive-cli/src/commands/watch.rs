@@ -85,7 +85,7 @@ impl Watch {
         }
         match std::str::from_utf8(&set.bytes) {
             Ok(text) => format!("{about}: {text}"),
-            Err(_) => format!("{about}: {}", crate::output::hex(&set.bytes)),
+            Err(_) => format!("{about}: {}", hex::encode(&set.bytes)),
         }
     }
 }

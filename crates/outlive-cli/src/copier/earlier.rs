@@ -4,8 +4,8 @@
 //! one would take commits out of the copy until it had ended. So it stores only what comes after
 //! the copy's sets. Bytes decide what is the same, and a set that cannot be read is stored again.
 
-use outlive::reading::Step;
-use outlive::{Backup, Error, Result, SetKind, SnapshotInfo};
+use outlive::reading::{SnapshotInfo, Step};
+use outlive::{Backup, Error, Result, SetKind};
 
 use crate::fetch::{Item, Stash};
 

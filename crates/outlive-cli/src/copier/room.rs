@@ -1,6 +1,8 @@
 //! Grows a copy with its original.
 
-use outlive::{Backup, Content, Error, Growth, SnapshotInfo};
+use outlive::layers::Content;
+use outlive::reading::SnapshotInfo;
+use outlive::{Backup, Error, Growth};
 use outlive_backup::{Holdings, Need};
 
 use super::{Copier, CopyError};

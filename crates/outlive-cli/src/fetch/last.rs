@@ -1,6 +1,7 @@
 //! Finds a set among all that a region keeps, without holding them in memory.
 
-use outlive::{Backup, DirectRead};
+use outlive::Backup;
+use outlive::layers::DirectRead;
 use outlive_layout::{ReadError, Reader, Source};
 
 use super::Item;

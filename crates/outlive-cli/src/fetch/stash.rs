@@ -4,7 +4,8 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use outlive::{Error, Result, Set, SetKind, SnapshotInfo};
+use outlive::reading::SnapshotInfo;
+use outlive::{Error, Result, Set, SetKind};
 
 use crate::output::Output;
 use crate::scratch::{Scratch, buffer, index};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use outlive::{MemberKind, MemberView};
+use outlive::status::{MemberKind, MemberView};
 use outlive_kv::proxy::{Proxy, ProxyOptions};
 use outlive_server::daemon::proxy_metrics::Figures;
 use tokio::sync::watch;

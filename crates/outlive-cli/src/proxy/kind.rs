@@ -3,7 +3,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use outlive::{Content, MemberKind, MemberState, MemberView, RegionKind};
+use outlive::layers::Content;
+use outlive::status::{MemberKind, MemberState, MemberView};
+use outlive::writing::RegionKind;
 
 use super::reports::Report;
 use crate::exit::Exit;

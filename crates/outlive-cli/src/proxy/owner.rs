@@ -4,7 +4,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{Backup, BackupOptions, Error, RegionId, RegionView, Session};
+use outlive::status::{RegionId, RegionView};
+use outlive::{Backup, BackupOptions, Error, Session};
 use tokio::sync::watch;
 
 use super::reports::spawn;

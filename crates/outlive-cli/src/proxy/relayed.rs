@@ -3,7 +3,8 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use outlive::{MemberKind, MemberState, Session};
+use outlive::Session;
+use outlive::status::{MemberKind, MemberState};
 use outlive_run::relay::{Relay, RelayOptions};
 use outlive_server::daemon::proxy_metrics::Figures;
 use tokio::sync::watch;

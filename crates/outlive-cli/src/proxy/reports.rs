@@ -4,7 +4,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{Error, MemberState, MemberView, RegionView, Session};
+use outlive::status::{MemberState, MemberView, RegionView};
+use outlive::{Error, Session};
 use outlive_proto::timing::MEMBERS_FIND_MANAGER;
 use tokio::sync::watch;
 

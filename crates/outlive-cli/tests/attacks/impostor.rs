@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use outlive::{Context, Error, OpenOptions, RawOptions, RegionSpec, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::{Context, Error, OpenOptions, RawOptions, RegionSpec, Session};
 use outlive_fabric::tcp::handshake::messages::{Challenge, HELLO_BYTES, RESPONSE_BYTES, Reply};
 use outlive_fabric::tcp::{ConnectOptions, connect};
 use outlive_fabric::{ConnectionId, Endpoint, FabricError, Refusal, SessionInfo};

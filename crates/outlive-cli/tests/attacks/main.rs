@@ -1,4 +1,4 @@
-//! Attacks on a real server over the raw protocols. `testing/claims.md` gives the required result
+//! Attacks on a real server over the raw protocols. `lab/claims.md` gives the required result
 //! of each attack and names the test. During most of them another tenant commits and reads, and
 //! must not be affected.
 

@@ -124,7 +124,7 @@ fn an_administrative_act_on_a_full_disk_is_recorded_or_refused() {
     (0..1000).find(is_lost).expect("the disk is full");
     let mut granted = 0;
     let refused = loop {
-        match session.grant("orders", &"r".repeat(60), outlive::AccessRight::Reader) {
+        match session.grant("orders", &"r".repeat(60), outlive::admin::AccessRight::Reader) {
             Ok(_) => granted += 1,
             Err(error) => break error.to_string(),
         }

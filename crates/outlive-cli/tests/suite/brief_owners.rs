@@ -1,6 +1,8 @@
 //! Commands check a plain mirrored region over their owner's connections.
 
-use outlive::{BriefUse, Context, Duty, OpenOptions, RegionSpec, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::layers::Duty;
+use outlive::{BriefUse, Context, OpenOptions, RegionSpec, Session};
 
 use crate::support::site::Site;
 

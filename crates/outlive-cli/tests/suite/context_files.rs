@@ -174,15 +174,10 @@ fn a_context_file_from_another_editor_is_understood() {
     let world = World::in_memory();
     let _server = world.serve();
     let lines = text(&world.path("context.json")).replace('\n', "\r\n");
-    let utf16 = format!("\u{feff}{lines}")
-        .encode_utf16()
-        .flat_map(u16::to_le_bytes)
-        .collect();
     let path = world.path("edited.json");
     for bytes in [
         format!("\u{feff}{lines}").into_bytes(),
         lines.replace("\\n", "\\r\\n").into_bytes(),
-        utf16,
     ] {
         fs::write(&path, bytes).unwrap();
         fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();

@@ -3,7 +3,8 @@
 use crate::health::await_problem;
 use crate::support::site::eventually;
 use crate::support::{Process, World, noise};
-use outlive::{Context, OpenOptions, SaveOptions, Session};
+use outlive::writing::SaveOptions;
+use outlive::{Context, OpenOptions, Session};
 use outlive_server::health::Kind;
 use rustix::process::Signal;
 

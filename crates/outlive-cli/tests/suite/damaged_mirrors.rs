@@ -9,8 +9,9 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use outlive::reading::Follow;
 use outlive::{
-    BackupOptions, Context, Error, Follow, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions,
+    BackupOptions, Context, Error, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions,
 };
 use outlive_layout::MetadataPage;
 use outlive_layout::set::SET_HEADER_BYTES;
@@ -730,7 +731,7 @@ fn a_streamed_snapshot_is_whole_although_each_mirror_is_damaged() {
     let state = [&" ".repeat(7 << 20), marks[0], &" ".repeat(1 << 20), marks[1]].concat();
     let primary = mirrored.open(&OpenOptions::default());
     // With a label, even a snapshot of this size has sections.
-    let options = outlive::SaveOptions::default().label("sectioned");
+    let options = outlive::writing::SaveOptions::default().label("sectioned");
     primary
         .save_with([state.clone().into()], &options)
         .unwrap()

@@ -109,7 +109,7 @@ fn a_primary_uses_the_space_that_an_earlier_one_has_added() {
     member(&world, &[], "primary").0.kill();
     let context = outlive::Context::load(&world.path("context.json")).unwrap();
     let session = outlive::Session::connect(&context).unwrap();
-    let session = session.declaring(outlive::Declaration::maintenance());
+    let session = session.declaring(outlive::layers::Declaration::maintenance());
     let options = outlive::OpenOptions {
         take_over: true,
         ..Default::default()

@@ -5,7 +5,7 @@
 //! - `sh` blocks run in order, as one script. `# prints: TEXT` names a line of its output.
 //! - `rust` blocks are excerpts of [`RUST_SOURCES`], which these tests compile and run.
 //! - `python` blocks of `python.md` and `heap.md` run in `python/tests/test_documentation.py`.
-//! - The blocks of `queues.md` are the settings of `testing/queues`, which compares them.
+//! - The blocks of `queues.md` are the settings of `lab/queues`, which compares them.
 //! - The `sh` blocks of `units.md` and `containers.md` run on the hosts of `tests/systemd`.
 //! - A `text` block directly below an `sh` or `python` block is compared with its [`output`].
 //! - Any other block follows a comment that begins with [`NOT_RUN`] and gives the reason.

@@ -97,7 +97,7 @@ fn a_larger_standby_does_not_wait_for_a_lost_mirror() {
     fill(&mut heap, DATA, 1);
     let context = Context::load(&site.world.path("context.json")).unwrap();
     let retry_for = Duration::from_hours(24);
-    let patient = Session::connect_with(&context, outlive::SessionOptions { retry_for }).unwrap();
+    let patient = Session::connect_with(&context, outlive::connecting::SessionOptions { retry_for }).unwrap();
     let standby = Heap::open(&patient, "h", &Options::new(5 << 20)).unwrap();
     site.await_whole("h");
     units.remove(site.hosts_of("h", false)[1]).kill();

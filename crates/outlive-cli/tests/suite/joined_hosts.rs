@@ -6,7 +6,8 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use outlive::{Context, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::{Context, Session};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use serde_json::Value;
 

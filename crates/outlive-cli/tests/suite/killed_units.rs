@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::World;
-use outlive::{Error, Level, OpenOptions, Primary, RegionSpec, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::{Error, Level, OpenOptions, Primary, RegionSpec, Session};
 use serde_json::Value;
 
 const ROUNDS: u64 = 6;

@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use outlive::{Context, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::{Context, Session};
 use serde_json::Value;
 
 use crate::joined_hosts::{ask, await_safe, names, site, store};

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{Process, World, noise};
-use outlive::{Content, Context, Declaration, OpenOptions, RegionSpec, Session};
+use outlive::layers::{Content, Declaration};
+use outlive::{Context, OpenOptions, RegionSpec, Session};
 use redis::cmd;
 
 const OWNED: i32 = 7;

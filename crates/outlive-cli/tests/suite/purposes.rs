@@ -3,7 +3,8 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use outlive::{Content, Context, Declaration, Duty, OpenOptions, Session};
+use outlive::layers::{Content, Declaration, Duty};
+use outlive::{Context, OpenOptions, Session};
 use outlive_server::health::Kind;
 use rustix::process::Signal;
 use serde_json::Value;

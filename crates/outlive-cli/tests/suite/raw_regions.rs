@@ -3,7 +3,8 @@
 //! kill -9 of the unit. No other region's bytes change.
 
 use crate::support::{World, noise};
-use outlive::{RawOptions, RawRegion, RegionSpec, Session};
+use outlive::writing::RawRegion;
+use outlive::{RawOptions, RegionSpec, Session};
 
 const PIECES: usize = 14;
 /// With regions of this size on 64 MiB, the free space at the end of the medium is too small for

@@ -5,10 +5,9 @@ use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use outlive::{
-    BackupOptions, Connecting, Context, MemberReport, OpenOptions, Role, Session, SessionOptions,
-    TakeoverOptions, Transport,
-};
+use outlive::connecting::{Connecting, SessionOptions, Transport};
+use outlive::status::{MemberReport, Role};
+use outlive::{BackupOptions, Context, OpenOptions, Session, TakeoverOptions};
 use outlive_fabric::tcp::ConnectOptions;
 use outlive_fabric::{Endpoint, FabricError, Ticket};
 use serde_json::Value;
@@ -416,7 +415,7 @@ fn a_backup_that_does_not_reach_a_member_is_not_ready() {
         ..BackupOptions::default()
     };
     let mut backup = session
-        .declaring(outlive::Declaration::of(outlive::Content::Pair))
+        .declaring(outlive::layers::Declaration::of(outlive::layers::Content::Pair))
         .backup_with("cache", &options)
         .unwrap();
     let report = MemberReport {

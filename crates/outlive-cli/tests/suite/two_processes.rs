@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::support::{Process, World, noise};
-use outlive::{Context, OpenOptions, RegionSpec, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::{Context, OpenOptions, RegionSpec, Session};
 use outlive_fabric::tcp::{ConnectOptions, connect};
 use outlive_fabric::{FabricError, Refusal, RegionId, Rights, Terms, Ticket};
 use outlive_identity::{Authority, Credentials, DEFAULT_VALIDITY, Folder, Party};

@@ -1,6 +1,6 @@
 //! A host of `outlive serve --site` or `--join`, with a loopback address and a folder of its own.
 
-use std::net::{SocketAddrV4, TcpListener};
+use std::net::SocketAddrV4;
 use std::process::Command;
 
 use serde_json::Value;
@@ -18,11 +18,7 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn new(number: u8) -> Self {
-        let is_free =
-            |it: &SocketAddrV4| (1..=2).all(|next| TcpListener::bind((*it.ip(), it.port() + next)).is_ok());
-        let address = std::iter::repeat_with(|| vacant(100 + number))
-            .find(is_free)
-            .unwrap();
+        let address = vacant(100 + number);
         let world = World::new();
         Self {
             media: format!("file:{},size=64MiB", world.medium().display()),
@@ -64,20 +60,16 @@ impl Host {
 /// Starts `outlive manager` on the first host, and `outlive unit` on each.
 pub(crate) fn separate_units(hosts: &[Host; 3]) -> (Process, [Process; 3]) {
     let world = &hosts[0].world;
-    let port = |host: &Host, offset| format!("{}:{}", host.ip(), host.address.port() + offset);
-    let mut manager = world.command(["manager", "--json", "--control", &hosts[0].name, "--trust"]);
-    manager
-        .arg(world.trust())
-        .args(hosts.iter().map(|host| format!("--unit={}", port(host, 2))));
+    let places = hosts
+        .each_ref()
+        .map(|host| outlive_harness::Host::new(host.address, host.world.medium(), "64MiB"));
+    let mut manager = world.command(places[0].manager(&places, &world.trust()));
+    manager.arg("--json");
     let manager = Process::start(manager);
-    let units = hosts.each_ref().map(|host| {
-        let trust = world.trust().join("units").join(host.ip());
+    let units = [0, 1, 2].map(|host| {
+        let trust = places[host].trust_within(&world.trust());
         eventually(|| trust.exists());
-        let media = format!("file:{},size=64MiB", host.world.medium().display());
-        let mut unit = host.world.command(["unit", "--media", &media, "--trust"]);
-        unit.arg(trust)
-            .args(["--data", &port(host, 1), "--admin", &port(host, 2)]);
-        Process::start(unit)
+        Process::start(hosts[host].world.command(places[host].unit(&trust)))
     });
     assert_eq!(manager.json_line()["event"], "ready");
     eventually(|| world.json(&["unit", "ls"])[0].as_array().unwrap().len() == hosts.len());

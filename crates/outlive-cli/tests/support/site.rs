@@ -1,10 +1,12 @@
 //! Units on several hosts, and their manager.
 
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::process::{ChildStdin, Command};
 use std::time::{Duration, Instant};
 
+use outlive_harness::Host;
+pub(crate) use outlive_harness::vacant;
 use serde_json::Value;
 
 use super::{Process, World};
@@ -12,8 +14,6 @@ use super::{Process, World};
 /// Time limit for everything that is awaited here.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Below the ports that Linux hands out by itself.
-const NAMED_PORTS: std::ops::Range<u16> = 10_000..30_000;
 /// What owners and managers log. It is shown where a test fails.
 const LOG: &str = "outlive=debug,outlive_manager=info,outlive_manager::tending=debug";
 
@@ -50,19 +50,27 @@ impl Site {
     }
 
     pub(crate) fn manager_command(&self) -> Command {
-        let trust = self.world.path("trust");
-        let mut command = self.world.command(["manager", "--control", "127.0.0.1:0"]);
-        command.arg("--trust").arg(trust);
-        for host in &self.hosts[..3] {
-            command.args(["--unit", &host.to_string()]);
+        let mut first = self.host(0);
+        first.control = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0);
+        let units = [0, 1, 2].map(|host| self.host(host));
+        self.world
+            .command(first.manager(&units, &self.world.path("trust")))
+    }
+
+    /// A unit gets another port for data at each start.
+    fn host(&self, host: usize) -> Host {
+        let (admin, medium) = (self.hosts[host], self.world.path(&format!("{host}.media")));
+        let data = SocketAddrV4::new(*admin.ip(), 0);
+        Host {
+            admin,
+            data,
+            ..Host::new(admin, medium, self.size)
         }
-        command
     }
 
     /// The trust folder that the manager makes for a host, once it is there.
     pub(crate) fn trust_of(&self, host: usize) -> PathBuf {
-        let units = self.world.path("trust").join("units");
-        let folder = units.join(self.hosts[host].ip().to_string());
+        let folder = self.host(host).trust_within(&self.world.path("trust"));
         eventually(|| folder.exists());
         folder
     }
@@ -78,16 +86,8 @@ impl Site {
     }
 
     pub(crate) fn unit_command(&self, host: usize, trust: &std::path::Path) -> Command {
-        let medium = self.world.path(&format!("{host}.media"));
-        let data = SocketAddrV4::new(*self.hosts[host].ip(), 0).to_string();
-        let mut command = self.world.command(["unit", "--json", "--data", &data]);
-        command.args([
-            "--media",
-            &format!("file:{},size={}", medium.display(), self.size),
-        ]);
-        command.args(["--admin", &self.address(host)]);
-        command.args(&self.unit_arguments);
-        command.arg("--trust").arg(trust);
+        let mut command = self.world.command(self.host(host).unit(trust));
+        command.arg("--json").args(&self.unit_arguments);
         command
     }
 
@@ -176,17 +176,4 @@ pub(crate) fn in_time(mut holds: impl FnMut() -> bool) -> bool {
         std::thread::yield_now();
     }
     true
-}
-
-/// A free port on an address that stands for a host. It stays free until something listens there:
-/// the address is unusual, and the port is none that a listener on port 0 can get.
-pub(crate) fn vacant(host: u8) -> SocketAddrV4 {
-    let process = u8::try_from(std::process::id() % 250 + 1).unwrap();
-    let ip = Ipv4Addr::new(127, process, 254, host);
-    let addresses = std::iter::repeat_with(|| SocketAddrV4::new(ip, fastrand::u16(NAMED_PORTS)));
-    let is_free = |address: &SocketAddrV4| TcpListener::bind(address).is_ok();
-    addresses
-        .take(NAMED_PORTS.len())
-        .find(is_free)
-        .expect("a free port")
 }

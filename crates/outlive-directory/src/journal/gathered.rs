@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use outlive::{Error, JournalUsage};
+use outlive::Error;
+use outlive::writing::JournalUsage;
 
 use crate::change::{Change, begin_set};
 

@@ -7,7 +7,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
-use outlive::{Error, RawRegion};
+use outlive::Error;
+use outlive::writing::RawRegion;
 use rangemap::RangeSet;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;

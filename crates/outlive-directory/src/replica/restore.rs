@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-use outlive::RawRegion;
+use outlive::writing::RawRegion;
 use rustix::fs::{AtFlags, FileType, Stat, linkat, readlinkat, statat};
 use rustix::io::Errno;
 

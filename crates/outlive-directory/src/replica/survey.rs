@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
-use outlive::{Error, RawRegion};
+use outlive::Error;
+use outlive::writing::RawRegion;
 use rustix::fs::{FileType, Mode, OFlags, fstat, openat};
 
 use super::Replica;

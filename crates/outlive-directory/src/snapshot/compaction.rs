@@ -11,7 +11,8 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 
-use outlive::{RegionSpec, Saving};
+use outlive::RegionSpec;
+use outlive::writing::Saving;
 use rangemap::RangeSet;
 
 pub use self::packer::Packer;

@@ -11,7 +11,7 @@ fn part(heap: &mut Heap, number: u8) -> &mut [u8] {
 
 #[test]
 fn nothing_moves_and_the_standby_follows() {
-    let starts = [Server::in_memory, not_upgraded];
+    let starts = [Server::in_memory];
     for (options, start) in each_finder().flat_map(|it| starts.map(|start| (it.clone(), start))) {
         let server = start("64MiB");
         let (session, process) = (server.session(), server.process());
@@ -124,13 +124,12 @@ fn outgrow(heap: &mut Heap, root: &str, bytes: usize) -> u64 {
 }
 
 #[test]
-fn a_growth_costs_what_changed_once_the_upgrade_is_finished() {
-    let server = not_upgraded("96MiB");
+fn a_growth_costs_what_changed() {
+    let server = outlive_testing::Server::in_memory("96MiB");
     let session = server.session();
     let mut heap = own(&session, &options("a"));
-    assert!(outgrow(&mut heap, "before", 1 << 20) > 1 << 20);
+    commit(&mut heap);
     let (mut standby, snapshot) = (open(&session, "b"), newest_snapshot(&session));
-    session.finish_upgrade().unwrap();
     assert!(outgrow(&mut heap, "after", 2 << 20) < 1000);
     commit(&mut heap);
     let updates = session.backup("h").unwrap().read_all().unwrap().updates;

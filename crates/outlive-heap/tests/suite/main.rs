@@ -34,22 +34,6 @@ fn create(session: &Session) {
     session.create("h", &spec).unwrap();
 }
 
-/// A server at the first format level. A site keeps that if it has had a manager before.
-fn not_upgraded(size: &str) -> outlive_testing::Server {
-    not_upgraded_on(&format!("memory:size={size}"))
-}
-
-fn not_upgraded_on(media: &str) -> outlive_testing::Server {
-    let media = media.parse().unwrap();
-    let server = outlive_testing::Server::with(move |options| {
-        let unit = outlive_unit::Unit::open(&media, options).unwrap();
-        unit.volume().raise_manager_generation().unwrap();
-        unit
-    });
-    assert_eq!(server.session().format_level().unwrap(), 1);
-    server
-}
-
 fn open(session: &Session, owner: &str) -> Standby {
     Heap::open(session, "h", &options(owner)).unwrap()
 }

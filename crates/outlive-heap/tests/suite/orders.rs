@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::Instant;
 
-use outlive::{PairOrder, SessionOptions};
+use outlive::admin::PairOrder;
+use outlive::connecting::SessionOptions;
 use outlive_testing::Server;
 
 use crate::*;
@@ -166,7 +167,8 @@ fn a_switchover_to_a_program_that_fails_at_once_is_an_error() {
     let operator = session.clone();
     let operator = thread::spawn(move || operator.switchover("h", PATIENCE));
     let successor = standby.own().unwrap();
-    let serves = |it: &outlive::MemberView| it.role == outlive::Role::Primary && it.generation == 2;
+    let serves =
+        |it: &outlive::status::MemberView| it.role == outlive::status::Role::Primary && it.generation == 2;
     eventually(|| session.status().unwrap().pairs[0].members.iter().any(serves));
     successor.abandon().unwrap();
     assert!(operator.join().unwrap().is_err());
@@ -193,13 +195,8 @@ fn deploy_badly(server: &Server, newer: &Options, work: impl FnOnce(&mut Heap)) 
 
 #[test]
 fn the_former_owner_comes_back_after_commits_that_changed_nothing() {
-    for (size, is_upgraded) in [(512 << 10, false), (1 << 20, false), (1 << 20, true)] {
-        let start = if is_upgraded {
-            Server::in_memory
-        } else {
-            not_upgraded
-        };
-        let (server, mut newer) = (start("32MiB"), options("new"));
+    for size in [512 << 10, 1 << 20] {
+        let (server, mut newer) = (Server::in_memory("32MiB"), options("new"));
         newer.size = size;
         let mut heap = deploy_badly(&server, &newer, commit);
         let standby = open(&server.session(), "next");

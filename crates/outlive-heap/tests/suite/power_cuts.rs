@@ -70,7 +70,7 @@ fn cut_power_at_every_event(level: Level) {
             let mut takeover = outlive::TakeoverOptions::default();
             takeover.open.accept_loss = level == Level::Placed;
             session
-                .declaring(outlive::Declaration::maintenance())
+                .declaring(outlive::layers::Declaration::maintenance())
                 .backup("h")
                 .unwrap()
                 .takeover(&takeover)

@@ -64,7 +64,7 @@ fn a_standby_does_not_build_on_a_foreign_snapshot() {
     heap.close().unwrap();
     assert!(refuse_heap(&session, "h").is_err());
     let other = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary("h", &OpenOptions::default())
         .unwrap();
     other.save("something else").unwrap().wait().unwrap();
@@ -80,7 +80,7 @@ fn a_missing_commit_is_an_error() {
     (0..2).for_each(|_| commit(&mut heap));
     heap.close().unwrap();
     let other = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary("h", &OpenOptions::default())
         .unwrap();
     let sets = other.read_all().unwrap();
@@ -113,10 +113,14 @@ fn an_identity_that_may_only_read_does_not_become_a_standby() {
     let session = server.session();
     let _heap = own(&session, &options("a"));
     let alice = Session::connect(&server.context_with(server.credentials("alice"))).unwrap();
-    session.grant("h", "alice", outlive::AccessRight::Reader).unwrap();
+    session
+        .grant("h", "alice", outlive::admin::AccessRight::Reader)
+        .unwrap();
     let error = Heap::open(&alice, "h", &options("b")).err().unwrap();
     assert!(error.to_string().contains("--owner alice"), "{error}");
-    session.grant("h", "alice", outlive::AccessRight::Owner).unwrap();
+    session
+        .grant("h", "alice", outlive::admin::AccessRight::Owner)
+        .unwrap();
     follow(&mut open(&alice, "b"));
 }
 

@@ -39,7 +39,7 @@ fn that_fails_without_the_announcement() {
 /// the snapshot before it.
 fn announce_next(session: &outlive::Session) -> (outlive::Primary, Header, Vec<u8>) {
     let owner = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary("h", &OpenOptions::default())
         .unwrap();
     let snapshot = owner.read_all().unwrap().snapshot.unwrap().bytes;
@@ -111,7 +111,7 @@ fn a_fenced_owner_commits_nothing() {
     let session = server.session();
     let mut heap = own(&session, &options("a"));
     session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .backup("h")
         .unwrap()
         .takeover(&Default::default())
@@ -198,7 +198,7 @@ fn growth_uses_the_room_of_an_interrupted_attempt() {
     let (session, mut options) = (server.session(), options("a"));
     own(&session, &options).close().unwrap();
     let interrupted = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary("h", &Default::default())
         .unwrap();
     interrupted.extender().extend(16 << 20).unwrap();
@@ -261,7 +261,7 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
         };
         let owner = process
             .session()
-            .declaring(outlive::Declaration::maintenance())
+            .declaring(outlive::layers::Declaration::maintenance())
             .primary("h", &silent)
             .unwrap();
         let [_, second] = ["the first in flight", "the second"].map(|it| owner.append(it).unwrap());
@@ -282,30 +282,4 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
     };
     let doubt = (0..20).find_map(attempt).unwrap();
     assert!(doubt.contains("without its last 2 commits"), "{doubt}");
-}
-
-#[test]
-fn a_standby_whose_growth_finds_damage_saves_the_heap_again() {
-    use std::os::unix::fs::FileExt;
-    // Only below format level 3 does a growth read the region. The first server lends its folder.
-    let lender = Server::on_file("16MiB");
-    let path = lender.medium().with_file_name("older.media");
-    let server = not_upgraded_on(&format!("file:{},size=32MiB", path.display()));
-    let (session, mut larger) = (server.session(), options("b"));
-    let mut heap = own(&session, &options("a"));
-    data(&mut heap)[..9].copy_from_slice(b"the first");
-    commit(&mut heap);
-    data(&mut heap)[9] = 1;
-    commit(&mut heap);
-    larger.size = 4 << 20;
-    let standby = Heap::open(&session, "h", &larger).unwrap();
-    heap.close().unwrap();
-    let bytes = std::fs::read(&path).unwrap();
-    let medium = std::fs::File::options().write(true).open(&path);
-    for (at, _) in (0..).zip(bytes.windows(9)).filter(|(_, it)| *it == b"the first") {
-        medium.as_ref().unwrap().write_all_at(&[0], at).unwrap();
-    }
-    // Without a close, which would ask for reported damage.
-    drop(standby.own().unwrap());
-    assert_eq!(data(&mut own(&session, &options("c")))[..9], *b"the first");
 }

@@ -9,6 +9,12 @@ use crate::store::{Store, View};
 pub(super) const COMMANDS: &[Command] = &[
     read("dbsize", 1, NO_KEYS, |view, _| Ok(Reply::count(view.len()))),
     // The data for `INFO keyspace`. The connection answers the other sections of `INFO` itself.
+    // The same as the next one without the mean. Old journals may have it.
+    read("outlive.keyspace", 1, NO_KEYS, |view, _| {
+        Ok(Reply::Array(
+            [view.len(), view.expiring().0].map(Reply::count).into(),
+        ))
+    }),
     read("outlive.counts", 1, NO_KEYS, |view, _| {
         let (expiring, mean_ttl_ms) = view.expiring();
         Ok(Reply::Array(vec![

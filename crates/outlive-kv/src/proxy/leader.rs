@@ -165,9 +165,6 @@ async fn generation(member: &mut BufReader<Box<dyn Stream>>, known: u64, shared:
                 .into(),
         ),
         Some(claim) => Ok(claim.generation),
-        None if line.starts_with("-NOAUTH") || line.starts_with("-ERR unknown") => {
-            Err("it runs a release before 0.3.0, which has no proxy: upgrade it".into())
-        }
         None => Err(format!("it answers {line:?}")),
     }
 }

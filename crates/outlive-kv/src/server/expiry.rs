@@ -38,7 +38,7 @@ pub(super) async fn sweep(member: Member, stats: Arc<Stats>) {
     }
 }
 
-/// Commits empty entries. `None` if the pair refuses them, as it does at format level 1 or if it is
+/// Commits empty entries. `None` if the pair refuses them, as it does if it is
 /// full. A full pair tidies its state by itself.
 async fn journal(member: &Member, entries: usize) -> Option<()> {
     let (entry, mut replies) = (encode(&["outlive.replied", ""]), Vec::new());

@@ -4,7 +4,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive::{MemberState, MemberView, Session};
+use outlive::Session;
+use outlive::status::{MemberState, MemberView};
 
 use super::peer::Face;
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::num::NonZeroU32;
 
-use outlive::SecretMark;
+use outlive::status::SecretMark;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use ring::pbkdf2;
 

@@ -130,10 +130,7 @@ pub(super) fn advertised(sentinel: SocketAddr, member: SocketAddr, advertise: &s
 /// Redis identifies its processes by 40 hexadecimal digits. Here they follow from the address.
 pub(super) fn id(address: &str) -> String {
     let digest = digest(&SHA256, address.as_bytes());
-    digest.as_ref()[..20]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(&digest.as_ref()[..20])
 }
 
 #[cfg(test)]

@@ -84,9 +84,8 @@ pub(super) fn errors(stats: &Stats) -> Vec<String> {
 /// Without shared memory, because a member maps the region of a unit on the same host. `None` on a
 /// system without `/proc`.
 fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
-    Some(kib.parse::<u64>().ok()? << 10)
+    let status: outlive_procfs::Status = outlive_procfs::read("self", "status").ok()?;
+    Some(status.rssanon? << 10)
 }
 
 /// As Redis rounds a size: `1.50M`.

@@ -37,7 +37,7 @@ impl Pair {
             assert!(entry.len() <= turn.room_bytes);
             assert_eq!(
                 self.backup.journal_version(entry),
-                crate::compat::versions::NEWEST
+                crate::journal_versions::NEWEST
             );
             self.backup.follow(entry, turn.at).expect("an entry");
         }
@@ -111,15 +111,6 @@ fn a_link_that_no_longer_holds_its_session_changes_nothing() {
     let mut pair = Pair::new();
     pair.primary.local.holders.claim(SESSION, 1);
     assert_eq!(pair.run(&["INCR", "n"], Turn::new(AT)), (SUPERSEDED.into(), None));
-}
-
-#[test]
-fn a_site_at_level_2_gets_no_session() {
-    let (mut kv, mut turn) = (Kv::default(), Turn::new(AT));
-    turn.format_level = 2;
-    let led = kv.lead(&open(), turn).expect("it has room");
-    assert!(led.reply.starts_with(b"-ERR this command needs format level 3"));
-    assert_eq!((led.journalled, kv.snapshot()[0]), (Journalled::Nothing, 1));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use super::Step;
 use crate::commands::{Call, Manner};
-use crate::compat::versions::{NEWEST, check_level};
 use crate::error::CommandError;
+use crate::journal_versions::NEWEST;
 use crate::request::encoded_bytes;
 
 /// A row stays plain up to this size. Packing a few keys would save nothing.
@@ -28,7 +28,7 @@ impl Step<'_> {
         let bytes = encoded_bytes(call.words.iter().copied());
         let is_long = self.deletions.row_bytes > PLAIN_BYTES;
         self.deletions.row_bytes += bytes;
-        if !is_long || check_level(NEWEST, self.turn.format_level).is_err() {
+        if !is_long {
             return Ok(false);
         }
         self.effects.push_deletion(call.database, call.args());

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::{Phase, Step};
 use crate::commands::{Call, Outcome};
-use crate::compat::versions::NEWEST;
 use crate::error::CommandError;
+use crate::journal_versions::NEWEST;
 use crate::script::Digest;
 use crate::sessions::{Change, Tag};
 

@@ -9,7 +9,6 @@ use redis::{Cmd, FromRedisValue, Parser, RedisError, Value, cmd};
 use super::endpoint::{ClientTls, Endpoint, Socket};
 use super::error::{Result, TransferError};
 use crate::client::words;
-use crate::compat::versions::NEEDS_LEVEL_2;
 use crate::request::encoded_bytes;
 
 /// The keys, or items of one key, that one request asks for.
@@ -137,22 +136,6 @@ impl Link {
 
     pub(super) fn is_pair(&self) -> bool {
         !self.info("outlive_version").is_empty()
-    }
-
-    /// Refuses a pair that would take plain keys, but no streams and none of their users' scripts.
-    pub(super) fn check_upgraded(&mut self) -> Result<()> {
-        if !self.is_pair() {
-            return Ok(());
-        }
-        // This needs the same format level, and changes nothing.
-        match self.ask::<()>(cmd("PUBSUB").arg("NUMPAT")) {
-            Err(error) if error.to_string().ends_with(&NEEDS_LEVEL_2.to_string()) => Err(self.unsuitable(
-                "has no scripts or streams yet: run `outlive upgrade finish` at its site first".into(),
-            )),
-            // A pair of an earlier release does not know the command.
-            Err(error) if error.code() == "ERR" => Ok(()),
-            answered => answered,
-        }
     }
 
     /// Uses only this database from now on.

@@ -131,52 +131,12 @@ fn a_set_has_the_version_of_its_newest_command() {
     }
 }
 
-fn at_level(format_level: u32) -> Turn {
-    let mut turn = Turn::new(AT);
-    turn.format_level = format_level;
-    turn
-}
-
-#[test]
-fn below_level_3_new_writes_are_refused_and_a_backup_remembers_the_refusal() {
-    for (request, is_numbered) in [
-        ("PFADD h a", false),
-        ("outlive.exec 0 3 SET a 1 4 BITOP NOT a a", false),
-        ("PFMERGE h", true),
-        ("BITCOUNT a", true),
-    ] {
-        let (mut primary, mut backup, mut turn) = (Kv::default(), Kv::default(), at_level(2));
-        turn.is_numbered = is_numbered;
-        let led = primary.lead(&line(request), turn).expect("it does not wait");
-        assert!(
-            led.reply.starts_with(b"-ERR this command needs format level 3"),
-            "{request}"
-        );
-        match &led.journalled {
-            Journalled::Instead(entry) if is_numbered => {
-                assert_eq!((led.journal_version, backup.journal_version(entry)), (Some(3), 3));
-                assert_eq!(backup.follow(entry, AT).expect("follows"), led.reply);
-            }
-            other => assert!(*other == Journalled::Nothing && !is_numbered, "{request}"),
-        }
-        assert_eq!(primary.query(&line("DBSIZE"), AT), b":0\r\n");
-        assert!(primary.snapshot() == backup.snapshot(), "{request}");
-    }
-    let read = Kv::default().lead(&line("PFCOUNT h"), at_level(2));
-    assert_eq!(read.expect("it does not wait").reply, b":0\r\n");
-}
-
 #[test]
 fn a_script_has_the_version_of_its_newest_effect() {
     let lines = ["SET a 1", "BITCOUNT a", "PFADD h a"];
-    for (level, lines, version, reply) in [
-        (2, &lines[..2], 3, ":3"),
-        (3, &lines[..2], 3, ":3"),
-        (2, &lines[..], 3, "-ERR this command needs format level 3"),
-        (3, &lines[..], 5, ":1"),
-    ] {
-        let led = script(&mut Kv::default(), lines, at_level(level));
-        assert!(led.reply.starts_with(reply.as_bytes()), "{level} {lines:?}");
+    for (lines, version, reply) in [(&lines[..2], 3, ":3"), (&lines[..], 5, ":1")] {
+        let led = script(&mut Kv::default(), lines, Turn::new(AT));
+        assert!(led.reply.starts_with(reply.as_bytes()), "{lines:?}");
         let Journalled::Instead(entry) = &led.journalled else {
             panic!("the script has written");
         };
@@ -196,17 +156,17 @@ fn a_script_deletes_more_keys_than_its_room_could_name() {
         full.apply(&line(&format!("outlive.in {database} SET {prefix}{n} 1")), AT);
     }
     let request = encode(&["EVAL", ROWS, "0", &prefix]);
-    let lead = |level, room_bytes| {
-        let (mut primary, mut turn) = (full.clone(), at_level(level));
+    let lead = |room_bytes| {
+        let (mut primary, mut turn) = (full.clone(), Turn::new(AT));
         turn.room_bytes = room_bytes;
         (primary.lead(&request, turn).expect("it does not wait"), primary)
     };
-    for (level, room_bytes, version) in [(3, 200_000, 5), (2, 1_000_000, 3)] {
-        let (led, primary) = lead(level, room_bytes);
+    for room_bytes in [200_000, 1_000_000] {
+        let (led, primary) = lead(room_bytes);
         let Journalled::Instead(entry) = &led.journalled else {
             panic!("{}", led.reply.escape_ascii());
         };
-        assert!(entry.len() <= room_bytes && led.journal_version == Some(version));
+        assert!(entry.len() <= room_bytes && led.journal_version == Some(5));
         let mut backup = full.clone();
         backup.follow(entry, AT).expect("follows");
         assert!(backup.snapshot() == primary.snapshot());
@@ -214,11 +174,9 @@ fn a_script_deletes_more_keys_than_its_room_could_name() {
             assert_eq!(backup.query(&line(request), AT), b":1\r\n");
         }
     }
-    for (level, room_bytes) in [(2, 200_000), (3, 72_000)] {
-        let (led, _) = lead(level, room_bytes);
-        assert!(led.reply.starts_with(b"-TOOLARGE ") && led.rolls_back);
-        assert_eq!(led.journalled, Journalled::Nothing);
-    }
+    let (led, _) = lead(72_000);
+    assert!(led.reply.starts_with(b"-TOOLARGE ") && led.rolls_back);
+    assert_eq!(led.journalled, Journalled::Nothing);
 }
 
 #[test]

@@ -25,7 +25,7 @@ impl Lab {
     }
 
     /// What the manager shows of the member at `address`, once it has reported.
-    pub(crate) fn shown(&self, address: SocketAddr) -> outlive::MemberView {
+    pub(crate) fn shown(&self, address: SocketAddr) -> outlive::status::MemberView {
         let session = self.0.session();
         eventually(|| {
             let mut members = session.status().ok()?.pairs.pop()?.members.into_iter();

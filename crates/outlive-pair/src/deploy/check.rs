@@ -1,21 +1,18 @@
 //! What a primary journals so that other members can [verify](super::replay) their replay.
 //!
-//! Each check is a set of its own: a version byte and a [`Check`] in postcard. Below format level
-//! 3, it has [another form](crate::compat).
+//! Each check is a set of its own: a version byte and a [`Check`] in postcard. In old journals,
+//! it has [another form](crate::deploy::checks_in_times).
 
 use serde::{Deserialize, Serialize};
 
 use super::edition::Edition;
 use super::state_hash::StateHash;
 use crate::batch::{self, BatchError, Body};
-use crate::compat;
+use crate::deploy::checks_in_times;
 
 const VERSION: u8 = 4;
-/// The format level from which that version is written.
-pub(crate) const LEVEL: u32 = 3;
 /// The same encoding, with a [`StateHash::Structure`], which release 0.3.0 does not know.
 const VERSION_WITH_UNORDERED_KEYS: u8 = batch::VERSION_OF_LEVEL_4;
-pub(crate) const UNORDERED_KEYS_LEVEL: u32 = 4;
 
 /// A set of the journal that changes no state which is right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,20 +41,20 @@ pub(crate) enum Fingerprint {
     /// first after a snapshot or after the hash of a large state.
     Blank,
     Hash(StateHash),
-    /// See [`compat::count_bytes`].
+    /// See [`checks_in_times::count_bytes`].
     #[serde(skip)]
     ByteCounts(u64),
 }
 
 impl<'a> Check<'a> {
-    /// The set for a site at `level`, in a journal whose time is `at_ms`. There is none before the
-    /// first primary has begun, because a journal is recognised by that beginning.
-    pub(crate) fn encode(self, level: u32, at_ms: u64) -> Option<Vec<u8>> {
-        let version = match (self, level) {
+    /// The set for a journal whose time is `at_ms`. There is none before the first primary has
+    /// begun, because a journal is recognised by that beginning.
+    pub(crate) fn encode(self, at_ms: u64) -> Option<Vec<u8>> {
+        let version = match self {
             _ if at_ms == 0 => return None,
-            _ if level < LEVEL => return compat::as_time(self, at_ms),
-            (Self::State(_, Fingerprint::Hash(StateHash::Structure { .. })), _)
-            | (Self::Parting { .. }, UNORDERED_KEYS_LEVEL..) => VERSION_WITH_UNORDERED_KEYS,
+            Self::State(_, Fingerprint::Hash(StateHash::Structure { .. })) | Self::Parting { .. } => {
+                VERSION_WITH_UNORDERED_KEYS
+            }
             _ => VERSION,
         };
         postcard::to_extend(&self, vec![version]).ok()
@@ -77,7 +74,7 @@ impl Fingerprint {
     pub(crate) fn in_set(set: &[u8]) -> Option<(Edition, Self)> {
         match Check::decode(set) {
             Ok(Some(Check::State(edition, fingerprint))) => Some((edition, fingerprint)),
-            _ => compat::fingerprint_in(set),
+            _ => checks_in_times::fingerprint_in(set),
         }
     }
 }
@@ -143,12 +140,16 @@ mod tests {
                 &[6, 1, 7, 1, 3, 8, 9],
             ),
             (state(StateHash::Supplied(8)), &[4, 1, 7, 1, 2, 8]),
-            (parting, &[4, 2, 1, 0, 1, b'a']),
+            (parting, &[6, 2, 1, 0, 1, b'a']),
             (Check::Initial(StateHash::Bytes(8)), &[4, 3, 0, 8]),
         ] {
-            assert_eq!(check.encode(LEVEL, 1).as_deref(), Some(set));
+            assert_eq!(check.encode(1).as_deref(), Some(set));
             assert_eq!(Check::decode(set).expect("a check"), Some(check));
             assert!(Check::decode(&set[..set.len() - 1]).is_err());
         }
+        assert_eq!(
+            Check::decode(&[4, 2, 1, 0, 1, b'a']).expect("a check"),
+            Some(parting)
+        );
     }
 }

@@ -10,6 +10,7 @@
 
 pub(crate) mod basis;
 pub(crate) mod check;
+pub(crate) mod checks_in_times;
 pub(crate) mod edition;
 mod fields;
 pub(crate) mod parting;

@@ -24,7 +24,7 @@ pub(crate) struct Parting<'a> {
 
 impl Parting<'_> {
     /// Its sets, with at most `piece_bytes` of it in each. See [`Check::encode`] for the rest.
-    pub(crate) fn encode(&self, piece_bytes: usize, level: u32, at_ms: u64) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn encode(&self, piece_bytes: usize, at_ms: u64) -> Option<Vec<Vec<u8>>> {
         let whole = postcard::to_stdvec(self).ok()?;
         let pieces = whole.chunks(piece_bytes.max(1));
         let last = pieces.len() - 1;
@@ -33,6 +33,6 @@ impl Parting<'_> {
             is_last: index == last,
             bytes: Body(bytes),
         });
-        checks.map(|check| check.encode(level, at_ms)).collect()
+        checks.map(|check| check.encode(at_ms)).collect()
     }
 }

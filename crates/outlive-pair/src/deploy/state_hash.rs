@@ -13,8 +13,8 @@ use std::io::{self, Write};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
+use super::COPIED_BYTES;
 use super::structure::Format;
-use super::{COPIED_BYTES, check};
 use crate::Service;
 use crate::guard::guard;
 
@@ -34,20 +34,10 @@ pub(crate) enum StateHash {
 /// Whether the order within the key of a map counts in an unordered hash.
 #[derive(Clone, Copy)]
 pub(crate) enum Keys {
-    /// It does, as release 0.3.0 expects.
+    /// It does, as in journals of format level 3.
     Exact,
     /// It does not, because a key may be made from a set.
     Unordered,
-}
-
-impl Keys {
-    /// What a primary journals in a site at this format level.
-    pub(crate) fn at(level: u32) -> Self {
-        match level {
-            check::UNORDERED_KEYS_LEVEL.. => Self::Unordered,
-            _ => Self::Exact,
-        }
-    }
 }
 
 /// What a comparison shows about two states.
@@ -56,7 +46,7 @@ pub(crate) enum Likeness {
     Equal,
     /// They are equal if the arrays and texts that differ in their order stand for sets.
     ButForOrder,
-    /// That is all that a [fingerprint of release 0.2.0](crate::compat) shows.
+    /// That is all that a [fingerprint of release 0.2.0](crate::deploy::checks_in_times) shows.
     SameByteCounts,
     Different,
     Unknown,

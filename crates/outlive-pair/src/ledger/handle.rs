@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::status::TimerView;
-use outlive::{RegionId, Session};
+use outlive::Session;
+use outlive::status::{RegionId, TimerView};
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
 use tokio::sync::watch;

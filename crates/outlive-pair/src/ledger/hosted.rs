@@ -14,7 +14,7 @@ use super::keys::Key;
 use super::oversight::Oversight;
 use super::request::{Found, Request, Start};
 use super::timers::Timer;
-use super::{Effect, LEVEL, Ledger, Program, Retention, behind_ledger, whole_ms};
+use super::{Effect, Ledger, Program, Retention, behind_ledger, whole_ms};
 use crate::batch::RECORD_VERSION_OF_LEVEL_4;
 use crate::deploy::state_hash::StateHash;
 use crate::guard::guard;
@@ -92,7 +92,6 @@ impl<P: Program> Hosted<P> {
                     }
                     self.check_room_for_key(at)?;
                 }
-                self.check_level(turn)?;
                 if !is_from_consumer {
                     self.check_consumers()?;
                 }
@@ -101,7 +100,6 @@ impl<P: Program> Hosted<P> {
                 reply
             }
             Request::Postpone | Request::Handled { .. } | Request::Forget { .. } => {
-                self.check_level(turn)?;
                 self.follow_ledger(request, at).map_err(failed)?
             }
         };
@@ -121,12 +119,6 @@ impl<P: Program> Hosted<P> {
         }
         let effects = self.program.take_effects();
         if !effects.is_empty() {
-            if let Err(too_early) = self.check_level(turn) {
-                // Only the command itself could show that it needs the ledger.
-                led = Led::refused(too_early);
-                led.rolls_back = true;
-                return Some(led);
-            }
             led.journal_version = Some(RECORD_VERSION_OF_LEVEL_4);
         }
         self.take_effect(effects, turn.at);
@@ -287,14 +279,6 @@ impl<P: Program> Hosted<P> {
     /// It depends neither on the version in the command's header nor on the order within maps.
     fn hash(&self, command: &[u8]) -> u64 {
         StateHash::of_value(self.program.payload(command))
-    }
-
-    /// A ledger that is in use has come from a site at the level, as by a restore.
-    fn check_level(&self, turn: Turn) -> Result<(), CallError> {
-        match turn.format_level {
-            level @ ..LEVEL if self.ledger.is_empty() => Err(CallError::NeedsUpgrade { level }),
-            _ => Ok(()),
-        }
     }
 
     fn check_room_for_key(&mut self, at: Moment) -> Result<(), CallError> {

@@ -41,8 +41,6 @@ pub(crate) use self::oversight::{inactive_warning, warning};
 
 /// The first byte of the ledger's requests and snapshots. Those of a program begin otherwise.
 const FORMAT: u8 = 2;
-/// The format level from which a ledger is written.
-pub(crate) const LEVEL: u32 = 4;
 const HEAD_BYTES: usize = 9;
 
 /// A service whose commands can have effects on the ledger.

@@ -88,7 +88,6 @@ const SMALL: Retention = Retention {
 struct Two {
     primary: Replica<Hosted<Script>>,
     backup: Replica<Hosted<Script>>,
-    level: u32,
 }
 
 fn replica(script: Script) -> Replica<Hosted<Script>> {
@@ -111,15 +110,11 @@ impl Two {
         Self {
             primary: replica_with(Script::default(), retention),
             backup: replica_with(Script::default(), retention),
-            level: LEVEL,
         }
     }
 
     fn send(&mut self, request: impl AsRef<[u8]>) -> Result<Vec<u8>, CallError> {
-        let turn = Turn {
-            format_level: self.level,
-            ..Turn::new(self.primary.moment())
-        };
+        let turn = Turn::new(self.primary.moment());
         let led = self
             .primary
             .lead(&Entry::Plain(Body(request.as_ref())), turn)?
@@ -132,9 +127,7 @@ impl Two {
         let (at_ms, entries) = (turn.at.unix_ms, vec![Entry::Plain(Body(body))]);
         let set = batch::encode(&Record::Requests { at_ms, entries });
         self.backup.apply_set(&set).unwrap();
-        self.backup
-            .apply_set(&self.primary.end_batch(LEVEL).unwrap())
-            .unwrap();
+        self.backup.apply_set(&self.primary.end_batch().unwrap()).unwrap();
         Ok(led.reply)
     }
 
@@ -461,26 +454,6 @@ fn a_backup_that_emits_other_events_has_diverged() {
     assert!(!two.backup.has_diverged());
     two.reach(2);
     assert!(two.backup.has_diverged());
-}
-
-#[test]
-fn below_its_format_level_nothing_enters_the_ledger() {
-    let too_early = Err(CallError::NeedsUpgrade { level: 3 });
-    let mut two = Two {
-        level: 3,
-        ..Two::new()
-    };
-    assert_eq!(two.send("plain"), Ok(vec![1]));
-    assert_eq!(two.once("k", ""), too_early);
-    assert_eq!(
-        two.send(Request::Handled { consumer: "c", id: 0 }.encode()),
-        too_early
-    );
-    assert!(!two.primary.is_spoilt());
-    assert_eq!(two.send("emit a"), too_early);
-    assert!(two.primary.is_spoilt(), "the command is undone by a load");
-    assert_eq!(two.primary.service().snapshot(), [0, 2]);
-    assert_eq!(two.backup.service().snapshot(), [0, 1]);
 }
 
 #[test]

@@ -274,11 +274,6 @@ impl<S: Service> Node<S> {
         self.serves() || self.role == Role::TakingOver
     }
 
-    /// The format level whose sets this member writes.
-    fn level(&self) -> u32 {
-        self.format_level.max(self.replica.proven_level())
-    }
-
     fn react(&mut self, now: Clock, event: Event) -> Vec<Effect> {
         if self.role == Role::Stopped {
             return match event {
@@ -386,11 +381,11 @@ impl<S: Service> Node<S> {
         self.room.told(journal);
         self.retry_ms = RETRY_MS.0;
         self.aside = self.dropped_state();
-        self.replica.adopt_level(self.level());
+        self.replica.adopt_level(self.format_level);
         if ahead || !self.room.takes(batch::set_bound_bytes(0), Purpose::Beginning) {
             return self.save_first(now, ahead);
         }
-        let mut effects = Vec::from_iter(self.replica.sign(self.level()).map(|set| self.append_check(set)));
+        let mut effects = Vec::from_iter(self.replica.sign().map(|set| self.append_check(set)));
         self.leading.must_save = self.replica.has_diverged();
         let is_first = self.replica.initialise(now.unix_ms);
         effects.extend(if self.replica.has_diverged() || self.replica.basis.is_outdated {
@@ -451,11 +446,7 @@ impl<S: Service> Node<S> {
         self.room.note(&effect);
         let mut effects = vec![effect];
         if !anew && self.room.takes(batch::set_bound_bytes(0), Purpose::Any) {
-            effects.extend(
-                self.replica
-                    .introduce(self.level())
-                    .map(|set| self.append_check(set)),
-            );
+            effects.extend(self.replica.introduce().map(|set| self.append_check(set)));
         }
         if self.leaving {
             effects.extend(self.hand_over(now));

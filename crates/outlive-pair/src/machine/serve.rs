@@ -164,7 +164,7 @@ pub(super) fn serve<S: Service>(
     replica.is_time_ahead = needs_no_set && (replica.is_time_ahead || replica.at_ms() != before_ms);
     served.effects = match needs_no_set {
         true => vec![Effect::Confirm { answers }],
-        false => append(replica, version, budget.format_level, entries, answers),
+        false => append(replica, version, entries, answers),
     };
     served
 }
@@ -172,13 +172,12 @@ pub(super) fn serve<S: Service>(
 fn append<S: Service>(
     replica: &mut Replica<S>,
     version: u8,
-    format_level: u32,
     entries: Vec<Entry<'_>>,
     answers: Vec<Answer>,
 ) -> Vec<Effect> {
     let at_ms = replica.at_ms();
     let set = batch::encode_as(version, &Record::Requests { at_ms, entries });
-    match replica.end_batch(format_level) {
+    match replica.end_batch() {
         None => vec![Effect::Append { set, answers }],
         Some(digest) => vec![
             Effect::Append { set, answers: vec![] },

@@ -212,7 +212,7 @@ pub struct Place {
 /// What a member knows when it finds its own region again, with a state in memory.
 pub(crate) struct Facts {
     /// What the region's lineage says of that state.
-    pub(crate) lineage: outlive::Relation,
+    pub(crate) lineage: outlive::layers::Relation,
     pub(crate) place: Place,
     /// Everything up to `place` was acknowledged.
     pub(crate) is_acknowledged: bool,
@@ -239,10 +239,10 @@ impl Facts {
     /// The lineage decides. The numbers of the region's `sets` count only where it is missing.
     pub(crate) fn decide(&self, sets: impl Iterator<Item = Place> + Clone) -> Opening {
         let relation = match self.lineage {
-            outlive::Relation::Contained => Relation::Has,
-            outlive::Relation::Lost => Relation::Lacks,
-            outlive::Relation::Forked => Relation::Parted,
-            outlive::Relation::Unknown => self.relate_by_numbers(sets),
+            outlive::layers::Relation::Contained => Relation::Has,
+            outlive::layers::Relation::Lost => Relation::Lacks,
+            outlive::layers::Relation::Forked => Relation::Parted,
+            outlive::layers::Relation::Unknown => self.relate_by_numbers(sets),
         };
         let has_everything = self.is_acknowledged && self.holds > Some(Holds::Followed);
         match relation {

@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use outlive::RegionId;
+use outlive::status::RegionId;
 use outlive_identity::durable::{self, Mode};
 use serde::{Deserialize, Serialize};
 

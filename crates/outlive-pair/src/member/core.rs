@@ -8,8 +8,10 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outlive::layers::Relation;
 use outlive::membership::Reporter;
-use outlive::{Backup, Certificate, Fresh, Primary, Relation, Session, SetKind, Suspicion};
+use outlive::reading::Suspicion;
+use outlive::{Backup, Certificate, Fresh, Primary, Session, SetKind};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -319,10 +321,7 @@ impl<S: Service> Core<S> {
     /// The next sets for a backup to apply, and whether more may follow immediately.
     fn read_batch(&mut self) -> Result<(Vec<Fed>, bool), LoadError> {
         let (backup, mut fresh) = (self.link.backup(), Fresh::default());
-        let is_first = backup.position().is_none();
-        if !is_first {
-            backup.read_updates_into(&mut fresh)?;
-        }
+        let (has_state, restart) = (backup.position().is_some(), backup.advance(&mut fresh)?);
         if let Some(gap) = fresh.overrun {
             info!(
                 from = gap.from,
@@ -331,13 +330,13 @@ impl<S: Service> Core<S> {
             );
         }
         let mut clear = None;
-        if is_first || fresh.overrun.or(fresh.diverged).is_some() {
+        if restart.is_some() {
             let read = self.read_from_snapshot();
             let Some(sets) = read.inspect_err(|_| self.has_caught_up = false)? else {
                 return Ok((Vec::new(), true));
             };
             let has_snapshot = sets.first().is_some_and(|set| set.kind == SetKind::Snapshot);
-            clear = (!is_first && !has_snapshot).then_some(Fed::Clear);
+            clear = (has_state && !has_snapshot).then_some(Fed::Clear);
             fresh.sets = sets;
         }
         self.has_read(&fresh.sets);

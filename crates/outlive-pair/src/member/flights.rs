@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
-use outlive::{Commit, Confirm, Error};
+use outlive::writing::Confirm;
+use outlive::{Commit, Error};
 use tracing::warn;
 
 use crate::lease::Lease;

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use outlive::writing::Offer;
-use outlive::{Ceiling, Extender, Growth, Obstacle, Primary, Session};
+use outlive::writing::{Ceiling, Extender, Obstacle, Offer};
+use outlive::{Growth, Primary, Session};
 use tracing::{debug, error, info};
 
 use super::shared::{Shared, lock};

@@ -31,9 +31,10 @@ use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use outlive::layers::threads;
+use outlive::Session;
+use outlive::layers::{Content, Declaration, threads};
 use outlive::membership::Membership;
-use outlive::{Content, Declaration, RegionId, Session};
+use outlive::status::RegionId;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};

@@ -8,9 +8,11 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use outlive::{
-    Backup, Error, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Relation, Set, TakenOver, bugs,
-};
+use outlive::layers::Relation;
+use outlive::membership::MemberOrders;
+use outlive::reading::TakenOver;
+use outlive::status::{RegionId, RegionView};
+use outlive::{Backup, Error, OpenOptions, Primary, Set, bugs};
 use tracing::{info, warn};
 
 use crate::Service;
@@ -358,9 +360,9 @@ impl<S: Service> Core<S> {
 
     /// The position of this member's state. The next generation in the region that was found must
     /// be above it.
-    fn place_in(&self, found: &RegionView) -> Option<outlive::Place> {
+    fn place_in(&self, found: &RegionView) -> Option<outlive::status::Place> {
         self.node.holds()?;
-        Some(outlive::Place {
+        Some(outlive::status::Place {
             region: found.id,
             generation: self.standing.place.generation.max(self.standing.generation),
             sequence: self.standing.place.sequence,

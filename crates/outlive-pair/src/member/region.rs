@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use outlive::{
-    Backup, BackupOptions, Error, Follow, JournalUsage, OpenOptions, Primary, Session, Set, SetKind,
-    TakeoverOptions,
-};
+use outlive::reading::Follow;
+use outlive::writing::JournalUsage;
+use outlive::{Backup, BackupOptions, Error, OpenOptions, Primary, Session, Set, SetKind, TakeoverOptions};
 
 use crate::PairConfig;
 use crate::machine::{Event, Fed, Journal};

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use outlive::membership::{Member, Profile, Reporter, Standing};
-use outlive::{Condition, MemberOrders, MemberState, RegionSpec, Session, TakeoverView};
+use outlive::membership::{Member, MemberOrders, Profile, Reporter, Standing};
+use outlive::status::{Condition, MemberState, TakeoverView};
+use outlive::{RegionSpec, Session};
 use tracing::warn;
 
 use crate::{PairConfig, Role, Takeover, ledger};

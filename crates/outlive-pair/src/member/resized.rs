@@ -31,8 +31,9 @@ impl<S: Service> Core<S> {
         }
         let mut reader = self.session.backup(pair)?;
         // A resize with a generation that this member has seen has copied from an older medium.
-        let is_own =
-            |it: &outlive::Place| Some(it.region) == known.region() && it.generation > known.generation;
+        let is_own = |it: &outlive::status::Place| {
+            Some(it.region) == known.region() && it.generation > known.generation
+        };
         if reader.predecessors()?.iter().any(is_own) {
             let region = reader.region().id;
             info!(pair, %region, "the pair's region was resized, and has a new id");

@@ -5,7 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{Content, Declaration, Error, OpenOptions, RegionSpec, Session};
+use outlive::layers::{Content, Declaration};
+use outlive::{Error, OpenOptions, RegionSpec, Session};
 
 use crate::PairConfig;
 use crate::machine::Aside;

@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use outlive::membership::Membership;
-use outlive::status::LedgerView;
-use outlive::{HeldState, RegionId};
+use outlive::status::{HeldState, LedgerView, RegionId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use crate::machine::{Ask, Event};
@@ -77,8 +76,9 @@ pub(super) struct Shared {
     pub(super) service_warning: Mutex<Option<String>>,
     /// The timers and consumers of a primary's service.
     pub(super) ledger: Mutex<Option<LedgerView>>,
-    /// The region that is known not to [wait for an operator](outlive::PurposeView::is_inactive).
-    /// The manager is asked only if this has a receiver.
+    /// The region that is known not to [wait for an
+    /// operator](outlive::status::PurposeView::is_inactive). The manager is asked only if this has
+    /// a receiver.
     pub(super) active_region: watch::Sender<Option<RegionId>>,
     /// The pair's time less that of the host, as a primary has last found it. It wraps around.
     pub(super) clock_offset_ms: AtomicU64,
@@ -92,7 +92,7 @@ pub(super) struct State {
     pub(super) held: Option<HeldState>,
     /// Why the member cannot use its region.
     pub(super) missing: Option<String>,
-    /// The reason is [`Condition::Forked`](outlive::Condition::Forked).
+    /// The reason is [`Condition::Forked`](outlive::status::Condition::Forked).
     pub(super) is_forked: bool,
     /// Why it is still starting.
     pub(super) waits_for: Option<String>,
@@ -101,7 +101,7 @@ pub(super) struct State {
     /// What the checks of its snapshots have found.
     pub(super) findings: Vec<String>,
     /// Why a backup's state is not known to be the primary's.
-    pub(super) unchecked: Option<outlive::Condition>,
+    pub(super) unchecked: Option<outlive::status::Condition>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
     pub(super) refuses_takeover_until_ms: Option<u64>,
     /// The region that the member belongs to.

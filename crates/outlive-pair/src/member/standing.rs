@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{HeldState, Lineage, RegionId};
+use outlive::layers::Lineage;
+use outlive::status::{HeldState, RegionId};
 
 use crate::machine::standing::LISTEN_MS;
 use crate::machine::{Holds, Place};
@@ -82,7 +83,7 @@ impl Standing {
     pub(super) fn held(&self, holds: Option<Holds>) -> Option<HeldState> {
         let (region, holds) = (self.region?, holds?);
         Some(HeldState {
-            place: outlive::Place {
+            place: outlive::status::Place {
                 region,
                 generation: holds.generation(self.place, self.generation),
                 sequence: self.place.sequence,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outlive::RegionId;
+use outlive::status::RegionId;
 use tokio::sync::{oneshot, watch};
 
 use super::shared::{Input, lock};

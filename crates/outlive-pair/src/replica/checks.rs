@@ -1,37 +1,37 @@
 //! Writes the [checks](crate::deploy::check) of a replica as primary, and reads them as backup.
-//! Each `level` is the site's format level.
 
 use std::{io, mem};
 
 use super::{Replica, ReplicaError};
 use crate::batch::{self, Body};
 use crate::deploy::SMALL_STATE_BYTES;
-use crate::deploy::check::{self, Check, Fingerprint};
+use crate::deploy::check::{Check, Fingerprint};
+use crate::deploy::checks_in_times;
 use crate::deploy::edition::Edition;
 use crate::deploy::parting::Parting;
 use crate::deploy::replay::{Divergence, Mismatch};
 use crate::deploy::state_hash::{Keys, StateHash};
 use crate::guard::guard;
-use crate::{Service, Trials, compat};
+use crate::{Service, Trials};
 
 impl<S: Service> Replica<S> {
     /// Ends a batch as primary. Returns the set with the digest of its replies, if it needs one.
-    pub(crate) fn end_batch(&mut self, level: u32) -> Option<Vec<u8>> {
-        let digest = self.replay.end_batch()?.encode(level, self.at_ms)?;
+    pub(crate) fn end_batch(&mut self) -> Option<Vec<u8>> {
+        let digest = self.replay.end_batch()?.encode(self.at_ms)?;
         self.lacks_fingerprint = true;
         Some(digest)
     }
 
     /// See [`Replay::sign`](crate::deploy::replay::Replay::sign).
-    pub(crate) fn sign(&mut self, level: u32) -> Option<Vec<u8>> {
-        self.replay.sign()?.encode(level, self.at_ms)
+    pub(crate) fn sign(&mut self) -> Option<Vec<u8>> {
+        self.replay.sign()?.encode(self.at_ms)
     }
 
     /// The set with [`Check::Initial`], if other members can use it.
-    pub(crate) fn introduce(&self, level: u32) -> Option<Vec<u8>> {
+    pub(crate) fn introduce(&self) -> Option<Vec<u8>> {
         self.is_strict()
             .then_some(Check::Initial(self.initial))?
-            .encode(level, self.at_ms)
+            .encode(self.at_ms)
     }
 
     pub(crate) fn wants_fingerprint(&self) -> bool {
@@ -56,36 +56,30 @@ impl<S: Service> Replica<S> {
     ///
     /// # Errors
     /// Errors of the service.
-    pub(crate) fn fingerprint(&mut self, level: u32) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn fingerprint(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.lacks_fingerprint = false;
         let (service, limit) = (&self.service, self.fingerprinted_bytes());
-        let (fingerprint, bytes) = match level {
-            check::LEVEL.. => StateHash::of(service, limit, Keys::at(level))
-                .map(|(it, bytes)| (Fingerprint::Hash(it), bytes)),
-            _ => compat::count_bytes(service, limit).map(|(it, bytes)| (Fingerprint::ByteCounts(it), bytes)),
-        }?;
+        let (hash, bytes) = StateHash::of(service, limit, Keys::Unordered)?;
         self.service_bytes = bytes;
-        let check = Check::State(self.replay.edition(), fingerprint);
-        Ok(check.encode(level, self.at_ms).filter(|_| bytes <= limit))
+        let check = Check::State(self.replay.edition(), Fingerprint::Hash(hash));
+        Ok(check.encode(self.at_ms).filter(|_| bytes <= limit))
     }
 
     /// The set that says that the state is unchecked from here on, if the service needs one.
-    pub(crate) fn blank_fingerprint(&self, level: u32) -> Option<Vec<u8>> {
+    pub(crate) fn blank_fingerprint(&self) -> Option<Vec<u8>> {
         let blank = Check::State(self.replay.edition(), Fingerprint::Blank);
-        (!self.replay.is_alike())
-            .then_some(blank)?
-            .encode(level, self.at_ms)
+        (!self.replay.is_alike()).then_some(blank)?.encode(self.at_ms)
     }
 
     /// The sets that pass the state on as a [parting snapshot](crate::deploy::parting).
-    pub(crate) fn parting(&self, piece_bytes: usize, level: u32) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn parting(&self, piece_bytes: usize) -> Option<Vec<Vec<u8>>> {
         let snapshot = guard(|| self.snapshot()).ok()?;
         let parting = Parting {
-            hash: StateHash::of(&self.service, usize::MAX, Keys::at(level)).ok()?.0,
+            hash: StateHash::of(&self.service, usize::MAX, Keys::Unordered).ok()?.0,
             omitted: self.service.trials().map(Trials::omitted).unwrap_or_default(),
             snapshot: Body(&snapshot),
         };
-        parting.encode(piece_bytes, level, self.at_ms)
+        parting.encode(piece_bytes, self.at_ms)
     }
 
     /// Compares the state with the fingerprint in the set that was just applied. If this process
@@ -95,7 +89,9 @@ impl<S: Service> Replica<S> {
         let compare = || match journalled {
             Fingerprint::Blank => None,
             Fingerprint::Hash(hash) => Some(hash.compare_with(&self.service)),
-            Fingerprint::ByteCounts(checksum) => Some(compat::compare_counts(&self.service, checksum)),
+            Fingerprint::ByteCounts(checksum) => {
+                Some(checks_in_times::compare_counts(&self.service, checksum))
+            }
         };
         let judge = || {
             let mismatch = if is_supplied {
@@ -140,11 +136,11 @@ impl<S: Service> Replica<S> {
         Ok(())
     }
 
-    /// Applies a check in the [form](compat) of a time that has passed.
+    /// Applies a check in the [form](checks_in_times) of a time that has passed.
     pub(super) fn apply_check_in_time(&mut self, set: &[u8], time: u64) {
-        if compat::fingerprint_in(set).is_none() {
+        if checks_in_times::fingerprint_in(set).is_none() {
             let own = (self.replay.edition(), self.replay.checksum());
-            let (writer, checksum) = compat::digest_in(time, self.at_ms, own);
+            let (writer, checksum) = checks_in_times::digest_in(time, self.at_ms, own);
             self.replay.compare_replies(writer, checksum);
         }
     }

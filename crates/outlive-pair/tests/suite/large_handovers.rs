@@ -207,7 +207,7 @@ fn fence(server: &Server) -> outlive::Primary {
     };
     let session = server
         .session()
-        .declaring(outlive::Declaration::of(outlive::Content::Pair));
+        .declaring(outlive::layers::Declaration::of(outlive::layers::Content::Pair));
     session.primary("pair", &options).expect("taken")
 }
 

@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, RwLock};
 
-use outlive::{Content, Declaration, OpenOptions, Primary, RegionSpec};
+use outlive::layers::{Content, Declaration};
+use outlive::{OpenOptions, Primary, RegionSpec};
 use outlive_pair::batch::{self, Body, Entry, Record};
 use outlive_pair::replica::Replica;
 use outlive_pair::{

@@ -277,7 +277,7 @@ async fn a_new_member_waits_for_the_only_copy(finds_owner: bool) {
     let open = || {
         block_in_place(|| {
             session
-                .declaring(outlive::Declaration::maintenance())
+                .declaring(outlive::layers::Declaration::maintenance())
                 .primary("pair", &Default::default())
                 .ok()
         })
@@ -380,7 +380,7 @@ async fn members_keep_their_state_if_another_pair_has_served_from_an_older_copy(
             eventually(|| {
                 member
                     .missing()
-                    .filter(|why| why.contains(outlive::HISTORIES_PART))
+                    .filter(|why| why.contains(outlive::status::Condition::Forked.words()))
             })
             .await;
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use outlive::PairOrder;
+use outlive::admin::PairOrder;
 use outlive_pair::{Elsewhere, PairClient};
 use outlive_unit::Unit;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use outlive::MemberState;
+use outlive::status::MemberState;
 use outlive_pair::{Member, Moment, Request, RestoreError, Role, Service};
 
 use crate::support::counter::Counter;

@@ -44,7 +44,7 @@ async fn false_suspicion_is_harmless() {
         let session = server.session();
         let mistaken = tokio::task::spawn_blocking(move || {
             let mut backup = session
-                .declaring(outlive::Declaration::maintenance())
+                .declaring(outlive::layers::Declaration::maintenance())
                 .backup("pair")
                 .expect("a backup");
             backup.read_all().expect("read");

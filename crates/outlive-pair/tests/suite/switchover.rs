@@ -44,7 +44,10 @@ async fn switchover_under_load_loses_no_request_and_leaves_none_in_doubt() {
             let member = pair.members.iter().find(|member| member.address == address)?;
             Some(member.role)
         };
-        let swapped = (Some(outlive::Role::Backup), Some(outlive::Role::Primary));
+        let swapped = (
+            Some(outlive::status::Role::Backup),
+            Some(outlive::status::Role::Primary),
+        );
         ((role("a:1"), role("b:2")) == swapped).then_some(())
     })
     .await;

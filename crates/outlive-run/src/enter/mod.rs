@@ -14,7 +14,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use outlive::RegionId;
+use outlive::status::RegionId;
 
 pub use self::registration::Registration;
 pub(crate) use self::registration::runs_here;

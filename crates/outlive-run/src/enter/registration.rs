@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use outlive::RegionId;
+use outlive::status::RegionId;
+use outlive_identity::durable;
 use rustix::process::Uid;
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +28,7 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(pid: u32) -> io::Result<Self> {
-        let status = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let started = start_time(&status).ok_or(io::ErrorKind::InvalidData)?;
+        let started = outlive_procfs::read::<outlive_procfs::Stat>(pid, "stat")?.starttime;
         Ok(Self { pid, started })
     }
 
@@ -50,12 +50,6 @@ pub(super) struct Registered {
     pub(super) region: Option<String>,
     /// The folder in which it has started.
     pub(super) workdir: Option<PathBuf>,
-}
-
-/// Field 22 of `/proc/PID/stat`. The second is a name in parentheses that may contain anything.
-fn start_time(status: &str) -> Option<u64> {
-    let (_, after_name) = status.rsplit_once(')')?;
-    after_name.split_whitespace().nth(19)?.parse().ok()
 }
 
 /// Lets [`enter`](super::enter) find a program. Dropping it ends that. A file that a killed
@@ -186,17 +180,11 @@ fn write(file: &Path, registered: &Registered) -> io::Result<()> {
     if let Some(folder) = file.parent() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
-    // Renamed into place, so that nobody reads half of it.
-    let new = file.with_extension(format!("new-{}", registered.process.pid));
-    let mut options = fs::File::options();
-    let mut opened = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&new)?;
-    opened.write_all(&serde_json::to_vec(registered)?)?;
-    fs::rename(&new, file)
+    durable::replace(
+        file,
+        &serde_json::to_vec(registered)?,
+        durable::Mode::Exactly(0o600),
+    )
 }
 
 #[cfg(test)]
@@ -258,12 +246,5 @@ mod tests {
         let _later = register(folder.path(), "shop", 1);
         drop(earlier);
         assert_eq!(find_in(folder.path(), "shop")[0].process.pid, 1);
-    }
-
-    #[test]
-    fn the_start_time_is_read_past_a_strange_name() {
-        let status = "7 (a) b (c)) S 1 7 7 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4711 9 9";
-        assert_eq!(start_time(status), Some(4711));
-        assert_eq!(start_time("7 (a) S 1"), None);
     }
 }

@@ -80,14 +80,8 @@ fn children() -> impl Iterator<Item = Pid> {
     let own = own.and_then(|id| id.to_str()?.parse().ok());
     processes::all()
         .filter(move |id| processes::parent(*id) == own)
-        .filter(|id| processes::status_field(*id, "Name").as_deref() != HELPER.to_str().ok())
-        .filter(|id| processes::status_field(*id, "State").is_some_and(|it| !it.starts_with('Z')))
-        .filter_map(|id| {
-            processes::status_field(id, "NSpid")?
-                .rsplit('\t')
-                .next()?
-                .parse()
-                .ok()
-        })
+        .filter_map(|id| outlive_procfs::read::<outlive_procfs::Status>(id, "status").ok())
+        .filter(|child| HELPER.to_bytes() != child.name.as_bytes() && !child.state.starts_with('Z'))
+        .filter_map(|child| child.nspid?.pop())
         .map(Pid::from_raw)
 }

@@ -35,8 +35,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+use outlive::layers::{Content, Declaration};
 use outlive::membership::Profile;
-use outlive::{Content, Declaration, MemberKind, RegionId, RegionSpec, Session};
+use outlive::status::{MemberKind, RegionId};
+use outlive::{RegionSpec, Session};
 use outlive_directory::{
     Instructions, Owned, Surroundings, died_as_owner, local_copy, pause_count, refuse_nested,
 };

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
-use outlive::RegionId;
+use outlive::status::RegionId;
 use outlive_directory::lock;
 
 use super::state::{Doing, State, Topic};

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use outlive::membership::{GateWaits, Membership, Protection, Standing};
-use outlive::{Condition, MemberState};
+use outlive::status::{Condition, MemberState};
 use outlive_directory::{OwnedStatus, lock};
 
 use super::health::disk::Disk;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::thread;
 
-use outlive::{BackupOptions, Follow, Set};
+use outlive::reading::Follow;
+use outlive::{BackupOptions, Set};
 use outlive_run::{Follower, Owned};
 
 use crate::support::contents::{assert_equal, assert_equal_but_for_times};

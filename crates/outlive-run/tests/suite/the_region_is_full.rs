@@ -10,7 +10,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{BackupOptions, Follow, TakeoverOptions};
+use outlive::reading::Follow;
+use outlive::{BackupOptions, TakeoverOptions};
 use outlive_run::{Change, Follower, Owned, OwnerOptions, Time};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 

@@ -2,7 +2,7 @@
 # browser.sh CACHE: unpacks Debian's headless Chromium for this machine, and writes CACHE/chromium,
 # which starts it. `cargo xtask console` calls this once, if no browser is installed.
 cache=$(realpath "$1")
-source "$(dirname "$0")/../../../../testing/vm/packages.sh"
+source "$(dirname "$0")/../../../../lab/vm/packages.sh"
 source /etc/os-release
 [ "$ID $(uname -m)" = "debian x86_64" ] || impossible "a browser is fetched only on Debian for x86-64"
 

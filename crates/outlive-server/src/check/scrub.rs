@@ -19,7 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use outlive::{Pace, ScrubOptions};
+use outlive::ScrubOptions;
+use outlive::layers::Pace;
 use outlive_layout::RegionId;
 use outlive_layout::catalog::Catalog;
 use outlive_proto::v1::ScrubState;

@@ -21,7 +21,6 @@ use super::logins::{Logins, Proof};
 use super::unix_ms;
 use crate::ServerError;
 use crate::locks::lock;
-use crate::text::hex;
 
 /// Long enough to carry a link to a phone.
 pub(super) const CODE_VALID_MS: u64 = 5 * 60 * 1000;
@@ -114,7 +113,7 @@ impl Gate {
 fn secret() -> Result<String, &'static str> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|_| "the server has no randomness")?;
-    Ok(hex(&bytes))
+    Ok(hex::encode(bytes))
 }
 
 fn now_ms() -> u64 {

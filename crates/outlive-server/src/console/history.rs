@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use outlive::{RegionId, RegionKind, RegionView, StatusView};
+use outlive::status::{RegionId, RegionView, StatusView};
+use outlive::writing::RegionKind;
 use outlive_proto::v1::{Committed, RegionActivity};
 use serde::Serialize;
 

@@ -4,8 +4,6 @@ use outlive_identity::{Caller, Serial};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::text::hex;
-
 /// Most entries. A further one displaces the oldest.
 const MAX_LOGINS: usize = 256;
 /// Most entries of one identity, so that it displaces only its own.
@@ -85,7 +83,7 @@ impl Logins {
 }
 
 fn hash(secret: &str) -> String {
-    hex(digest(&SHA256, secret.as_bytes()).as_ref())
+    hex::encode(digest(&SHA256, secret.as_bytes()).as_ref())
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use outlive::{StatusView, UnitView};
+use outlive::status::{StatusView, UnitView};
 use outlive_manager::{Observer, TakeoverRecord};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use outlive::{MemberView, PairView, RegionView, StatusView, TakeoverView, UnitView};
+use outlive::status::{MemberView, PairView, RegionView, StatusView, TakeoverView, UnitView};
 use outlive_manager::{TakeoverRecord, Visible};
 use outlive_proto::v1::TakeoverCause;
 use serde_json::{Value, json};
@@ -17,7 +17,6 @@ use super::unix_ms;
 use crate::health::pairs::Service;
 use crate::health::{Health, Kind, Problem, Severity, managers, mirrors, pairs, transports, units, views};
 use crate::locks::lock;
-use crate::text::hex;
 
 /// Named parts of the page's state. A browser replaces those that it gets, and keeps the others.
 pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> Vec<(&'static str, Value)> {
@@ -77,7 +76,7 @@ fn narrowed(mut status: StatusView, visible: &Visible) -> StatusView {
         let is_complete = status.region_count == status.regions.len() as u64;
         status.units.clear();
         status.certificates.clear();
-        status.site_purpose = outlive::PurposeView::default();
+        status.site_purpose = outlive::status::PurposeView::default();
         (status.etcd, status.managers) = (None, None);
         status.regions.retain(|region| ids.contains(&region.id));
         status.region_count = if is_complete {
@@ -113,7 +112,7 @@ fn worst<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Option<Value> {
 fn unit(unit: &UnitView) -> Value {
     let problems = units::of_unit(unit);
     json!({
-        "id": hex(&unit.id),
+        "id": hex::encode(&unit.id),
         "host": unit.host,
         "address": if unit.address.is_empty() { &unit.data_address } else { &unit.address },
         "media": unit.media,
@@ -133,7 +132,7 @@ fn unit(unit: &UnitView) -> Value {
 fn pair(pair: &PairView, status: &StatusView, problems: &[Problem]) -> Value {
     let member = |member: &MemberView| {
         json!({
-            "id": hex(&member.id),
+            "id": hex::encode(&member.id),
             "address": member.address,
             "role": member.state.to_string(),
             "why": member.why,

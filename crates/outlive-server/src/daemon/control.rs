@@ -162,8 +162,8 @@ impl<'a> ControlFiles<'a> {
     /// it outside a tokio runtime.
     pub(super) fn serve_metrics(&self) -> Result<Option<SocketAddr>, ServerError> {
         if let (Some(address), None) = (self.config.metrics, self.metrics.get()) {
-            let runtime =
-                outlive::threads::runtime(1, "metrics").map_err(ServerError::system("start threads"))?;
+            let runtime = outlive::layers::threads::runtime(1, "metrics")
+                .map_err(ServerError::system("start threads"))?;
             let endpoint = runtime.block_on(async { metrics::Endpoint::bind(address) })?;
             self.metrics.get_or_init(|| (endpoint, runtime));
         }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use outlive::Rdma;
+use outlive::connecting::Rdma;
 use outlive_audit::Audit;
 use outlive_fabric::verbs::has_adapter;
 use outlive_media::slowed::SlowDisk;

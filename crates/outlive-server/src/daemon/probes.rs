@@ -53,7 +53,8 @@ pub struct Required {
 /// # Errors
 /// [`ServerError::Listen`], [`ServerError::System`].
 pub fn serve(address: SocketAddr) -> Result<SocketAddr, ServerError> {
-    let runtime = outlive::threads::runtime(1, "health").map_err(ServerError::system("start threads"))?;
+    let runtime =
+        outlive::layers::threads::runtime(1, "health").map_err(ServerError::system("start threads"))?;
     let routes = Router::new()
         .route("/live", get(async || "live\n"))
         .route("/ready", get(ready))

@@ -81,11 +81,7 @@ async fn answer_one(mut stream: TcpStream, managers: Arc<[String]>, fitness: Fit
     if let Some(&[abilities]) = received.strip_prefix(PROBE) {
         fitness.probed(abilities);
         stream.write_all(ANSWER).await?;
-        // A manager of an earlier build sends nothing more.
-        let skew = stream
-            .read_u64()
-            .await
-            .map_or(0, |theirs| theirs.abs_diff(unix_seconds()));
+        let skew = stream.read_u64().await?.abs_diff(unix_seconds());
         fitness.set_clock_skew(Duration::from_secs(skew));
         call_back(stream, &managers, &fitness).await?;
     } else if received == MANAGERS_QUESTION.as_bytes() {
@@ -180,7 +176,7 @@ async fn probe(address: String, abilities: u8, callback: Option<&str>) -> Found 
     found.ok().and_then(Result::ok).unwrap_or(Found::Nothing)
 }
 
-/// Returns the outcome of the `callback`. A standby of an earlier build closes the connection.
+/// Returns the outcome of the `callback`.
 async fn reply(mut stream: TcpStream, callback: Option<&str>) -> Option<bool> {
     stream.write_u64(unix_seconds()).await.ok()?;
     stream

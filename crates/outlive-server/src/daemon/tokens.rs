@@ -11,7 +11,7 @@ use outlive_proto::v1::site_client::SiteClient;
 use outlive_proto::v1::{ErrorCode, Identity, InviteRequest, RedeemRequest, RedeemResponse};
 use outlive_proto::{ControlError, FromStatus, with_causes};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 use zeroize::Zeroizing;
 
 use crate::node::control_runtime;
@@ -169,10 +169,6 @@ pub(super) async fn call<T>(
 fn failure(status: &Status) -> SiteError {
     if let Some(why) = status.control_error() {
         return SiteError::Refused(why);
-    }
-    if status.code() == Code::Unimplemented {
-        let why = "the manager is of an earlier release, which has no tokens";
-        return SiteError::Refused(ControlError::new(ErrorCode::Invalid, why));
     }
     match ConnectError::find(status) {
         Some(error) if error.is_final() => SiteError::Untrusted(error.to_string()),

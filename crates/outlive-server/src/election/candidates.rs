@@ -178,7 +178,7 @@ impl Obstacle {
                 Self::Permanent(ServerError::Misconfigured(why))
             }
             AttachError::Directory(why) => Self::Overtaken(why),
-            error if error.is_passing() => Self::Unreachable(with_causes(&error)),
+            error if error.is_transient() => Self::Unreachable(with_causes(&error)),
             AttachError::Unit(why) if why.code == ErrorCode::Superseded => Self::Overtaken(why),
             AttachError::Unit(why) if why.code == ErrorCode::NoAccess => {
                 let address = address.to_owned();

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{ArchiveView, PurposeView, StatusView, WHOLE_SITE};
+use outlive::admin::WHOLE_SITE;
+use outlive::status::{ArchiveView, PurposeView, StatusView};
 use outlive_identity::date;
 
 use super::kind::BACKUP_OLD;

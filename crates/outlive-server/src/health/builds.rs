@@ -1,6 +1,6 @@
 //! The builds that a site's processes run, and whether an upgrade is unfinished.
 
-use outlive::{BuildView, MemberState, StatusView};
+use outlive::status::{BuildView, MemberState, StatusView};
 
 use super::views::NAMED;
 use super::{Kind, Problem, managers, views};

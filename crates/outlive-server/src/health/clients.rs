@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use outlive::{ClientAccess, MemberState, MemberView, PairView};
+use outlive::status::{ClientAccess, MemberState, MemberView, PairView};
 
 use super::managers::{host_in, is_trial};
 use super::{Kind, Problem, views};

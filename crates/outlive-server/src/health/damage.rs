@@ -1,6 +1,7 @@
 //! What the units' scrubs have found, and what they have not read yet.
 
-use outlive::{DamagedPart, RegionKind, RegionView, StatusView, UnitView};
+use outlive::status::{DamagedPart, RegionView, StatusView, UnitView};
+use outlive::writing::RegionKind;
 
 use super::views::name;
 use super::{Kind, Problem};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{CertificateHolder, ExpiryView, PairView, StatusView};
+use outlive::status::{CertificateHolder, ExpiryView, PairView, StatusView};
 use outlive_identity::date;
 
 use super::views::{NAMED, members};

@@ -1,7 +1,7 @@
 //! What is expected of a heap. Its processes report as a pair's members do, but many heaps belong
 //! to batch jobs.
 
-use outlive::{Condition, MemberKind, MemberView, PairView, RegionView, Role};
+use outlive::status::{Condition, MemberKind, MemberView, PairView, RegionView, Role};
 
 use super::views::members;
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use outlive::{BuildView, ManagerView, StandbyView, StatusView, UnitView};
+use outlive::status::{BuildView, ManagerView, StandbyView, StatusView, UnitView};
 use serde::{Serialize, Serializer};
 
 use super::kind::SILENT;

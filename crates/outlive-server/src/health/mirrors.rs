@@ -2,7 +2,7 @@
 
 mod needs;
 
-use outlive::{CopyState, RegionMember, RegionView, StatusView};
+use outlive::status::{CopyState, RegionMember, RegionView, StatusView};
 
 pub(super) use self::needs::{notes, problems, repairs};
 

@@ -29,8 +29,8 @@ mod zones;
 
 use std::time::Duration;
 
-use outlive::StatusView;
-pub use outlive_proto::sentences::is_service;
+use outlive::status::StatusView;
+pub use outlive_proto::owner_labels::is_service;
 
 pub use self::clients::fails_clients;
 pub use self::kind::{Kind, Severity, Threshold};

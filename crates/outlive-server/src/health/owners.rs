@@ -4,7 +4,9 @@
 
 use std::collections::HashSet;
 
-use outlive::{Content, Duty, RegionKind, RegionView, StatusView};
+use outlive::layers::{Content, Duty};
+use outlive::status::{RegionView, StatusView};
+use outlive::writing::RegionKind;
 
 use super::kind::MEMBERS_FIND_MANAGER;
 use super::views::named;

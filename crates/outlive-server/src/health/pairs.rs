@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{
+use outlive::status::{
     Condition, CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StandbyView,
     StatusView,
 };

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use outlive::{ClientAccess, MemberKind, MemberView, PairView};
+use outlive::status::{ClientAccess, MemberKind, MemberView, PairView};
 
 /// The advice, and a command in which `NAME` stands for the pair.
 pub(super) fn remedy(pair: &PairView) -> Option<(&'static str, String)> {
@@ -72,7 +72,7 @@ fn option(name: &str, value: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use outlive::StatusView;
+    use outlive::status::StatusView;
     use outlive_proto::v1;
 
     use super::*;

@@ -379,7 +379,7 @@ fn a_slow_write_is_not_blamed_on_the_disk_alone() {
 #[test]
 fn a_unit_on_another_medium_is_missed_under_its_known_id() {
     let unit = |id: u8| {
-        outlive::UnitView::from(v1::UnitStatus {
+        outlive::status::UnitView::from(v1::UnitStatus {
             id: vec![id],
             member: Some(v1::UnitMember {
                 id: vec![1],
@@ -500,7 +500,7 @@ fn a_member_whose_history_parts_is_named_and_no_command_overwrites_the_region() 
         let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc"), ("c", "3", "abc")][..members]);
         let member = &mut status.pairs[0].members[members - 1];
         member.set_state(v1::MemberState::Holding);
-        member.missing = format!("{}: it has more", outlive::HISTORIES_PART);
+        member.missing = format!("{}: it has more", outlive::status::Condition::Forked.words());
         member.held = Some(v1::HeldState::default());
         let problem = problems(&status.into()).remove(0);
         assert!(

@@ -1,7 +1,7 @@
 //! Describes the transports of members. A fallback to TCP is slower but as safe, so it is no
 //! problem of the site's health.
 
-use outlive::{MemberView, PairView, TransportKind, TransportView, UnitView};
+use outlive::status::{MemberView, PairView, TransportKind, TransportView, UnitView};
 
 /// What carries a member's data. `None` if it does not say, or has ended.
 pub fn summary(member: &MemberView) -> Option<String> {

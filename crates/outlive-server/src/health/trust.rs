@@ -1,6 +1,6 @@
 //! Processes that the manager refuses, or that have missed a step of the authority's rotation.
 
-use outlive::{CertificateHolder, StatusView, TrustFault};
+use outlive::status::{CertificateHolder, StatusView, TrustFault};
 
 use super::views::NAMED;
 use super::{Kind, Problem};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outlive::{RegionView, StatusView, UnitView};
+use outlive::status::{RegionView, StatusView, UnitView};
 use outlive_layout::catalog::footprint;
 use outlive_layout::view::WITNESS_BYTES;
 
@@ -108,7 +108,8 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
         return vec![Problem::new(Kind::UnitUnreachable, &[&unit.host], text).with_remedy(advice, None)];
     }
     // The handshake's own advice is for clients.
-    if outlive_proto::sentences::names_unknown_issuer(&unit.away) {
+    // That is the TLS library's name of the error.
+    if unit.away.contains("UnknownIssuer") {
         let text = format!("{} has a certificate of another authority", name(unit));
         let advice = "If it missed a rotation, make up for those steps there. If it was reinstalled with --site, it is \
                       outside the site: stop it, move its medium and trust folder aside, and start it with --join";

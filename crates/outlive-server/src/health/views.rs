@@ -1,8 +1,7 @@
 //! What follows directly from the views of a status: names, owners and lag.
 
-use outlive::status::Protection;
-use outlive::{MemberState, MemberView, PairView, RegionView, Role, UnitView};
-pub use outlive_proto::sentences::COPY_OWNER;
+use outlive::status::{MemberState, MemberView, PairView, Protection, RegionView, Role, UnitView};
+pub use outlive_proto::owner_labels::COPY_OWNER;
 
 use crate::text::{age_text, count};
 

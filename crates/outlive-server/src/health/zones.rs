@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outlive::StatusView;
+use outlive::status::StatusView;
 
 use super::mirrors::host;
 use super::views::named;

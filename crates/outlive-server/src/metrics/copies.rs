@@ -7,7 +7,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outlive::{Duty, RegionView};
+use outlive::layers::Duty;
+use outlive::status::RegionView;
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::{ReadOptions, Reader, RegionId};

@@ -19,7 +19,7 @@ use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use outlive::StatusView;
+use outlive::status::StatusView;
 use outlive_manager::Manager;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;

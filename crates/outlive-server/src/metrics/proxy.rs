@@ -44,7 +44,8 @@ pub fn serve(
     name: &str,
     figures: watch::Receiver<Figures>,
 ) -> Result<SocketAddr, ServerError> {
-    let runtime = outlive::threads::runtime(1, "metrics").map_err(ServerError::system("start threads"))?;
+    let runtime =
+        outlive::layers::threads::runtime(1, "metrics").map_err(ServerError::system("start threads"))?;
     let (name, started) = (name.to_owned(), started());
     let answer = move || {
         std::future::ready(respond(Scrape {

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use outlive::{Level, MemberState, MemberView, PairView, RegionView, UnitView};
+use outlive::Level;
+use outlive::status::{MemberState, MemberView, PairView, RegionView, UnitView};
 use prometheus_client::metrics::MetricType;
 
 use super::copies::CopyState;

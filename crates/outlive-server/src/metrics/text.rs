@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use outlive::{MemberView, PairView, StatusView, UnitView};
+use outlive::status::{MemberView, PairView, StatusView, UnitView};
 use outlive_proto::v1::Build;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -20,7 +20,6 @@ use super::tables::{
 };
 use crate::health::views::members;
 use crate::health::{Health, builds, heaps, mirrors};
-use crate::text::hex;
 
 /// The data of one answer.
 #[derive(Debug)]
@@ -113,7 +112,7 @@ impl Page<'_> {
     /// Reports a unit that does not answer, as far as it is known.
     fn lost(&mut self, lost: &Lost) -> fmt::Result {
         let failed = lost.medium_failed && !lost.unit.is_empty();
-        let value = failed.then(|| ([("unit", hex(&lost.unit))], 0));
+        let value = failed.then(|| ([("unit", hex::encode(&lost.unit))], 0));
         self.family(UNIT_HEALTHY.kind, UNIT_HEALTHY.name, UNIT_HEALTHY.help, value)
     }
 
@@ -142,7 +141,10 @@ impl Page<'_> {
             .units
             .iter()
             .filter(|unit| unit.away.is_empty() || !unit.poisoned.is_empty());
-        self.table(OF_UNITS, units.map(|unit| ([("unit", hex(&unit.id))], unit)))?;
+        self.table(
+            OF_UNITS,
+            units.map(|unit| ([("unit", hex::encode(&unit.id))], unit)),
+        )?;
         let regions = status.regions.iter();
         self.table(
             OF_REGIONS,
@@ -261,7 +263,7 @@ impl Page<'_> {
 
     /// What concerns each of several units, with its host.
     fn hosts(&mut self, status: &StatusView) -> fmt::Result {
-        let labels = |unit: &UnitView| [("unit", hex(&unit.id)), ("host", unit.host.clone())];
+        let labels = |unit: &UnitView| [("unit", hex::encode(&unit.id)), ("host", unit.host.clone())];
         // Without other units, an unreachable unit is in `unit_reachable`.
         let several = status.units.iter().filter(|unit| !unit.host.is_empty());
         self.family(

@@ -97,5 +97,6 @@ impl Node {
 }
 
 pub(crate) fn control_runtime() -> Result<Runtime, ServerError> {
-    outlive::threads::runtime(CONTROL_THREADS, "control").map_err(ServerError::system("start threads"))
+    outlive::layers::threads::runtime(CONTROL_THREADS, "control")
+        .map_err(ServerError::system("start threads"))
 }

@@ -7,7 +7,8 @@ mod scrub_worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outlive::{Context, Error, Rdma, Session, SessionOptions};
+use outlive::connecting::{Rdma, SessionOptions};
+use outlive::{Context, Error, Session};
 use outlive_identity::{Folder, IdentityError, Party};
 use outlive_manager::Manager;
 use tokio::task::JoinSet;

@@ -9,7 +9,9 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use outlive::{CopyState, Declaration, Error, OpenOptions, Primary, RegionMember};
+use outlive::layers::Declaration;
+use outlive::status::{CopyState, RegionMember};
+use outlive::{Error, OpenOptions, Primary};
 use outlive_manager::{Manager, Unattended};
 
 use super::Connect;

@@ -1,4 +1,4 @@
-//! Reads the log of `testing/vm/power.c`, and reconstructs the memory after each power cut. The
+//! Reads the log of `lab/vm/power.c`, and reconstructs the memory after each power cut. The
 //! log's format is described at the top of that file.
 
 use std::io::{self, ErrorKind, Read};

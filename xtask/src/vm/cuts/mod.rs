@@ -103,7 +103,7 @@ impl PowerCuts {
             "outlive={}\nwork={}\n{}{}",
             machine::quoted(&outlive.to_string_lossy()),
             machine::quoted(&run.path().to_string_lossy()),
-            include_str!("../../../../testing/vm/power-cuts.sh"),
+            include_str!("../../../../lab/vm/power-cuts.sh"),
             script(SCENARIO, run.path()).map_err(unusable)?,
         );
         let end = machine.run(run.path(), &["bash", "-c", &script], &mut machine::show)?;

@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 use crate::fetch::{Item, Payload};
-use crate::output::hex;
 use crate::views;
 
 /// Bytes of a payload that are in memory at a time.
@@ -31,7 +30,7 @@ pub(super) fn json(item: &Item, payload: &mut Payload<'_>, out: Sink<'_, [u8]>) 
             out(&quoted.as_bytes()[1..quoted.len() - 1])
         })?;
     } else {
-        bytes(item, payload, &mut |piece| out(hex(piece).as_bytes()))?;
+        bytes(item, payload, &mut |piece| out(hex::encode(piece).as_bytes()))?;
     }
     out(after.as_bytes())
 }

@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use clap::CommandFactory;
-use outlive::{AccessRight, Context, Error, IssueOptions, RegionSpec, Session};
+use outlive::admin::{AccessRight, IssueOptions};
+use outlive::{Context, Error, RegionSpec, Session};
 use outlive_server::files;
 use serde_json::json;
 
@@ -180,7 +181,7 @@ fn first_region(
     name: &str,
     choices: &[RegionSpec],
     done: &mut dyn FnMut(String),
-) -> Result<outlive::RegionView, Failure> {
+) -> Result<outlive::status::RegionView, Failure> {
     let mut attempts = choices.iter().map(|spec| create(session, name, spec));
     while let Some(attempt) = attempts.next() {
         match attempt {

@@ -2,7 +2,8 @@
 
 use std::time::SystemTime;
 
-use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, RdmaRegionView, StatusView, UnitView};
+use outlive::Level;
+use outlive::status::{BuildView, MemberView, PairView, RdmaBinding, RdmaRegionView, StatusView, UnitView};
 use outlive_server::health::pairs::{Service, is_full, why_idle};
 use outlive_server::health::views::{LABEL, host_of, last_served, protections};
 use outlive_server::health::{managers, transports};
@@ -213,7 +214,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
         }),
     );
     let region = status.regions.iter().find(|region| region.name == pair.name);
-    let warns = |it: &MemberView| it.role == outlive::Role::Backup && !it.warning.is_empty();
+    let warns = |it: &MemberView| it.role == outlive::status::Role::Backup && !it.warning.is_empty();
     let lag = match (Service::of(pair, region), views::lag(pair)) {
         (Service::Stopped, _) => "not served".to_owned(),
         (Service::Unknown, _) => "its primary does not report".to_owned(),

@@ -5,7 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::UNIX_EPOCH;
 
 use outlive::group::Group;
-use outlive::{Context, PurposeView, SaveOptions, Session};
+use outlive::status::PurposeView;
+use outlive::writing::SaveOptions;
+use outlive::{Context, Session};
 use outlive_server::health::Kind;
 use serde_json::{Value, json};
 
@@ -378,7 +380,8 @@ fn ranks_return_with_their_site_and_the_backup_continues() {
     for (rank, name) in ["run", "run+rank1"].into_iter().enumerate() {
         lost.create_small(name);
         let declaration =
-            outlive::Declaration::replacing(Some(outlive::Content::Checkpoints)).part_of(["", "run"][rank]);
+            outlive::layers::Declaration::replacing(Some(outlive::layers::Content::Checkpoints))
+                .part_of(["", "run"][rank]);
         let primary = before
             .declaring(declaration)
             .primary(name, &outlive::OpenOptions::default())

@@ -7,11 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use outlive::membership::{Membership, Profile, Reporter, Standing};
-use outlive::{
-    Backup, BackupOptions, Context, MemberKind, MemberOrders, MemberState, OpenOptions, Primary, Session,
-    TakeoverOptions,
-};
+use outlive::membership::{MemberOrders, Membership, Profile, Reporter, Standing};
+use outlive::status::{MemberKind, MemberState};
+use outlive::{Backup, BackupOptions, Context, OpenOptions, Primary, Session, TakeoverOptions};
 use rustix::process::Signal;
 
 use super::{Client, Echo, Proxy};

@@ -143,7 +143,7 @@ fn during_a_pause_a_host_succeeds_its_own_process_that_still_seems_to_live() {
     let context = outlive::Context::load(&hosts.world.path("context.json")).unwrap();
     let session = outlive::Session::connect(&context).unwrap();
     let remains = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary(&hosts.name, &outlive::OpenOptions::default())
         .unwrap();
     let first = hosts.host_with("a", &["--suspect-after", "10m"], IDLES);

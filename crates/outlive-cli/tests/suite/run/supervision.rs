@@ -517,7 +517,7 @@ fn an_earlier_stop_does_not_end_the_standby_of_a_later_owner() {
     let context = Context::load(&hosts.world.path("context.json")).unwrap();
     let session = Session::connect(&context).unwrap();
     let owner = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary(&hosts.name, &OpenOptions::default())
         .unwrap();
     let second = hosts.host("b", IDLES);
@@ -554,7 +554,7 @@ fn a_stop_ends_a_returning_standby_although_the_region_was_opened_since() {
     let context = Context::load(&hosts.world.path("context.json")).unwrap();
     let session = Session::connect(&context).unwrap();
     let owner = session
-        .declaring(outlive::Declaration::maintenance())
+        .declaring(outlive::layers::Declaration::maintenance())
         .primary(&hosts.name, &OpenOptions::default())
         .unwrap();
     owner.close().unwrap();

@@ -133,7 +133,7 @@ fn a_recovered_site_serves_and_remembers_its_recovery() {
     let media = format!("file:{}", world.path("recovered.media").display());
     let line = ["serve", "--json", "--media", &media, "--recover", "--yes"];
     let log = world.path("log");
-    for level in [2, NEWEST] {
+    for level in [outlive_proto::formats::OLDEST, NEWEST] {
         let server = Process::start_logging(world.command(line), &log);
         assert_eq!(server.json_line()["event"], "ready");
         eventually(|| fs::read_to_string(&log).unwrap().contains("--recover=1798896286"));

@@ -47,7 +47,7 @@ fn a_move_that_was_under_way_ends_with_a_whole_mirror() {
     assert!(medium.chunks(512).any(|it| it.starts_with(b"OutlvGAP")));
     let hosts = [(1, "context.json"), (2, "2.json"), (3, "3.json")].map(joined_hosts(&world));
     world.ok(&["--retry-for", "50s", "region", "move", "orders"]);
-    assert_eq!(await_ok(&world)["format_level"], 3);
+    assert_eq!(await_ok(&world)["format_level"], outlive_proto::formats::OLDEST);
     let members = world.json(&["region", "show", "orders"]).remove(0)["members"].clone();
     let is_mirror = |member: &&Value| member["witness"] == false;
     let mirrors = Vec::from_iter(

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use outlive_identity::Folder;
-use outlive_proto::formats::FIRST;
+use outlive_proto::formats::OLDEST;
 use redis::cmd;
 
 use super::*;
@@ -129,14 +129,15 @@ fn a_joined_site_keeps_its_formats_until_an_administrator_finishes_the_upgrade()
         NO_ACCESS,
         "administrator",
     );
-    assert_whole(FIRST);
+    assert_whole(OLDEST);
     world.ok(&FINISH);
     assert_whole(NEWEST);
 }
 
 #[test]
 fn released_layers_are_recognised_until_they_declare_themselves() {
-    use outlive::{Content, Context, Declaration, Error, OpenOptions, Session};
+    use outlive::layers::{Content, Declaration};
+    use outlive::{Context, Error, OpenOptions, Session};
     let world = unpacked("0b392c33-layers.tar.xz");
     let _server = world.serve();
     let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();

@@ -12,7 +12,6 @@ use crate::support::site::Site;
 /// What an archive `RELEASE-mirrors.tar.xz` holds. All but `value` are digests.
 struct Mirrors {
     release: &'static str,
-    level: u32,
     value: &'static str,
     snapshot: &'static str,
     updates: &'static str,
@@ -25,7 +24,6 @@ struct Mirrors {
 fn mirrors_open_whole_before_and_after_the_upgrade_is_finished() {
     assert_mirrors(&Mirrors {
         release: "131cdd08",
-        level: 2,
         value: "980613",
         snapshot: "ae24aec34fcf9166",
         updates: "b21bcb6bfd3e2069",
@@ -34,7 +32,6 @@ fn mirrors_open_whole_before_and_after_the_upgrade_is_finished() {
     });
     assert_mirrors(&Mirrors {
         release: "c3a05017",
-        level: 3,
         value: "28658",
         snapshot: "b1c1fb7a819ec487",
         updates: "b8ef45e730ae4659",
@@ -53,7 +50,7 @@ fn assert_mirrors(stored: &Mirrors) {
         unit_arguments: Vec::new(),
     };
     let (world, _running) = (&site.world, site.start());
-    for level in [stored.level, NEWEST] {
+    for level in [outlive_proto::formats::OLDEST, NEWEST] {
         site.await_whole("books");
         let mut kv = Kv::start(world, "shelf");
         let found =

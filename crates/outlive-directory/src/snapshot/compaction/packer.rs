@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use outlive::Saving;
+use outlive::writing::Saving;
 use rangemap::RangeMap;
 
 use super::{Compaction, Remains, overwritten};

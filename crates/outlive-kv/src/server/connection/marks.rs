@@ -146,9 +146,7 @@ impl Reader {
         if let Some(session) = peer.session {
             add(&[b"OUTLIVE", b"SESSION", session.to_string().as_bytes()]);
         }
-        if self.shared.local.has_no_older_successor()
-            && let Some(renewal) = peer.transaction.renewal()
-        {
+        if let Some(renewal) = peer.transaction.renewal() {
             add(&[b"OUTLIVE", b"WATCH", &pack(&renewal)]);
         }
         if peer.is_muted_for_good() {

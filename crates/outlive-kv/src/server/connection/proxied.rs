@@ -274,8 +274,7 @@ impl Reader {
         let (session, abandoned) = (self.proxied().attach.session, Vec::new());
         let open = Request::plain(Change::Open { session, abandoned }.request());
         // A repeated write may have been stopped by a refusal, which only a wait would show.
-        let may_go_ahead =
-            position > self.proxied().attach.sent && self.shared.local.has_no_older_successor();
+        let may_go_ahead = position > self.proxied().attach.sent;
         match self.proxied().session {
             Session::None if may_go_ahead => {
                 self.open_ahead(open, position).await?;

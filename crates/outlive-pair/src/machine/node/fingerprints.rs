@@ -20,9 +20,7 @@ impl<S: Service> Node<S> {
     }
 
     pub(super) fn fingerprint(&mut self, now: Clock) -> Option<Effect> {
-        let set = self
-            .wants_fingerprint(now)
-            .then(|| self.replica.fingerprint(self.level()))?;
+        let set = self.wants_fingerprint(now).then(|| self.replica.fingerprint())?;
         self.leading.fingerprinted_ms = now.mono_ms;
         // The next one is too far away for another edition to rely on this one.
         self.leading.must_invalidate_fingerprint |= self.replica.large_bytes().is_some();
@@ -30,10 +28,7 @@ impl<S: Service> Node<S> {
         if set.is_err() || !self.replica.saves_early() {
             self.snapshot_failure = set.as_ref().err().map(ToString::to_string);
         }
-        let set = set
-            .ok()
-            .flatten()
-            .or_else(|| self.replica.blank_fingerprint(self.level()))?;
+        let set = set.ok().flatten().or_else(|| self.replica.blank_fingerprint())?;
         Some(self.append_check(set))
     }
 

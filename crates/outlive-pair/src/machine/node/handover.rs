@@ -17,7 +17,6 @@
 //! ended. So no series of switchovers can fill the journal.
 
 use crate::batch::{self, Record};
-use crate::deploy::check;
 use crate::{CallError, Role, Service};
 
 use super::{Clock, Effect, Node, Purpose, Saving, Urgency, serve};
@@ -154,16 +153,12 @@ impl<S: Service> Node<S> {
 
     /// Appends the final snapshot to the journal. `None` if it has to replace the journal.
     fn keep_journal(&mut self) -> Option<Vec<Effect>> {
-        if self.level() < check::LEVEL {
-            // Earlier releases read only one of the two. A pair of 0.1.0 expects the snapshot.
-            return self.replica.basis.is_strict.then(Vec::new);
-        }
         let piece_bytes = self
             .room
             .longest_entry()
             .saturating_sub(batch::set_bound_bytes(0));
         let (mut room, mut effects) = (self.room, Vec::new());
-        for set in self.replica.parting(piece_bytes, self.level())? {
+        for set in self.replica.parting(piece_bytes)? {
             if !room.takes(set.len(), Purpose::Any) {
                 return None;
             }

@@ -2,7 +2,7 @@
 
 use super::{Clock, Effect, Node, Role};
 use crate::Service;
-use crate::lease::{LEVEL, SUCCESSOR_WAITS_MS};
+use crate::lease::SUCCESSOR_WAITS_MS;
 
 /// A beginning that waits for the end of the last primary's lease.
 #[derive(Clone, Copy)]
@@ -20,7 +20,7 @@ impl<S: Service> Node<S> {
     }
 
     pub(super) fn takes_leases(&self) -> bool {
-        self.wants_leases && self.level() >= LEVEL
+        self.wants_leases
     }
 
     /// The wait that must precede a beginning, if any. Even the set that begins the tenure waits:

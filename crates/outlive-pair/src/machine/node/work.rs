@@ -146,13 +146,13 @@ impl<S: Service> Node<S> {
             entry_bytes: self.room.longest_entry(),
             batch_bytes: self.limits.batch_bytes,
             is_full,
-            format_level: self.level(),
+            format_level: self.format_level,
             can_make_room: !is_full && (self.leading.saving == Saving::UnderWay || self.may_save(now)),
         };
         let blank = self
             .leading
             .must_invalidate_fingerprint
-            .then(|| self.replica.blank_fingerprint(self.level()))
+            .then(|| self.replica.blank_fingerprint())
             .flatten();
         let batch = &self.waiting.make_contiguous()[..take];
         let mut served = serve::serve(&mut self.replica, batch, now.unix_ms, budget);

@@ -2,9 +2,11 @@
 
 use super::divergence::{NOW, add, open, read, sets, suspect};
 use super::*;
+use crate::deploy::check::Check;
 use crate::deploy::check::Fingerprint;
+use crate::deploy::checks_in_times;
 use crate::deploy::state_hash::Likeness;
-use crate::lead::NEWEST_LEVEL;
+use crate::deploy::state_hash::{Keys, StateHash};
 use crate::machine::{Found, Missing, Others};
 
 pub(super) fn edition(number: u32) -> Counter {
@@ -25,15 +27,35 @@ fn with_fee() -> Counter {
 
 /// A primary, and its journal with one batch and a fingerprint.
 fn served(counter: Counter) -> (Node<Counter>, Vec<Fed>) {
-    served_at(NEWEST_LEVEL, counter)
-}
-
-fn served_at(format_level: u32, counter: Counter) -> (Node<Counter>, Vec<Fed>) {
     let mut primary = Node::new(counter, limits());
-    primary.format_level = format_level;
     let mut effects = [open(&mut primary, vec![]), add(&mut primary)].concat();
     effects.extend(primary.handle(at(NOW), Event::FingerprintDue));
     (primary, sets(effects))
+}
+
+/// The sets of this primary, with their checks as they were stored below format level 3.
+fn below_level_3((primary, journal): (Node<Counter>, Vec<Fed>)) -> Vec<Fed> {
+    let counts = checks_in_times::count_bytes(primary.replica().service()).expect("a snapshot");
+    let of_state = |edition: u16, checksum: u64| (1 << 40) + (u64::from(edition) << 22 | checksum);
+    let convert = |set: Fed| {
+        let Fed::Update(bytes) = &set else {
+            return Some(set);
+        };
+        let at_ms = match Check::decode(bytes).expect("a set") {
+            None => return Some(set),
+            Some(Check::Replies(edition, sum)) => {
+                (u64::from(edition) << 24 | u64::from(sum & 0xff_ffff)) % NOW
+            }
+            Some(Check::State(edition, Fingerprint::Blank)) => of_state(edition, 0),
+            Some(Check::State(edition, _)) => of_state(edition, counts),
+            Some(_) => return None,
+        };
+        Some(Fed::Update(batch::encode(&Record::Requests {
+            at_ms,
+            entries: vec![],
+        })))
+    };
+    journal.into_iter().filter_map(convert).collect()
 }
 
 /// Release 0.1.0 wrote no fingerprints.
@@ -137,14 +159,14 @@ fn a_verified_or_accepted_replay_is_saved_before_it_is_served() {
 
 #[test]
 fn a_journal_in_which_an_earlier_release_changed_editions_opens_with_the_last_code() {
-    let (_, mut journal) = served_at(1, edition(1));
+    let mut journal = below_level_3(served(edition(1)));
     journal.retain(is_released);
     // That release replayed without comparing, and neither signed nor saved.
     let mut second = Node::new(with_fee(), limits());
-    second.format_level = 1;
     open(&mut second, journal[..2].to_vec());
     journal.push(began(2, NOW));
-    journal.extend(sets(add(&mut second)).into_iter().filter(is_released));
+    let later = sets(add(&mut second));
+    journal.extend(below_level_3((second, later)).into_iter().filter(is_released));
     assert_eq!(
         following(
             Counter {
@@ -207,12 +229,15 @@ fn a_panic_fails_one_request_of_a_batch_and_is_undone() {
 }
 
 #[test]
-fn checks_are_records_of_their_own_only_once_the_upgrade_is_finished() {
-    for (level, versions, likeness) in [
-        (2, [1; 5], Likeness::SameByteCounts),
-        (3, [1, 4, 1, 4, 4], Likeness::Equal),
+fn checks_are_compared_in_each_form_that_was_stored() {
+    for (journal, versions, likeness) in [
+        (
+            below_level_3(served(edition(1))),
+            [1; 5],
+            Likeness::SameByteCounts,
+        ),
+        (served(edition(1)).1, [1, 4, 1, 4, 6], Likeness::Equal),
     ] {
-        let (_, journal) = served_at(level, edition(1));
         let has_version = |(set, version): (&Fed, u8)| matches!(set, Fed::Update(set) if set[0] == version);
         assert!(journal.iter().zip(versions).all(has_version), "{journal:?}");
         let backup = following(edition(2), &journal);
@@ -281,10 +306,19 @@ fn a_diverged_state_is_set_aside_and_not_written_to_a_region_that_holds_less() {
 }
 
 #[test]
-fn states_are_compared_in_the_form_that_the_site_allows() {
-    for (level, version) in [(3, 4), (NEWEST_LEVEL, 6)] {
-        let (_, journal) = served_at(level, edition(1));
-        assert!(matches!(journal.last(), Some(Fed::Update(set)) if set[0] == version));
+fn states_are_compared_with_the_hash_of_each_level() {
+    for (keys, version) in [(Keys::Exact, 4), (Keys::Unordered, 6)] {
+        let (primary, mut journal) = served(edition(1));
+        let (hash, _) = StateHash::of(primary.replica().service(), usize::MAX, keys).expect("a snapshot");
+        let (edition_of_set, _) = match journal.pop() {
+            Some(Fed::Update(set)) => Fingerprint::in_set(&set).expect("a fingerprint"),
+            other => panic!("{other:?}"),
+        };
+        let set = Check::State(edition_of_set, Fingerprint::Hash(hash))
+            .encode(NOW)
+            .expect("a set");
+        assert_eq!(set[0], version);
+        journal.push(Fed::Update(set));
         for (hidden_skew, likeness) in [(0, Likeness::Equal), (1, Likeness::Different)] {
             let counter = Counter {
                 hidden_skew,

@@ -19,9 +19,6 @@ impl Service for Filler {
         if turn.may_wait {
             return None;
         }
-        if turn.format_level < 2 {
-            return Some(Led::new("refused".into(), Journalled::Nothing));
-        }
         let (text, reports) = (String::from_utf8_lossy(request).into_owned(), self.1.clone());
         let entry = vec![0; text.trim_end_matches('!').parse().expect("a size")];
         let mut led = Led::new(self.apply(&entry, turn.at), Journalled::Nothing);
@@ -116,20 +113,6 @@ fn effects_share_a_set_and_actions_wait_for_their_answers() {
         ask(&mut node, &["0"], EMPTY)[..],
         [Effect::Confirm { .. }]
     ));
-}
-
-#[test]
-fn a_successor_learns_the_format_level_from_the_journal_too() {
-    let effects = ask(&mut filler().0, &["10"], EMPTY);
-    let [Effect::Append { set, .. }] = &effects[..] else {
-        panic!("{effects:?}");
-    };
-    let used = vec![began(1, 1), Fed::Update(set.clone())];
-    for (sets, reply) in [(vec![], "refused"), (used, "11")] {
-        let (mut node, _) = filler_after(sets);
-        node.format_level = 1;
-        assert_eq!(held(&ask(&mut node, &["1"], EMPTY))[0].result, Ok(reply.into()));
-    }
 }
 
 #[test]

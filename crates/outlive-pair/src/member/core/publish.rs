@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use outlive::{Condition, MemberKind};
+use outlive::status::{Condition, MemberKind};
 use tracing::{error, info, warn};
 
 use crate::deploy::state_hash::Likeness;

@@ -1,6 +1,7 @@
 //! Writes a frozen state into the pair's region, on a separate thread.
 
-use outlive::{Commit, Saving};
+use outlive::Commit;
+use outlive::writing::Saving;
 use tracing::info;
 
 use crate::frozen::{FrozenReplica, Measured};

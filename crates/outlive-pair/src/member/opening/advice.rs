@@ -1,6 +1,6 @@
 //! Tells an operator why a member does not accept the region that it has found, and what to do.
 
-use outlive::{HISTORIES_PART, MemberOrders};
+use outlive::membership::MemberOrders;
 
 use super::Core;
 use crate::Service;
@@ -18,8 +18,9 @@ impl<S: Service> Core<S> {
 
     pub(super) fn forked(&self, orders: &MemberOrders) -> Event {
         let Place { generation, sequence } = self.standing.place;
+        let parting = outlive::status::Condition::Forked.words();
         let why = format!(
-            "{HISTORIES_PART}: this member has acknowledged sets up to {sequence} of generation {generation}, and \
+            "{parting}: this member has acknowledged sets up to {sequence} of generation {generation}, and \
              the region went on without the last of them"
         );
         self.missing(Found::Parted, why, orders)

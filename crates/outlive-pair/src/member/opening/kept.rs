@@ -1,6 +1,7 @@
 //! Lets a former primary follow from behind its own last set, with the state that it has.
 
-use outlive::{Backup, Error, Fresh, MemberOrders, Set};
+use outlive::membership::MemberOrders;
+use outlive::{Backup, Error, Fresh, Set};
 use tracing::info;
 
 use crate::Service;
@@ -21,8 +22,8 @@ impl<S: Service> Core<S> {
             _ => return Ok(None),
         }
         let mut fresh = Fresh::default();
-        let continues = match backup.read_updates_into(&mut fresh) {
-            Ok(()) => fresh.overrun.or(fresh.diverged).is_none(),
+        let continues = match backup.advance(&mut fresh) {
+            Ok(restart) => restart.is_none(),
             Err(error @ Error::Unreachable { .. }) => return Err(error),
             // Reading the whole region finds out what is wrong with it.
             Err(_) => false,

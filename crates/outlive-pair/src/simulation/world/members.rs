@@ -24,11 +24,7 @@ impl World {
             takeovers: 200,
             window_ms: 1_000_000,
         };
-        let mut node = Node::new(service, limits).with_leases(takes_leases);
-        // With each of its first restarts, a member hears that one more upgrade is finished.
-        if !self.has_leases {
-            node.format_level -= u32::from(member.life <= 1) + u32::from(member.life <= 2);
-        }
+        let node = Node::new(service, limits).with_leases(takes_leases);
         member.node = Some(node);
         let life = (index, member.life);
         member.events.push_back(Event::Start);

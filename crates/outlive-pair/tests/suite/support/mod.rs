@@ -4,14 +4,15 @@
 
 pub mod child;
 pub mod counter;
-#[path = "../../../../outlive/tests/suite/support/device.rs"]
+#[path = "../../../../../core/outlive/tests/suite/support/device.rs"]
 mod device;
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use outlive::{Context, RegionSpec, Session, SessionOptions};
+use outlive::connecting::SessionOptions;
+use outlive::{Context, RegionSpec, Session};
 use outlive_pair::{CallError, Member, PairConfig, Request, Role, SessionId};
 use outlive_unit::{Unit, UnitOptions};
 

@@ -1,13 +1,15 @@
 //! Asks a program whether it answers.
 
 use std::ffi::OsString;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
 use std::process::{Command, Stdio};
 use std::str::FromStr;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use ureq::http::Uri;
 
 use crate::supervisor::shell::Shell;
 use crate::supervisor::threads::spawn;
@@ -30,7 +32,7 @@ enum Kind {
     Tcp(String),
     Http {
         address: String,
-        request: String,
+        url: Uri,
     },
     Command(OsString),
     /// Passes if anything accepts connections there.
@@ -56,23 +58,16 @@ impl FromStr for Check {
                 ("tcp", address) if has_port(address) => Kind::Tcp(address.to_owned()),
                 ("tcp", _) => return Err("expected tcp:PORT or tcp:HOST:PORT".to_owned()),
                 ("http", rest) => {
-                    let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-                    let has_none = !host.contains(':') || host.ends_with(']');
-                    let address = if has_none {
-                        format!("{host}:80")
-                    } else {
-                        host.to_owned()
-                    };
-                    if !has_port(&address)
-                        || host.contains('@')
-                        || !rest.bytes().all(|byte| byte.is_ascii_graphic())
+                    let wrong = || "expected http://HOST:PORT/PATH, without spaces or a user".to_owned();
+                    let url: Uri = format!("http://{rest}").parse().map_err(|_| wrong())?;
+                    let (host, port) = (url.host().ok_or_else(wrong)?, url.port_u16().unwrap_or(80));
+                    let address = format!("{host}:{port}");
+                    // The parser takes a port that is no number for none.
+                    if url.authority().is_none_or(|it| *it != *host && *it != *address) || !has_port(&address)
                     {
-                        return Err("expected http://HOST:PORT/PATH, without spaces or a user".to_owned());
+                        return Err(wrong());
                     }
-                    let path = path.strip_prefix('/').unwrap_or(path);
-                    let request =
-                        format!("GET /{path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-                    Kind::Http { address, request }
+                    Kind::Http { address, url }
                 }
                 ("https", _) => {
                     return Err("for HTTPS give a command, such as 'curl -fsS https://…'".to_owned());
@@ -94,7 +89,12 @@ impl Check {
     pub(in crate::supervisor) fn text(&self) -> String {
         match &self.0 {
             Kind::Tcp(address) | Kind::Listens(address) => format!("tcp:{address}"),
-            Kind::Http { address, request } => format!("http:{address} {request}"),
+            // Regions store a digest of this text, so its form is fixed.
+            Kind::Http { address, url } => {
+                let whole = url.to_string();
+                let (host, path) = whole["http://".len()..].split_once('/').unwrap_or_default();
+                format!("http:{address} GET /{path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")
+            }
             Kind::Command(script) => script.to_string_lossy().into_owned(),
         }
     }
@@ -134,8 +134,8 @@ impl Check {
     ) -> Result<Receiver<Checked>, SupervisorError> {
         let mut check: Box<dyn FnMut() -> Result<(), String> + Send> = match self.0.clone() {
             Kind::Tcp(address) => Box::new(move || tcp(&address).map_err(|error| in_words(&address, &error))),
-            Kind::Http { address, request } => {
-                Box::new(move || http(&address, &request).map_err(|error| in_words(&address, &error)))
+            Kind::Http { address, url } => {
+                Box::new(move || http(&url).map_err(|error| in_words(&address, &error)))
             }
             Kind::Listens(address) => Box::new(move || {
                 connect(&address)
@@ -188,17 +188,19 @@ fn tcp(address: &str) -> io::Result<()> {
     }
 }
 
-fn http(address: &str, request: &str) -> io::Result<()> {
-    let mut stream = connect(address)?;
-    stream.write_all(request.as_bytes())?;
-    let mut begin = *b"HTTP/1.1 200";
-    stream.read_exact(&mut begin)?;
-    // Some servers log a client that leaves before the end of their answer.
-    drop(stream.read(&mut [0; 4096]));
-    match begin {
-        [b'H', b'T', b'T', b'P', .., b'2' | b'3', _, _] => Ok(()),
-        _ => Err(io::Error::other(format!("it answers {}", begin.escape_ascii()))),
+fn http(url: &Uri) -> io::Result<()> {
+    let request = ureq::get(url).config();
+    let request = request.proxy(None).max_redirects(0).timeout_global(Some(LIMIT));
+    match request.build().call() {
+        // Some servers log a client that leaves before the end of their answer.
+        Ok(answer) => drop(answer.into_body().into_reader().read(&mut [0; 4096])),
+        Err(ureq::Error::Timeout(_)) => return Err(ErrorKind::TimedOut.into()),
+        Err(ureq::Error::StatusCode(code)) => {
+            return Err(io::Error::other(format!("it answers HTTP/1.1 {code}")));
+        }
+        Err(error) => return Err(error.into_io()),
     }
+    Ok(())
 }
 
 fn connect(address: &str) -> io::Result<TcpStream> {
@@ -220,6 +222,7 @@ fn in_words(address: &str, error: &io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::net::TcpListener;
 
     use super::*;
@@ -230,10 +233,8 @@ mod tests {
         assert_eq!(kind("tcp:80"), Ok(Kind::Tcp("localhost:80".into())));
         assert_eq!(kind("TCP://[::1]:80"), Ok(Kind::Tcp("[::1]:80".into())));
         assert_eq!(kind("nc -z a:1"), Ok(Kind::Command("nc -z a:1".into())));
-        let Ok(Kind::Http { address, request }) = kind("http://a?x") else {
-            panic!("no address")
-        };
-        assert!(address == "a:80" && request.starts_with("GET /?x "));
+        let stored = "http:a:80 GET /?x HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+        assert_eq!(Check(kind("http://a?x").unwrap()).text(), stored);
         for bad in [
             "",
             "tcp:",
@@ -252,23 +253,24 @@ mod tests {
     fn a_server_passes_only_by_answering() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
+        let url = format!("http://{address}").parse().unwrap();
         for (status, passes) in [(200, true), (302, true), (503, false)] {
             thread::scope(|scope| {
                 scope.spawn(|| {
                     let (mut client, _) = listener.accept().unwrap();
-                    client.read_exact(&mut [0]).unwrap();
+                    assert!(client.read(&mut [0; 4096]).unwrap() > 0);
                     client
                         .write_all(format!("HTTP/1.0 {status} X\r\n\r\n").as_bytes())
                         .unwrap();
                 });
-                assert_eq!(http(&address, "G").is_ok(), passes);
+                assert_eq!(http(&url).is_ok(), passes);
             });
         }
         thread::scope(|scope| {
             scope.spawn(|| drop(listener.accept()));
             tcp(&address).unwrap();
         });
-        for hung in [tcp(&address), http(&address, "G")] {
+        for hung in [tcp(&address), http(&url)] {
             assert!(in_words(&address, &hung.unwrap_err()).contains("does not answer"));
         }
     }

@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use outlive_procfs::MountInfo;
+
 use crate::program::Program;
 
 /// Interval between two looks at the host's mounts.
@@ -13,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_FOR_OWN_EVERY: Duration = Duration::from_millis(200);
 
 /// The number of a mount, and where it is.
-type Mount = (String, PathBuf);
+type Mount = (i32, PathBuf);
 
 pub(in crate::supervisor) struct Mounts {
     directory: PathBuf,
@@ -94,29 +96,16 @@ fn read(directory: &Path) -> Option<Vec<Mount>> {
     read_of("self", directory)
 }
 
-/// Asks the kernel only, so no file system can make it wait.
 fn read_of(process: &str, directory: &Path) -> Option<Vec<Mount>> {
-    let table = std::fs::read(format!("/proc/{process}/mountinfo")).ok()?;
-    Some(touching(directory, &String::from_utf8_lossy(&table)))
+    Some(touching(directory, outlive_procfs::mounts(process).ok()?))
 }
 
-/// The mounts of a `mountinfo` table that are on the way to the directory, or inside it.
-fn touching(directory: &Path, table: &str) -> Vec<Mount> {
-    let mounts = table.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        Some((fields.next()?.to_owned(), unescaped(fields.nth(3)?)))
-    });
+/// The mounts that are on the way to the directory, or inside it.
+fn touching(directory: &Path, mounts: Vec<MountInfo>) -> Vec<Mount> {
+    let mounts = mounts.into_iter().map(|mount| (mount.mnt_id, mount.mount_point));
     mounts
         .filter(|(_, at)| at.starts_with(directory) || directory.starts_with(at))
         .collect()
-}
-
-/// The path that a field of a `mountinfo` table stands for.
-pub(in crate::supervisor) fn unescaped(field: &str) -> PathBuf {
-    let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
-    let used = escapes.iter().filter(|_| field.contains('\\'));
-    used.fold(field.to_owned(), |at, (from, to)| at.replace(from, to))
-        .into()
 }
 
 #[cfg(test)]
@@ -125,13 +114,10 @@ mod tests {
 
     #[test]
     fn only_mounts_on_the_way_and_inside_count() {
-        let places = ["/srv", r"/srv/a\040b", r"/srv/a\040b/c", r"/srv/a\040bc", "/mnt"];
-        let lines = places
-            .iter()
-            .zip(1..)
-            .map(|(at, number)| format!("{number} 9 0:1 / {at} rw\n"));
-        let found = touching(Path::new("/srv/a b"), &lines.collect::<Vec<_>>().concat());
-        let numbers: Vec<_> = found.iter().map(|(number, _)| number.as_str()).collect();
-        assert_eq!(numbers, ["1", "2", "3"]);
+        let places = ["/srv", "/srv/ab", "/srv/ab/c", "/srv/abc", "/mnt"];
+        let mount =
+            |(at, number)| MountInfo::from_line(&format!("{number} 9 0:1 / {at} rw - ext4 a rw")).unwrap();
+        let found = touching(Path::new("/srv/ab"), places.iter().zip(1..).map(mount).collect());
+        assert!(found.iter().map(|(number, _)| *number).eq(1..=3));
     }
 }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use outlive::{ClientAccess, SecretMark};
+use outlive::status::{ClientAccess, SecretMark};
 
 use crate::launch::{paths_in, real_hostname};
 use crate::supervisor::{RunOptions, Supervision};

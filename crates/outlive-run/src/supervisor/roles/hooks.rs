@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use outlive::{Condition, MemberState};
+use outlive::status::{Condition, MemberState};
 use outlive_directory::clock;
 
 use crate::relay::own_addresses;

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
+use outlive::status::{RegionId, RegionView};
+use outlive::{Error, Level, OpenOptions, Primary};
 use outlive_directory::{
     Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, last_surroundings, note_loss,
     refuse_writers, regions_for, was_owner,

@@ -11,7 +11,8 @@
 
 use std::time::Duration;
 
-use outlive::{Certificate, Suspicion};
+use outlive::Certificate;
+use outlive::reading::Suspicion;
 use outlive_directory::History;
 
 /// A heartbeat may be older than the last confirmed question by this much.

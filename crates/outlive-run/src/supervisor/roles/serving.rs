@@ -5,7 +5,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive::{Condition, Error, OpenOptions};
+use outlive::status::Condition;
+use outlive::{Error, OpenOptions};
 use outlive_directory::{Owned, RunError, clock, note_loss};
 
 use super::hooks::Hook;
@@ -319,7 +320,7 @@ impl Supervisor<'_> {
     fn region_has_lost(&self, held: &Held) -> bool {
         let region = self.session.backup(&self.options.name);
         let relation = region.and_then(|mut region| region.relate(&held.directory.lineage()));
-        matches!(relation, Ok(outlive::Relation::Lost))
+        matches!(relation, Ok(outlive::layers::Relation::Lost))
     }
 
     /// A host that is further behind than the region cannot know that it has lost something. Such

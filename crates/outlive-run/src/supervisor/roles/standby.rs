@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
+use outlive::reading::{Follow, Suspicion, TakenOver};
+use outlive::{Backup, BackupOptions, Error, Set, SetKind, TakeoverOptions};
 use outlive_directory::{Chooser, Follower, History, LOST, Owned, RunError, Surroundings, clock};
 
 use super::joining::OWNER_MAY_COME;

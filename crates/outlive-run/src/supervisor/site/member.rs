@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use outlive::membership::{Member, Profile, Reporter, Standing};
-use outlive::{MemberOrders, Session};
+use outlive::Session;
+use outlive::membership::{Member, MemberOrders, Profile, Reporter, Standing};
 use outlive_directory::Instructions;
 
 use super::orders::{Order, Orders, Told};

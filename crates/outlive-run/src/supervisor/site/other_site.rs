@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use outlive::{Error, RegionId};
+use outlive::Error;
+use outlive::status::RegionId;
 use outlive_directory::RunError;
 use outlive_identity::ConnectError;
 

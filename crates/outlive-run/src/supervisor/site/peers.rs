@@ -5,7 +5,8 @@ use std::cell::Cell;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use outlive::{Error, MemberState, MemberView, Session};
+use outlive::status::{MemberState, MemberView};
+use outlive::{Error, Session};
 
 use crate::supervisor::options::RunOptions;
 use crate::supervisor::threads::spawn;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use outlive::{Pace, Paced, PacedError};
+use outlive::layers::{Pace, Paced, PacedError};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::survey::PieceKind;

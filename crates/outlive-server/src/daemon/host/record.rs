@@ -127,7 +127,7 @@ mod in_hex {
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub(super) fn serialize<S: Serializer>(id: &[u8], to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&crate::text::hex(id))
+        to.serialize_str(&hex::encode(id))
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {

@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{RegionId, Session};
+use outlive::Session;
+use outlive::status::RegionId;
 
 use self::api::{Api, ApiError};
 use self::slice::{Claim, GENERATION, Verdict};

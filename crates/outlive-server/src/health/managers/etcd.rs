@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outlive::{EtcdView, StatusView};
+use outlive::status::{EtcdView, StatusView};
 
 use super::{Manager, REDUNDANT, host_in, is_trial, units_by_host};
 use crate::health::{Kind, Problem};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView, UnitView};
+use outlive::status::{CopyDamage, CopyState, RegionMember, RegionView, StatusView, UnitView};
 
 use super::{Mirrored, Part, host, is_given_up, place};
 use crate::health::pairs::only_host;

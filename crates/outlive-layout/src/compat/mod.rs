@@ -1,3 +1,0 @@
-//! What exists only for regions of earlier releases.
-
-pub mod recognise;
