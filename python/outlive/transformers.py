@@ -169,12 +169,11 @@ class _Callback(TrainerCallback):
         self._of_loader = {key: saved.get(key) for key in _order.LOADING} if saved else {}
         self._exported: dict[str, Any] = {}
         try:
-            format_level = self._run.session.format_level()
-            part.log.has_stream = format_level >= _log.FORMAT_LEVEL
+            part.log.has_stream = self._run.session.format_level() >= _log.FORMAT_LEVEL
             if keep_base:
                 part.base = _base.Base({})
             elif saved is None:
-                part.leave_base_out(name, format_level)
+                part.leave_base_out()
             if saved is not None:
                 self._prepare_resume(saved)
         except BaseException:

@@ -171,20 +171,10 @@ class Bell:
 
 
 @pytest.mark.parametrize("release", ["c3a05017"])
-def test_keys_and_events_wait_for_the_end_of_the_upgrade(layers: outlive.testing.Server) -> None:
+def test_an_older_medium_is_raised_and_takes_keys_at_once(layers: outlive.testing.Server) -> None:
+    assert layers.connect().format_level() == 4
     with outlive.Pair("bell", Bell, address="a", size="1MiB", session=layers.connect()) as bell:
-        assert bell.call(Bell.ring, False).wait() == 1
-        for call in bell.call(Bell.ring, True), bell.call(Bell.ring, False, key="k"):
-            with pytest.raises(outlive.Invalid, match=r"level 3: .* `outlive upgrade finish`"):
-                call.wait()
-        assert bell.call(Bell.ring, False).wait() == 2
-        command(layers, "upgrade", "finish", "--yes")
-        # The member asks for the level every second.
-        reply, end = None, time.monotonic() + 60
-        while reply is None and time.monotonic() < end:
-            with contextlib.suppress(outlive.Invalid):
-                reply = bell.call(Bell.ring, True, key="k").wait()
-        assert reply == 3
+        assert [bell.call(Bell.ring, True, key="k").wait() for _ in range(2)] == [1, 1]
 
 
 class Entry(BaseModel):

@@ -28,6 +28,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-heap/src/sys/peek.rs",
     "crates/outlive-heap/src/sys/placeholders.rs",
     "crates/outlive-heap/src/sys/userfaultfd.rs",
+    "crates/outlive-kv/build.rs",
     "crates/outlive-kv/src/memory/allocator.rs",
     "core/outlive-layout/src/checksum/x86_64.rs",
     "core/outlive-media/src/dax/guarded.rs",

@@ -162,14 +162,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_program_that_declares_nothing_opens_an_undeclared_directory() {
+    fn a_directory_is_not_opened_as_checkpoints_whether_it_is_declared_or_not() {
         let directory = Some(Content::Directory);
-        assert!(Declaration::default().checked(None, directory).is_ok());
-        assert!(Declaration::default().checked(directory, directory).is_err());
-        assert!(
-            Declaration::of(Content::Checkpoints)
-                .checked(None, directory)
-                .is_err()
-        );
+        for declared in [None, directory] {
+            let checked = Declaration::default().checked(declared, directory);
+            assert_eq!(checked.unwrap_err(), Content::Directory);
+        }
     }
 }

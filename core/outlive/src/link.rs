@@ -365,6 +365,10 @@ impl Link {
     pub(crate) fn own(&mut self, level: Level, unit_persists: bool) -> std::result::Result<(), LinkError> {
         if let Some(mirrors) = &self.mirrors {
             mirrors.set_commits_persist(level == Level::Persistent);
+            // Only a change makes the mirrors take this owner, and a medium may allow no persist.
+            if self.persist.is_none() {
+                self.endpoint.post_write(self.data.key, 0, &[])?;
+            }
         } else if !unit_persists {
             return Ok(());
         }

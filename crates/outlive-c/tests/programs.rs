@@ -273,22 +273,8 @@ fn pointers_stay_valid_while_a_heap_grows_up_to_its_limit() {
         full.starts_with("31 ") && full.ends_with("a larger max_size"),
         "{full}"
     );
-    assert!(bench.run("./program 40 released").starts_with("31 "));
     assert_eq!(bench.run("./program 40 unlimited"), "40 fits");
-}
-
-#[test]
-fn size_is_the_limit_with_the_headers_of_the_first_release() {
-    let bench = Bench::new();
-    bench.compile("tests/programs/grows.c");
-    let full = bench.run("./program 15 released");
-    assert!(
-        full.starts_with("10 ") && full.ends_with("a larger size"),
-        "{full}"
-    );
-    // A new build of the same source finds the same limit, until it sets another one.
-    assert!(bench.run("./program 15 unlimited").starts_with("10 "));
-    assert_eq!(bench.run("./program 15"), "15 fits");
+    assert_eq!(bench.run("./program 45 shorter"), "45 fits");
 }
 
 #[test]

@@ -199,3 +199,19 @@ fn small_entries_of_a_stream_take_at_most_half_as_much_again_as_in_redis() {
         assert!(each * 2 <= in_redis * 3);
     }
 }
+
+/// 24 tables stand for 16 million items.
+#[test]
+fn a_scripts_reply_is_stopped_before_it_takes_more_than_its_limit() {
+    let _alone = ALONE.lock().unwrap();
+    let script = "local t = {1} for _ = 1, 24 do t = {t, t} end return t";
+    let (mut kv, region) = (Kv::default(), Region::new(ALLOCATOR));
+    let reply = kv.apply(&request::encode(&["EVAL", script, "0"]), NOW);
+    assert!(
+        reply.starts_with(b"-"),
+        "{:.100}",
+        reply.escape_ascii().to_string()
+    );
+    let stats = region.change();
+    assert!(stats.bytes_allocated < 64 << 20, "{stats:?}");
+}

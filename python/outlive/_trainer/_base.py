@@ -17,9 +17,6 @@ from outlive._state import _image
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-FORMAT_LEVEL = 2
-"""Builds of a lower level resume only from steps that have all weights."""
-
 # Torch does not count writes through `.data`, which is how adapters are merged. So each save also
 # compares about this many elements of each weight. Reading all would take longer than a step.
 _SAMPLES = 61

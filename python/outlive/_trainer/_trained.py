@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import TYPE_CHECKING, Any
 
 import outlive
@@ -82,18 +81,10 @@ class Trained:
         self.order.load(state_dict)
         self.added.load(state_dict)
 
-    def leave_base_out(self, name: str, format_level: int) -> None:
+    def leave_base_out(self) -> None:
         """Choose the weights that a new run does not save."""
-        if not (keys := self.adapters.base_keys()):
-            return
-        if format_level >= _base.FORMAT_LEVEL:
+        if keys := self.adapters.base_keys():
             self.base = _base.Base(self._trainer.model.state_dict(), keys)
-            return
-        message = (
-            f"run {name} saves the frozen base model with every step, so that the previous "
-            "release can resume it: runs that begin after `outlive upgrade finish` leave it out"
-        )
-        warnings.warn(message, stacklevel=4)
 
 
 def _trained_names(model: torch.nn.Module) -> list[str]:

@@ -164,15 +164,11 @@ def test_a_new_head_needs_no_seed(tune, train, session, name, tmp_path, monkeypa
     assert not [key for key in saved(session, name)["model"] if "embeddings" in key]
 
 
-@pytest.mark.parametrize("why", ["asked", "level"])
-def test_a_run_that_has_its_base_model_keeps_it(tune, train, monkeypatch, recwarn, why):
+def test_a_run_that_has_its_base_model_keeps_it(tune, train):
     expected = tune(lora(base()))
     expected.train()
-    with monkeypatch.context() as patch, pytest.raises(InterruptedError):
-        if why == "level":
-            patch.setattr(outlive.Session, "format_level", lambda _: 1)
-        train(tune(lora(base()), Crash(2)), keep_base=why == "asked")
-    assert any("upgrade finish" in str(it.message) for it in recwarn) == (why == "level")
+    with pytest.raises(InterruptedError):
+        train(tune(lora(base()), Crash(2)), keep_base=True)
     with pytest.raises(InterruptedError):
         train(tune(lora(base(2)), Crash(4)))
     assert_same(train(tune(lora(base(3)))), expected, STEPS)

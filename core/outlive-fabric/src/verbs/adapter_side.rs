@@ -104,9 +104,9 @@ impl<'a> AdapterSide<'a> {
             }
             return Ok(Some(Source::Memory(ranges)));
         }
-        let address = self
-            .requests_at
-            .ok_or_else(|| no("RDMA to a file needs a client of release 0.3.0 or later"))?;
+        let address = self.requests_at.ok_or_else(|| {
+            no("RDMA to a file needs an address for requests, which this client has not named")
+        })?;
         let pin = adapters.pin_at(address).map_err(|error| no(&error.to_string()))?;
         match exposure.cache(&pin) {
             Ok(cached) => Ok(Some(Source::Cache(cached, Arc::clone(exposure)))),

@@ -358,7 +358,31 @@ pub(crate) fn exists(name: &str) -> ControlError {
 
 #[cfg(test)]
 mod tests {
+    use outlive_layout::catalog::AccessList;
+
     use super::*;
+
+    /// Releases before 0.5.0 recorded no reason for a single copy.
+    #[test]
+    fn a_single_copy_without_a_reason_lacks_mirrors_only_after_a_recovery() {
+        let space = |len| Extent { start: 0, len };
+        let (catalog, mut state) = (Catalog::default(), State::new(space(4 << 20)));
+        let created = Record::RegionCreated {
+            region: outlive_layout::RegionId([1; 16]),
+            name: "r".to_owned(),
+            kind: RegionKind::Checkpoint,
+            size: 1 << 20,
+            slots: 2,
+            max_snapshot: 4096,
+            extents: vec![space(outlive_layout::catalog::footprint(1 << 20).unwrap())],
+            created_ms: 0,
+            access: AccessList::new(["admin".to_owned()], []).unwrap(),
+        };
+        state.apply(&created).unwrap();
+        catalog.replace(1, state, 2_000);
+        assert_eq!(catalog.lacking_mirrors(false), []);
+        assert_eq!(catalog.lacking_mirrors(true), [RegionId([1; 16])]);
+    }
 
     #[test]
     fn changes_on_their_way_count_against_the_room_of_a_snapshot() {

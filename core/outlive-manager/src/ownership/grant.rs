@@ -235,7 +235,7 @@ impl Grants {
         Ok((lock, region))
     }
 
-    /// R12: clients of earlier releases would take a mirror with an older medium for a source.
+    /// R12: a mirror with an older medium must not become a source.
     /// Without it in the grant, readers use the other one, and owners resync it.
     async fn leave_out_reverted(&self, region: &mut ReachedRegion) {
         // A region that has never had an owner has no older state.

@@ -223,13 +223,12 @@ impl Pairs {
         let id = status.id.clone();
         pair.pause = pair.pause.max(status.pause);
         let was_told = pair.is_stopped || pair.asked == Some(Asking::Stop);
-        // A backup that was cut off during the stop reports once more before it ends.
-        let is_late = pair.is_stopped
-            && status.role() == Role::Backup
-            && pair
-                .members
-                .iter()
-                .any(|member| member.status.id == id && !member.has_stopped);
+        // A member that was cut off during the stop reports again before it ends. That undoes the
+        // stop only if it serves, which one that has been replaced does not.
+        let mut known = pair.members.iter().map(|member| &member.status);
+        let serves = status.role() == Role::Primary && known.all(|it| it.generation <= status.generation);
+        let was_missed = |member: &Member| member.status.id == id && !member.has_stopped;
+        let is_late = pair.is_stopped && !serves && pair.members.iter().any(was_missed);
         pair.is_stopped = match request.leaving {
             true => was_told && status.why.is_empty(),
             false => is_late,

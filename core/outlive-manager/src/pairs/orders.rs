@@ -222,7 +222,7 @@ impl Pairs {
         });
         let Some(silent) = done.await else {
             return Err(timed_out(format!(
-                "pair {name:?}: {} did not obey within {} ms, and may still: see `outlive status {name}`; a member of an earlier release never does",
+                "pair {name:?}: {} did not obey within {} ms, and may still: see `outlive status {name}`",
                 late.join(", "),
                 timeout.as_millis()
             )));

@@ -524,6 +524,28 @@ async fn a_stop_outlasts_the_return_of_a_backup_that_was_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_outlasts_the_return_of_a_primary_only_if_that_was_replaced() {
+    for (role, generation, stays) in [
+        (Role::Primary, 3, true),
+        (Role::Unspecified, 0, true),
+        (Role::Primary, 5, false),
+    ] {
+        let pairs = Pairs::default();
+        pairs.report(report(1, Role::Primary, 3, 0), None).await.unwrap();
+        obey(&pairs, 2, Role::Primary).await;
+        tokio::time::sleep(limits::MEMBERS_REPORT + PRESENT).await;
+        leave(&pairs, 2, Role::Primary).await;
+        pairs
+            .direct("p", PairOrder::Stop, Duration::from_secs(1))
+            .await
+            .unwrap();
+        pairs.report(report(1, role, generation, 0), None).await.unwrap();
+        leave(&pairs, 1, Role::Unspecified).await;
+        assert_eq!(pairs.attendance("p").is_stopped, stays, "{role:?} {generation}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_whose_host_has_started_another_one_is_not_called_silent() {
     let pairs = Pairs::default();
     let on = |id, host: &str, boot: &str| {

@@ -68,6 +68,7 @@ async fn fill_catalog(unit: &Unit, regions: u64) {
     let request = AttachRequest {
         proof: SECRET.to_vec(),
         manager: "filler".into(),
+        build: Some(outlive_proto::v1::Build::current()),
         ..AttachRequest::default()
     };
     let attached = admin.attach(request).await.unwrap().into_inner();

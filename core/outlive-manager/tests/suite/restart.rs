@@ -362,6 +362,7 @@ async fn connections_that_the_catalog_does_not_allow_are_stopped_before_anything
         .attach(AttachRequest {
             proof,
             manager: "rogue".into(),
+            build: Some(outlive_proto::v1::Build::current()),
             ..AttachRequest::default()
         })
         .await

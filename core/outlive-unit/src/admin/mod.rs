@@ -627,6 +627,7 @@ mod tests {
                     .attach(Request::new(AttachRequest {
                         proof,
                         manager,
+                        build: Some(outlive_proto::v1::Build::current()),
                         ..AttachRequest::default()
                     }))
                     .await

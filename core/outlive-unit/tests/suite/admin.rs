@@ -42,6 +42,7 @@ fn only_who_knows_the_secret_attaches() {
         let request = AttachRequest {
             proof: proof.to_vec(),
             manager: "impostor".into(),
+            build: Some(outlive_proto::v1::Build::current()),
             ..AttachRequest::default()
         };
         let outcome = rig.call(async |mut admin| admin.attach(request).await);
@@ -68,6 +69,7 @@ fn a_manager_that_comes_back_does_not_supersede_its_successor() {
             proof: SECRET.to_vec(),
             instance: instance.to_vec(),
             again,
+            build: Some(outlive_proto::v1::Build::current()),
             ..AttachRequest::default()
         };
         rig.call(async |mut admin| admin.attach(request).await)
@@ -89,6 +91,7 @@ fn only_one_of_several_managers_takes_the_place_of_another_one() {
         let request = AttachRequest {
             proof: SECRET.to_vec(),
             after: Some(after),
+            build: Some(outlive_proto::v1::Build::current()),
             ..AttachRequest::default()
         };
         rig.call(async |mut admin| admin.attach(request).await)

@@ -67,6 +67,7 @@ fn who_attaches_and_who_may_not() {
     let request = AttachRequest {
         proof: b"guess".to_vec(),
         manager: "impostor".into(),
+        build: Some(outlive_proto::v1::Build::current()),
         ..AttachRequest::default()
     };
     rig.call(async |mut admin| admin.attach(request).await)

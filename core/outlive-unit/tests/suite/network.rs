@@ -114,6 +114,7 @@ fn attach() -> AttachRequest {
     AttachRequest {
         proof: Vec::new(),
         manager: "says what it likes".into(),
+        build: Some(outlive_proto::v1::Build::current()),
         ..AttachRequest::default()
     }
 }

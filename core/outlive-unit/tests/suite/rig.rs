@@ -80,6 +80,7 @@ impl Rig {
         let request = AttachRequest {
             proof: SECRET.to_vec(),
             manager: "test".into(),
+            build: Some(outlive_proto::v1::Build::current()),
             ..AttachRequest::default()
         };
         self.call(async |mut admin| admin.attach(request).await).unwrap()

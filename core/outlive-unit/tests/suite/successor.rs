@@ -205,6 +205,7 @@ fn elect(rig: &mut Rig, keep_standby_tickets: bool) -> Vec<TicketHolder> {
     let request = AttachRequest {
         keep_standby_tickets,
         proof: SECRET.to_vec(),
+        build: Some(outlive_proto::v1::Build::current()),
         ..AttachRequest::default()
     };
     let attached = rig.call(async |mut admin| admin.attach(request).await).unwrap();

@@ -94,6 +94,11 @@ impl Ops {
         Some(Completion { op, result })
     }
 
+    /// Whether the oldest operation lacks an answer that counts.
+    pub(super) fn lacks_answer(&self) -> bool {
+        self.waiting.front().is_some_and(|front| front.answer.is_none())
+    }
+
     /// The oldest operation, if some mirror has completed it and others have not: since when those
     /// are late, how long the faster one took, and which have completed it.
     pub(super) fn late(&self) -> Option<(Instant, Duration, Members)> {

@@ -280,7 +280,8 @@ mod tests {
         let whole = vec![member("a", primary, 5), member("b", backup, 5)];
         assert_eq!(said(whole.clone(), unit()), "ok          nothing needs attention");
         // A member that has ended still reports its last role.
-        let ended = vec![member("a", primary, 9000), member("b", backup, 5)];
+        let mut ended = vec![member("a", primary, 9000), member("b", backup, 5)];
+        ended[0].set_state(v1::MemberState::Gone);
         assert!(said(ended, unit()).starts_with("NO PRIMARY "));
         assert!(said(vec![member("a", primary, 5)], unit()).starts_with("NO BACKUP "));
         let mut full = whole.clone();

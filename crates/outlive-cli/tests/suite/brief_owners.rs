@@ -14,7 +14,6 @@ fn a_closed_plain_region_needs_no_reader_and_other_contents_are_still_refused() 
     let _processes = site.start();
     let context = Context::load(&site.world.path("context.json")).unwrap();
     let session = Session::connect(&context).unwrap();
-    session.finish_upgrade().unwrap();
     let brief = |name| BriefUse::connect(&context, SessionOptions::default(), name).unwrap();
     let (spec, options) = (RegionSpec::checkpoint(2 << 20).copies(2), OpenOptions::default());
 

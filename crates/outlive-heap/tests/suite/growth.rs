@@ -11,9 +11,8 @@ fn part(heap: &mut Heap, number: u8) -> &mut [u8] {
 
 #[test]
 fn nothing_moves_and_the_standby_follows() {
-    let starts = [Server::in_memory];
-    for (options, start) in each_finder().flat_map(|it| starts.map(|start| (it.clone(), start))) {
-        let server = start("64MiB");
+    for options in each_finder() {
+        let server = Server::in_memory("64MiB");
         let (session, process) = (server.session(), server.process());
         let mut heap = own(&process.session(), &options);
         let mut standby = open(&session, "b");
@@ -125,10 +124,10 @@ fn outgrow(heap: &mut Heap, root: &str, bytes: usize) -> u64 {
 
 #[test]
 fn a_growth_costs_what_changed() {
-    let server = outlive_testing::Server::in_memory("96MiB");
+    let server = Server::in_memory("96MiB");
     let session = server.session();
     let mut heap = own(&session, &options("a"));
-    commit(&mut heap);
+    outgrow(&mut heap, "before", 1 << 20);
     let (mut standby, snapshot) = (open(&session, "b"), newest_snapshot(&session));
     assert!(outgrow(&mut heap, "after", 2 << 20) < 1000);
     commit(&mut heap);

@@ -1,7 +1,7 @@
 //! Converts between replies and Lua's values, by the rules of Redis. No metamethod is called.
 
 use bytes::Bytes;
-use mlua::{LuaString, Result, Table, Value};
+use mlua::{Either, LuaString, Result, Table, Value};
 
 use super::budget::{MAX_DEPTH, VALUE_WORK};
 use super::native::Native;
@@ -9,7 +9,7 @@ use super::numbers::{general, number_of, truncated};
 use crate::limits::MAX_REPLY_BYTES;
 use crate::memory::{Meter, afford};
 use crate::number::float;
-use crate::reply::{ITEM_BYTES, LONG_BYTES, Reply};
+use crate::reply::{ITEM_BYTES, LONG_BYTES, Reply, length};
 
 /// The reply of a command, as the script sees it.
 pub(super) fn to_lua(call: &Native<'_>, reply: Reply) -> Result<Value> {
@@ -59,21 +59,28 @@ fn entries(call: &Native<'_>, tag: &str, mut items: impl Iterator<Item = Reply>)
 
 /// The result of a script, as the reply for a client that speaks RESP3 or not.
 pub(super) fn from_lua(call: &Native<'_>, value: Value, resp3: bool) -> Result<Reply> {
-    let (bytes, meter) = (0, Meter::default());
     let mut builder = Builder {
         call,
         resp3,
-        bytes,
-        meter,
+        bytes: 0,
+        meter: Meter::default(),
     };
-    let reply = builder.reply(value, 0)?;
+    let reply = match builder.scalar(value, 0)? {
+        Either::Left(reply) => reply,
+        Either::Right(table) => {
+            let mut encoded = Vec::new();
+            builder.collection(&table, 1, &mut encoded)?;
+            Reply::Encoded(encoded)
+        }
+    };
     if builder.bytes > LONG_BYTES {
-        // It is copied when it is encoded, and again if a session keeps it.
+        // It is copied when it is sent, and again if a session keeps it.
         afford(2 * builder.bytes).map_err(|error| call.budget.stop(error))?;
     }
     Ok(reply)
 }
 
+/// Encodes collections as it walks them. A tree of replies would take many times their size.
 struct Builder<'a> {
     call: &'a Native<'a>,
     resp3: bool,
@@ -83,9 +90,10 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    fn reply(&mut self, value: Value, depth: usize) -> Result<Reply> {
+    /// The reply for a value, unless that is a collection.
+    fn scalar(&mut self, value: Value, depth: usize) -> Result<Either<Reply, Table>> {
         self.count(ITEM_BYTES)?;
-        Ok(match value {
+        Ok(Either::Left(match value {
             Value::String(text) => Reply::Bulk(self.copy(&text)?),
             Value::Integer(number) => Reply::Int(number),
             Value::Number(number) => Reply::Int(truncated(number)),
@@ -94,16 +102,16 @@ impl Builder<'_> {
             }
             Value::Boolean(true) => Reply::Int(1),
             Value::Table(_) if depth == MAX_DEPTH => Reply::Error("ERR reached lua stack limit".into()),
-            Value::Table(table) => match self.scalar(&table)? {
+            Value::Table(table) => match self.typed(&table)? {
                 Some(reply) => reply,
-                None => self.collection(&table, depth + 1)?,
+                None => return Ok(Either::Right(table)),
             },
             _ => Reply::Nil,
-        })
+        }))
     }
 
     /// The reply for a table whose field names a type, such as `{ok = "OK"}`.
-    fn scalar(&mut self, table: &Table) -> Result<Option<Reply>> {
+    fn typed(&mut self, table: &Table) -> Result<Option<Reply>> {
         Ok(Some(if let Value::String(text) = table.raw_get("err")? {
             let text = self.copy(&text)?;
             Reply::Error(
@@ -134,24 +142,40 @@ impl Builder<'_> {
         }))
     }
 
-    fn collection(&mut self, table: &Table, depth: usize) -> Result<Reply> {
-        let (mut items, budget) = (Vec::new(), self.call.budget);
-        let mut add = |value| self.reply(value, depth).map(|reply| items.push(reply));
-        let typed: fn(Vec<Reply>) -> Reply = if let Value::Table(map) = table.raw_get("map")? {
+    fn collection(&mut self, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+        // The length is known only at the end, and is rarely another one than this.
+        let start = out.len();
+        length(out, b'*', table.raw_len());
+        let (head, mut items) = (start..out.len(), 0);
+        let mut add = |value| {
+            items += 1;
+            match self.scalar(value, depth)? {
+                Either::Left(reply) => reply.write(out),
+                Either::Right(table) => self.collection(&table, depth + 1, out)?,
+            }
+            Result::Ok(())
+        };
+        let sign = if let Value::Table(map) = table.raw_get("map")? {
             for entry in map.pairs() {
                 let (key, value) = entry?;
                 add(key)?;
                 add(value)?;
             }
-            Reply::Map
+            b'%'
         } else if let Value::Table(set) = table.raw_get("set")? {
             set.pairs::<_, bool>().try_for_each(|entry| add(entry?.0))?;
-            Reply::Set
+            b'~'
         } else {
             table.sequence_values().try_for_each(|item| add(item?))?;
-            Reply::Array
+            b'*'
         };
-        budget.check().map(|()| self.either(Reply::Array, typed, items))
+        let (sign, mut line) = (if self.resp3 { sign } else { b'*' }, Vec::new());
+        length(&mut line, sign, if sign == b'%' { items / 2 } else { items });
+        if line.len() != head.len() {
+            self.call.spend(out.len() - start)?;
+        }
+        out.splice(head, line);
+        self.call.budget.check()
     }
 
     fn either<T>(&self, resp2: fn(T) -> Reply, resp3: fn(T) -> Reply, value: T) -> Reply {

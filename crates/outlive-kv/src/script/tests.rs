@@ -128,6 +128,19 @@ fn a_reply_is_bounded_and_garbage_is_freed() {
     assert!(kv.local().scripts.heap_bytes() < 1 << 20);
 }
 
+/// Keys with one hash come out of a table in an order that depends only on that of their insertion.
+#[test]
+fn strings_that_differ_in_any_byte_have_different_hashes() {
+    let script = "local function order(first) \
+            local jobs, numbers = {}, {} \
+            for n = 10, 73 do jobs[first .. n .. ('x'):rep(1000)] = n end \
+            for _, n in pairs(jobs) do numbers[#numbers + 1] = n end \
+            return table.concat(numbers) \
+        end \
+        return order('a') == order('b') and 'alike' or 'different'";
+    check(&mut patient(), script, "different");
+}
+
 /// A test's thread has the 2 MiB of stack that a member's threads have.
 #[test]
 fn recursion_and_extreme_arguments_are_errors() {

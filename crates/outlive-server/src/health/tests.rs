@@ -123,6 +123,12 @@ fn site(members: &[(&str, &str, &str)]) -> v1::StatusResponse {
     }
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "the type of the field")]
+fn only(condition: v1::Condition) -> Option<v1::Conditions> {
+    let held = vec![condition.into()];
+    Some(v1::Conditions { held })
+}
+
 fn said(status: v1::StatusResponse) -> String {
     problems(&status.into()).iter().map(ToString::to_string).collect()
 }
@@ -301,6 +307,7 @@ fn a_member_that_is_cut_off_with_a_mirror_may_serve() {
     let is_unknown = |change: fn(&mut v1::StatusResponse)| {
         let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
         status.pairs[0].members[0].set_state(v1::MemberState::Gone);
+        status.pairs[0].members[0].conditions = only(v1::Condition::Silent);
         status.regions[0].owner_alive = false;
         status.regions[0].members.truncate(2);
         status.regions[0].members[0].reachable = false;
@@ -501,6 +508,7 @@ fn a_member_whose_history_parts_is_named_and_no_command_overwrites_the_region() 
         let member = &mut status.pairs[0].members[members - 1];
         member.set_state(v1::MemberState::Holding);
         member.missing = format!("{}: it has more", outlive::status::Condition::Forked.words());
+        member.conditions = only(v1::Condition::Forked);
         member.held = Some(v1::HeldState::default());
         let problem = problems(&status.into()).remove(0);
         assert!(

@@ -59,6 +59,7 @@ fn run(input: &[u8]) {
         let attach = v1::AttachRequest {
             proof: SECRET.to_vec(),
             manager: "fuzz".into(),
+            build: Some(v1::Build::current()),
             ..v1::AttachRequest::default()
         };
         let attached: AttachResponse = grpc::typed(&routes, &path("Attach"), None, &attach)

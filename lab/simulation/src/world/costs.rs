@@ -1,4 +1,4 @@
-//! Counts round trips and traffic between three hosts, without faults.
+//! Counts round trips and traffic between three hosts.
 //!
 //! Every message takes the same virtual time, and nothing else takes much. So the duration of an
 //! operation gives its sequential round trips, including those from the manager to the units. The
@@ -53,6 +53,8 @@ pub enum Workload {
     Appends,
     /// The traffic of standbys at 100 small writes a second.
     Standbys,
+    /// The reads that are answered although their connections are reset.
+    Resets(super::Medium),
 }
 
 impl Subject for Costs {
@@ -90,6 +92,9 @@ impl Subject for Costs {
 }
 
 fn play(seed: u64, workload: Workload) -> Result<Counts> {
+    if let Workload::Resets(medium) = workload {
+        return Ok([("reads answered".into(), super::resets::play(seed, medium, &SITE)?)].into());
+    }
     let round_trip = if workload == Workload::Appends { FAR } else { NEAR };
     let mut site = Site::start_on(Networks::of_zones(seed, UNITS, round_trip / 2), &SITE);
     let session = connect(&site.networks, Actor::Clients);
@@ -104,7 +109,7 @@ fn play(seed: u64, workload: Workload) -> Result<Counts> {
     )?;
     match workload {
         Workload::Appends => appends(&session),
-        Workload::Standbys => Ok(Counts::from([
+        _ => Ok(Counts::from([
             (
                 "bytes of a follower of updates".into(),
                 follower(&site, &session, Follow::Updates)?,

@@ -70,6 +70,7 @@ mod pipe;
 mod plan;
 mod polling;
 mod region_churn;
+mod resets;
 mod rot;
 mod script;
 mod unit;
@@ -89,6 +90,7 @@ pub use drills::{Drill, Drills};
 pub use hosts::{AfterRot, HostFault, HostPlan, Hosts, Victim};
 pub use joins::{JoinPlan, Joins};
 pub use plan::{Fault, Plan, Planned, UnitEnd};
+pub use resets::Medium;
 
 /// The former name of [`Actor`].
 #[deprecated = "use `Actor`"]

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::{counted, text};
 
-fn report_of(workload: &str) -> String {
+fn report_of(workload: impl Into<serde_json::Value>) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_costs"));
-    command.args(["run", "--seed", "1", "--plan", &json!(workload).to_string()]);
+    command.args(["run", "--seed", "1", "--plan", &workload.into().to_string()]);
     let output = command.output().expect("the simulation runs");
     assert!(output.status.success(), "{}", text(&output));
     text(&output)
@@ -40,5 +40,15 @@ fn a_standby_follows_100_small_writes_a_second_with_less_than_100_kb() {
         // The sets alone take the lower bound.
         let bytes = counted(&report, &format!("bytes of {standby}"));
         assert!((12_000..100_000).contains(&bytes), "{standby}: {report}");
+    }
+}
+
+#[test]
+fn a_read_is_answered_whenever_its_connections_are_reset_on_each_kind_of_medium() {
+    for medium in ["memory", "file", "dax"] {
+        assert_eq!(
+            counted(&report_of(json!({ "resets": medium })), "reads answered"),
+            32
+        );
     }
 }

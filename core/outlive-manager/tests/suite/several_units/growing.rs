@@ -6,13 +6,9 @@ use super::*;
 
 const WITHOUT_B: [(usize, CopyState); 3] = [(A, InSync), (B, Away), (C, InSync)];
 
-/// A site at the newest format level with the region `r`, and the connections of its owner.
+/// A site with the region `r`, and the connections of its owner.
 async fn owned(copies: u32, min_copies: u32) -> (Site, Vec<Data>) {
     let site = Site::new().await;
-    site.unit_calls()
-        .finish_upgrade(FinishUpgradeRequest {})
-        .await
-        .unwrap();
     let request = CreateRegionRequest {
         copies,
         min_copies,

@@ -87,16 +87,9 @@ async fn only_a_single_copy_that_is_known_to_be_the_default_is_mirrored_when_a_t
         };
         create(&site.client, request).await.unwrap().id
     };
-    // The first format level records no reason, as earlier releases did not.
-    let earlier = single("earlier", 0, &[]).await;
-    site.unit_calls()
-        .finish_upgrade(FinishUpgradeRequest {})
-        .await
-        .unwrap();
     let asked = single("asked", 1, &[]).await;
     single("asked-later", 0, &[]).await;
     site.set_copies("asked-later", 1, 0).await.unwrap();
-    single("replaces-earlier", 0, &earlier).await;
     single("replaces-asked", 0, &asked).await;
     let default = single("default", 0, &[]).await;
     single("replaces-default", 0, &default).await;
@@ -121,5 +114,5 @@ async fn only_a_single_copy_that_is_known_to_be_the_default_is_mirrored_when_a_t
     .await;
     assert_eq!(named(is_mirrored).await, ["default", "last", "replaces-default"]);
     let is_unexplained = |region: &Region| region.single_copy.as_ref().is_some_and(|it| !it.is_intended);
-    assert_eq!(named(is_unexplained).await, ["earlier", "replaces-earlier"]);
+    assert!(named(is_unexplained).await.is_empty());
 }

@@ -133,7 +133,6 @@ async fn a_move_that_cannot_work_or_would_depend_on_one_zone_is_refused() {
     };
     assert_eq!(placed(&site, large).await, [A, B, C]);
     let refusal = async |from, to| site.move_member("r", from, to).await.unwrap_err().message;
-    assert!(refusal(B, C).await.contains("upgrade finish"));
     site.set_zones("xyzxy").await;
     for (from, to, why) in [
         (B, D, "zone x would hold most"),

@@ -88,26 +88,3 @@ async fn connections_that_lost_their_right_meanwhile_are_stopped() {
     site.agreed().await;
     allowed.read(0, 1).unwrap();
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_region_cannot_grow_without_one_of_its_copies_before_the_upgrade_is_finished() {
-    let mut site = Site::new().await;
-    site.create("r").await.unwrap();
-    site.open("r", "p").await.unwrap();
-    site.close(B).await;
-    let refused = site.client.resize("r", 2 * MIB, 1).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::UnitUnreachable);
-    assert!(
-        refused.message.contains("`outlive upgrade finish`"),
-        "{}",
-        refused.message
-    );
-    site.reopen(B).await;
-    site.until("it can grow", async || {
-        site.client.resize("r", 2 * MIB, 1).await.is_ok()
-    })
-    .await;
-    let opened = site.all_granted("r", site.reconnect_owner("r", 1).await).await;
-    let lens: Vec<_> = connect(&opened).iter().map(|data| data.len).collect();
-    assert_eq!(lens, [2 * MIB, 2 * MIB, WITNESS_BYTES]);
-}

@@ -98,10 +98,6 @@ async fn blank(site: &mut Site, place: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_outlasts_all_other_members_of_its_region() {
     let mut site = Site::new().await;
-    site.unit_calls()
-        .finish_upgrade(FinishUpgradeRequest {})
-        .await
-        .unwrap();
     for name in ["gone", "replaced", "new"] {
         site.create(name).await.unwrap();
     }
@@ -126,12 +122,16 @@ async fn a_deletion_outlasts_all_other_members_of_its_region() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_that_returns_before_the_upgrade_is_finished_gets_a_name_of_its_own() {
+async fn a_single_copy_that_returns_after_its_deletion_gets_a_name_of_its_own() {
     let mut site = Site::new().await;
-    site.create("r").await.unwrap();
+    let single = CreateRegionRequest {
+        copies: 1,
+        ..mirrored("r")
+    };
+    create(&site.client, single).await.unwrap();
+    assert_eq!(site.catalog(A).await.unwrap().regions().len(), 1);
     let copy = copy(&mut site, A).await;
     site.client.delete("r").await.unwrap();
-    blank(&mut site, B).await;
     let again = site.create("r").await.unwrap();
     site.agreed().await;
 

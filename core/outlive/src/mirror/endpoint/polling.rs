@@ -50,6 +50,9 @@ impl Mirrors {
         }
         self.mark_late();
         self.reconcile_view();
+        if self.failure.is_none() && self.is_stuck() {
+            self.fail("no mirror that is left can answer an operation");
+        }
         if self.failure.is_none() {
             self.repair();
         }
@@ -60,6 +63,17 @@ impl Mirrors {
             self.attempt(index, Connection::send_posted);
         }
         self.watch_output();
+    }
+
+    /// Whether the oldest operation can never complete. The owner's heartbeats would still arrive,
+    /// so nobody would take over from an owner that answers nothing.
+    fn is_stuck(&self) -> bool {
+        let mut connections = self
+            .members
+            .iter()
+            .filter_map(|member| member.connection.as_ref());
+        let has_it = |it: &Connection| it.oldest_op().is_some_and(|oldest| oldest <= self.ops.first());
+        self.ops.lacks_answer() && !connections.any(has_it)
     }
 
     fn complete(&mut self, index: usize, result: Answer) {
@@ -102,7 +116,8 @@ impl Mirrors {
             .unwrap_or_default()
             .or(self.quorum.in_sync())
             .or(self.late());
-        let counts = !self.owns || counting.contains(index);
+        // Before the owner's first view, only the lead gets operations.
+        let counts = self.quorum.in_sync().is_empty() || counting.contains(index);
         let others = counting.and(self.writing());
         if let Err(refusal) = &result
             && self.owns

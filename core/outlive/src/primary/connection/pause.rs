@@ -19,7 +19,7 @@ use crate::primary::shared::PrimaryShared;
 use crate::primary::wait::target::Target;
 use crate::{Error, Result};
 
-/// Marks the heartbeats of a pause. Standbys of release 0.3.0 know only the first bit.
+/// Marks the heartbeats of a pause.
 pub(in crate::primary) const PAUSE_BITS: u64 = LOSSY_BIT | PAUSE_BIT;
 
 /// Whether a primary takes new sets, and which thread replaces a lost connection.

@@ -47,6 +47,7 @@ async fn pin_region(unit: &Unit, data_start: u64) -> Cached {
     let mut admin = unit.admin_client();
     let attach = AttachRequest {
         proof: SECRET.to_vec(),
+        build: Some(outlive_proto::v1::Build::current()),
         ..Default::default()
     };
     let manager_generation = admin

@@ -167,6 +167,7 @@ fn a_standby_does_not_vouch_for_the_ports_of_its_own_host() {
 fn an_active_manager_without_the_list_is_blamed_for_its_unprobed_standbys() {
     let mut unprobed = standby("b");
     unprobed.obstacle = "the active manager does not reach it at an address in --manager".to_owned();
+    unprobed.has_list = Some(true);
     let mut status = site(&[unprobed]);
     status.managers.as_mut().unwrap().listed.clear();
     let problem = Health::of(&status.into()).problems.remove(0);

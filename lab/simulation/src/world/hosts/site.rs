@@ -39,15 +39,16 @@ impl Site {
     }
 
     pub(in crate::world) fn start_on(networks: Arc<Networks>, plan: &HostPlan) -> Self {
+        Self::start_with(networks, plan, Persistence::AfterFlush)
+    }
+
+    pub(in crate::world) fn start_with(
+        networks: Arc<Networks>,
+        plan: &HostPlan,
+        persistence: Persistence,
+    ) -> Self {
         let breaker = Arc::new(Breaker::default());
-        let unit = |host| {
-            UnitHost::new(
-                host,
-                Arc::clone(&networks),
-                Arc::clone(&breaker),
-                Persistence::AfterFlush,
-            )
-        };
+        let unit = |host| UnitHost::new(host, Arc::clone(&networks), Arc::clone(&breaker), persistence);
         let manager = |host| ManagerHost::on(host, Arc::clone(&networks));
         let mut site = Self {
             units: (0..UNITS).map(unit).collect(),
