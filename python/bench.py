@@ -1,23 +1,22 @@
-"""What saving and loading a model costs, beside torch and safetensors, in turns in one run.
+"""What saving and loading cost in Python, beside torch, safetensors and numpy.
 
-    target/python/venv/bin/pip install torch numpy safetensors
-    OUTLIVE_COMMAND=target/release/outlive target/python/venv/bin/python python/bench.py
-
-The package must be built with optimisation: `maturin develop --release`.
+`cargo xtask peers python` runs this, and makes a table of its lines. The package must be built with
+optimisation, as by `pip install ./python`.
 """
 
 from __future__ import annotations
 
 import argparse
-import itertools
+import contextlib
+import json
 import os
-import statistics
 import tempfile
 import time
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import numpy as np
 import safetensors.torch
 import torch
 import torch.distributed.checkpoint as dcp
@@ -26,23 +25,38 @@ import outlive.testing
 import outlive.torch
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
-TENSORS = 64
 # Rounds that do not count: both slots, and each file, are written for the first time.
 WARM_UP = 2
 # After `dcp.async_save`, its thread frees the copy and holds the interpreter's lock meanwhile.
 PAUSE_SECONDS = 0.5
-
-Cases = dict[str, "Callable[[], tuple[float, ...]]"]
-"""Each case returns its times, in seconds."""
+MB = 1_000_000
 
 
-def timed(act: Callable[[], object]) -> float:
-    """Return how long something takes, in seconds."""
-    began = time.perf_counter()
-    act()
-    return time.perf_counter() - began
+class Times:
+    """The seconds that each act has taken, round by round."""
+
+    def __init__(self, size: int, subject: str) -> None:
+        """All acts concern `size` bytes."""
+        self._size, self._subject = size, subject
+        self._seconds: dict[str, list[float]] = {}
+
+    @contextlib.contextmanager
+    def of(self, act: str) -> Iterator[None]:
+        """Time a block."""
+        began = time.perf_counter()
+        yield
+        self._seconds.setdefault(act, []).append(time.perf_counter() - began)
+
+    def compare(self, ours: str, theirs: str, target: float | None = None) -> None:
+        """Print the rates of two acts, and the ratio that the first should reach."""
+        rates = {
+            side: [self._size / seconds for seconds in self._seconds[act][WARM_UP:]]
+            for side, act in {"ours": ours, "theirs": theirs}.items()
+        }
+        row = {"case": f"{ours}, {self._subject}", "peer": theirs, "target": target, **rates}
+        print(json.dumps(row), flush=True)
 
 
 def synced(path: Path) -> None:
@@ -51,121 +65,123 @@ def synced(path: Path) -> None:
         os.fsync(file.fileno())
 
 
-def saves(runs: dict[str, outlive.torch.Run], model: torch.nn.Module, folder: Path) -> Cases:
-    """Measure how long a loop stands still for a save, and when that survives a loss of power."""
-    state = model.state_dict()
+def model_of(tensors: int, size: int) -> torch.nn.Module:
+    """Return a model with so many weights, in layers of at most 100."""
+    weights = [torch.randn(size // 4 // tensors) for _ in range(tensors)]
+    layers = (weights[at : at + 100] for at in range(0, tensors, 100))
+    return torch.nn.ModuleList(map(torch.nn.ParameterList, layers))
 
-    def ours(run: outlive.torch.Run) -> Callable[[], tuple[float, float]]:
-        def save() -> tuple[float, float]:
-            stood = timed(lambda: run.save(run.step + 1))
-            return stood, stood + timed(run.settle)
 
-        return save
+def states(server: outlive.testing.Server, folder: Path, tensors: int, size: int, rounds: int) -> None:
+    """Compare the saves and loads of one model."""
+    model, session = model_of(tensors, size), server.connect()
+    times = Times(size, f"{tensors} tensors, {size // MB} MB")
+    state, file = model.state_dict(), folder / "weights"
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.0)
 
-    def asynchronous() -> tuple[float, float]:
-        begun = []
-        options = {"checkpoint_id": folder / "async", "no_dist": True}
-        stood = timed(lambda: begun.append(dcp.async_save(model.state_dict(), **options)))
-        rest = timed(begun.pop().result)
-        time.sleep(PAUSE_SECONDS)
-        return stood, stood + rest
+    def run_of(name: str, *, lend: bool = False) -> outlive.torch.Run:
+        options = {"keep": 1, "older": 0, "lend": lend, "session": session}
+        return outlive.torch.Run(name, model=model, optimizer=optimizer, **options)
 
-    def file(name: str, save: Callable[[Path], object]) -> tuple[float, float]:
-        stood = timed(lambda: save(folder / name))
-        return stood, stood + timed(lambda: synced(folder / name))
-
-    # As with Outlive's two slots, a crash during a save leaves the state before it.
-    slots = itertools.cycle(["by-hand-0", "by-hand-1"])
-
-    def by_hand(path: Path) -> None:
-        with path.open("r+b" if path.exists() else "wb") as to:
-            for tensor in state.values():
-                to.write(tensor.view(torch.uint8).numpy())
-
-    return {
-        **{name: ours(run) for name, run in runs.items()},
-        "dcp.async_save": asynchronous,
-        "torch.save, fsync": lambda: file("torch", lambda path: torch.save(state, path)),
-        "safetensors, fsync": lambda: file(
-            "safetensors", lambda path: safetensors.torch.save_file(state, path)
-        ),
-        "write, fsync": lambda: file(next(slots), by_hand),
+    with run_of("copies") as copies, run_of("lends", lend=True) as lends:
+        for step in range(1, WARM_UP + rounds + 1):
+            with times.of("Run.save until durable"):
+                with times.of("the stall of Run.save"):
+                    copies.save(step)
+                copies.settle()
+            with times.of("the stall with lend=True"):
+                lends.save(step)
+            lends.settle()
+            with times.of("a clone of each tensor"):
+                clones = {name: tensor.clone() for name, tensor in model.state_dict().items()}
+            del clones
+            with times.of("safetensors and fsync"):
+                safetensors.torch.save_file(model.state_dict(), file)
+                synced(file)
+            with times.of("torch.save and fsync"):
+                torch.save(model.state_dict(), folder / "pickle")
+                synced(folder / "pickle")
+            with times.of("dcp.async_save"):
+                saving = dcp.async_save(state, checkpoint_id=folder / "dcp", no_dist=True)
+            saving.result()
+            time.sleep(PAUSE_SECONDS)
+    sessions = {
+        "load_into": session,
+        "load_into over TCP": outlive.connect(server.context, shared_memory=False),
     }
+    for _ in range(WARM_UP + rounds):
+        for act, through in sessions.items():
+            with times.of(act):
+                outlive.torch.load_into({"parts": {"model": state}}, "copies", session=through)
+        with times.of("safetensors"):
+            for name, found in safetensors.torch.load_file(file).items():
+                state[name].copy_(found)
+        del found
+        with times.of("resuming a Run"):
+            resumed = run_of("copies")
+        resumed.close()
+    for name in ("copies", "lends"):
+        outlive.torch.delete(name, session=session)
+    times.compare("the stall of Run.save", "a clone of each tensor", 0.3)
+    times.compare("the stall of Run.save", "dcp.async_save")
+    times.compare("the stall with lend=True", "dcp.async_save")
+    times.compare("Run.save until durable", "safetensors and fsync", 1)
+    times.compare("Run.save until durable", "torch.save and fsync")
+    times.compare("load_into", "safetensors", 1)
+    times.compare("load_into over TCP", "safetensors")
+    times.compare("resuming a Run", "load_into", 0.7)
 
 
-def loads(state: dict[str, torch.Tensor], server: outlive.testing.Server, folder: Path) -> Cases:
-    """Measure a load into a model that is there."""
-    session, remote = server.connect(), outlive.connect(server.context, shared_memory=False)
+def arrays(server: outlive.testing.Server, folder: Path, size: int, rounds: int) -> None:
+    """Compare the loads of one array."""
+    array, session = np.random.default_rng(0).random(size // 8), server.connect()
+    times, file = Times(size, f"{size // MB} MB"), folder / "array.npy"
+    np.save(file, array)
+    synced(file)
+    with session.open("array", size=2 * size + MB, max_snapshot=size, slots=2) as region:
+        region.save(array)
+    with session.heap("heap", size=size + MB) as heap:
+        heap.array("array", array.shape)[:] = array
+        heap.commit()
 
-    def load_into(session: outlive.Session) -> tuple[float]:
-        wanted = {"parts": {"model": state}}
-        return (timed(lambda: outlive.torch.load_into(wanted, "copies", session=session)),)
+    def open_heap() -> outlive.Heap:
+        return session.heap("heap", size=size + MB)
 
-    def copy(load: Callable[[], dict[str, torch.Tensor]]) -> tuple[float]:
-        return (timed(lambda: [state[name].copy_(found) for name, found in load().items()]),)
-
-    return {
-        "outlive.torch.load_into": lambda: load_into(session),
-        "the same over TCP": lambda: load_into(remote),
-        "outlive.torch.load, copied": lambda: copy(
-            lambda: outlive.torch.load("copies", session=session)["parts"]["model"]
-        ),
-        "safetensors, from the page cache": lambda: copy(
-            lambda: safetensors.torch.load_file(folder / "safetensors")
-        ),
+    acts: dict[str, Callable[[], object]] = {
+        "session.load": lambda: session.load("array"),
+        "numpy.load": lambda: np.load(file),
+        "opening a heap": open_heap,
+        "numpy.fromfile": lambda: np.fromfile(file),
     }
-
-
-def compare(columns: list[str], cases: Cases, rounds: int) -> dict[str, list[float]]:
-    """Let the cases take turns. Print and return the medians of each."""
-    times = [{name: case() for name, case in cases.items()} for _ in range(WARM_UP + rounds)]
-    print(f"\n{'':34}" + "".join(f"{column:>30}" for column in columns))
-    medians = {}
-    for name in cases:
-        series = list(zip(*(of_round[name] for of_round in times[WARM_UP:]), strict=True))
-        medians[name] = [statistics.median(column) for column in series]
-        cells = (
-            f"{median * 1e3:.1f} ms ({min(column) * 1e3:.0f} to {max(column) * 1e3:.0f})"
-            for median, column in zip(medians[name], series, strict=True)
-        )
-        print(f"{name:34}" + "".join(f"{cell:>30}" for cell in cells), flush=True)
-    return medians
+    for _ in range(WARM_UP + rounds):
+        for act, load in acts.items():
+            with times.of(act):
+                loaded = load()
+            if isinstance(loaded, outlive.Heap):
+                loaded.close()
+            del loaded
+    for name in ("array", "heap"):
+        session.delete(name)
+    times.compare("session.load", "numpy.load", 0.6)
+    times.compare("opening a heap", "numpy.fromfile", 0.5)
 
 
 def main() -> None:
-    """Compare everything for one size."""
+    """Compare everything, on small and large inputs."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mib", type=int, default=1024, help="size of the model")
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--divide", type=int, default=1, help="make all inputs so much smaller")
     arguments = parser.parse_args()
+    rounds, divide = arguments.rounds, arguments.divide
     warnings.filterwarnings("ignore", module="torch.distributed.checkpoint")
-    elements = arguments.mib * (1 << 20) // 4 // TENSORS
-    model = torch.nn.Module()
-    for at in range(TENSORS):
-        model.register_parameter(f"w{at}", torch.nn.Parameter(torch.randn(elements)))
-    optimizer = torch.optim.SGD(model.parameters(), lr=0.0)
-    room = f"{arguments.mib * 6 + 512}MiB"
     with (
-        tempfile.TemporaryDirectory(dir=".") as folder,
-        outlive.testing.server(room, file=Path(folder) / "unit") as server,
+        tempfile.TemporaryDirectory(dir=".") as name,
+        outlive.testing.server(f"{7000 // divide}MiB", file=Path(name) / "unit") as server,
     ):
-        print(f"{arguments.mib} MiB, medians of {arguments.rounds} rounds (least to most)")
-        options = {"model": model, "optimizer": optimizer, "keep": 1, "older": 0}
-        with (
-            outlive.torch.Run("copies", session=server.connect(), **options) as copies,
-            outlive.torch.Run("lends", session=server.connect(), lend=True, **options) as lends,
-        ):
-            cases = saves({"Run": copies, "Run, lend=True": lends}, model, Path(folder))
-            saved = compare(["the loop stands still", "persistent"], cases, arguments.rounds)
-        for name in ("Run", "Run, lend=True"):
-            stood = saved[name][0] / saved["dcp.async_save"][0]
-            faster = saved["torch.save, fsync"][1] / saved[name][1]
-            print(
-                f"{name} stands still {stood:.4f} times as long as dcp.async_save, and is "
-                f"{faster:.2f} times as fast as torch.save with fsync"
-            )
-        cases = loads(model.state_dict(), server, Path(folder))
-        compare(["loaded into a model"], cases, arguments.rounds)
+        for tensors, size in ((20_000, 40 * MB), (400, 200 * MB), (64, 1000 * MB)):
+            states(server, Path(name), tensors // divide, size // divide, rounds)
+        for size in (10 * MB, 500 * MB):
+            arrays(server, Path(name), size // divide, rounds)
 
 
 if __name__ == "__main__":

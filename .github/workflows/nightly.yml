@@ -11,7 +11,7 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: "0"
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
   # Ubuntu's apt knows no mirror of Debian. Without this variable of the repository, `vm` and `queues` fail.
   OUTLIVE_VM_MIRROR: ${{ vars.DEBIAN_MIRROR }}
 

@@ -30,7 +30,7 @@ if [[ ! -d $sysroot/$libraries ]]; then
         cargo build --quiet --release -Zbuild-std=std,test --manifest-path empty/Cargo.toml \
         --target $target --target-dir built
     mkdir -p "$sysroot/$libraries.new"
-    cp built/$target/release/deps/*.{rlib,rmeta} "$sysroot/$libraries.new"
+    cp built/$target/release/build/*/*/out/*.{rlib,rmeta} "$sysroot/$libraries.new"
     mv "$sysroot/$libraries.new" "$sysroot/$libraries"
 fi
 echo "$sysroot"

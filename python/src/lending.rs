@@ -2,7 +2,8 @@
 
 #![allow(unsafe_code)]
 
-use std::convert::Infallible;
+use std::ffi::c_int;
+use std::ptr;
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
@@ -11,6 +12,7 @@ use outlive::Bytes;
 use outlive_fabric::verbs;
 use pyo3::buffer::PyUntypedBuffer;
 use pyo3::exceptions::PyBufferError;
+use pyo3::ffi;
 use pyo3::prelude::*;
 
 /// A Python object whose memory neither moves nor is freed while this exists.
@@ -104,7 +106,7 @@ pub(crate) fn fill<T: Send>(
 /// Memory that the library still reads. It ends the loan when it drops this.
 struct Lent {
     span: Span,
-    _end: Sender<Infallible>,
+    _end: Sender<!>,
 }
 
 impl AsRef<[u8]> for Lent {
@@ -116,12 +118,12 @@ impl AsRef<[u8]> for Lent {
 /// Python's side of a loan: the objects stay exported until the library needs them no more.
 pub(crate) struct Loan {
     objects: Vec<Exported>,
-    ended: Receiver<Infallible>,
+    ended: Receiver<!>,
 }
 
 /// Adds objects to a loan.
 pub(crate) struct Lender {
-    end: Sender<Infallible>,
+    end: Sender<!>,
     loan: Loan,
 }
 
@@ -197,6 +199,34 @@ impl Registered {
             _registered: verbs::Registered::new(&memory),
             _loan: Mutex::new(lender.finish()),
         })
+    }
+}
+
+/// Bytes at an address, as a buffer. Torch offers none, and its `numpy()` forbids `resize_` for ever.
+#[pyclass(frozen, module = "outlive._outlive")]
+pub(crate) struct Memory {
+    address: usize,
+    len: ffi::Py_ssize_t,
+    _owner: Py<PyAny>,
+}
+
+#[pymethods]
+impl Memory {
+    /// `owner` must keep so many writable bytes at that address.
+    #[new]
+    fn new(address: usize, length: ffi::Py_ssize_t, owner: Py<PyAny>) -> Self {
+        Self { address, len: length, _owner: owner }
+    }
+
+    /// # Safety
+    /// As Python's buffer protocol asks: `view` can be written.
+    unsafe fn __getbuffer__(slf: Bound<'_, Self>, view: *mut ffi::Py_buffer, flags: c_int) -> PyResult<()> {
+        let (start, len) = (ptr::with_exposed_provenance_mut(slf.get().address), slf.get().len);
+        // SAFETY: the view holds this object, and so the owner, which keeps the memory.
+        match unsafe { ffi::PyBuffer_FillInfo(view, slf.as_ptr(), start, len, 0, flags) } {
+            0 => Ok(()),
+            _ => Err(PyErr::fetch(slf.py())),
+        }
     }
 }
 

@@ -57,6 +57,7 @@ fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<group::Rank>()?;
     module.add_class::<heap::Heap>()?;
     module.add_class::<heap::HeapStatus>()?;
+    module.add_class::<lending::Memory>()?;
     module.add_class::<lending::Registered>()?;
     module.add_class::<call::Call>()?;
     module.add_class::<member::Member>()?;

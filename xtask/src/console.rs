@@ -14,8 +14,7 @@ const LOCK: &str = "package-lock.json";
 const INSTALL_WITHIN: &str = "5m";
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// Succeeds if Node.js has the options of the test runner that are used here.
-const IS_USABLE: &str =
-    "const [a, b] = process.versions.node.split('.'); process.exit(+(a * 100 + +b < 2011))";
+const IS_USABLE: &str = "process.exit(+(parseInt(process.versions.node) < 26))";
 
 /// Runs both steps. With `renews_picture`, replaces the README's picture by that of the tests.
 pub(crate) fn check(renews_picture: bool) -> Result<(), Failure> {
@@ -88,7 +87,7 @@ fn install_tools() -> Result<(), String> {
         .status()
         .is_ok_and(|status| status.success())
     {
-        return Err("no Node.js 20.11 or newer".to_owned());
+        return Err("no Node.js 26 or newer".to_owned());
     }
     install_packages().map_err(|error| format!("its tools cannot be installed: {error}"))
 }

@@ -83,7 +83,7 @@ Commands:
   torch         the same types and tests with torch, transformers, accelerate and Lightning, which it installs (several
                 gigabytes); then kill examples that train a small model from Hugging Face's hub, and compare the weights
   console [--picture]
-                lint the console's page, check its types, and test it in Chromium (skipped without Node.js 20.11); with
+                lint the console's page, check its types, and test it in Chromium (skipped without Node.js 26); with
                 --picture also renew docs/operating/console.png
   sources       only the checks on our own sources and documents
   book          build the manual as a searchable site, in target/book (skipped without mdBook)

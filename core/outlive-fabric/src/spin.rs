@@ -38,7 +38,7 @@ impl SpinBudget {
         let cores = *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from));
         let entered = self
             .spinning
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |spinning| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |spinning| {
                 (spinning + 1 < cores).then_some(spinning + 1)
             });
         // Created only if a permit was reserved, because dropping it returns one.

@@ -17,7 +17,7 @@ pub(crate) const VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13];
 pub(crate) const ALPN: &[u8] = b"h2";
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(outlive_fabric::tcp::tls_provider())
 }
 
 /// Reads the authorities of a PEM text.

@@ -141,7 +141,7 @@ impl Lineage {
 
     /// The past of a state that replaces both this one and `other`.
     fn joined(mut self, other: &Self) -> Self {
-        let horizon = |it: &Self| Some(it.epochs.first()?.generation).filter(|_| it.is_partial);
+        let horizon = |it: &Self| it.is_partial.then_some(it.epochs.first()?.generation);
         let horizon = horizon(&self).max(horizon(other));
         for epoch in &other.epochs {
             match self.epochs.iter_mut().find(|own| own.id == epoch.id) {

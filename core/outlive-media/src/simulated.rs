@@ -35,7 +35,7 @@
 //!     let mut text = [0; 19];
 //!     cut.survivors(Survival::None).read(0, &mut text);
 //!     lost += usize::from(!text.starts_with(b"first is "));
-//!     Ok::<_, std::convert::Infallible>(())
+//!     Ok::<_, !>(())
 //! }).unwrap();
 //! assert_eq!(lost, 2); // before the first store, and between it and the persist
 //! # Ok::<(), outlive_media::MediaError>(())

@@ -32,7 +32,7 @@ impl Bench {
     fn shell(&self, script: &str) -> Command {
         let mut shell = Command::new("sh");
         shell.args(["-ec", script]).current_dir(&self.folder);
-        shell.env("BUILT", std::env::current_exe().unwrap().parent().unwrap());
+        shell.env("BUILT", outlive_harness::built::c_libraries());
         shell.envs([
             ("CRATE", env!("CARGO_MANIFEST_DIR")),
             ("OUTLIVE_CONTEXT", "context.json"),

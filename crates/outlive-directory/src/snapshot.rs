@@ -238,12 +238,12 @@ impl Snapshot {
                     place,
                     sums,
                 } => {
-                    let sums = sums.chunks_exact(SUM_BYTES).zip(0..);
+                    let sums = sums.as_chunks::<SUM_BYTES>().0.iter().zip(0..);
                     chunks.extend(sums.map(|(sum, number)| {
                         let chunk = Chunk {
                             index: index + u64::from(number),
                             place: place + number,
-                            sum: sum.try_into().map_or(0, u64::from_le_bytes),
+                            sum: u64::from_le_bytes(*sum),
                         };
                         (file, chunk)
                     }));

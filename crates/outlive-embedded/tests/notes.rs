@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Lines, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -20,7 +20,7 @@ impl Notes {
     }
 
     fn start_with(folder: &Path, more: &[&str]) -> Self {
-        let mut process = Command::new(example())
+        let mut process = Command::new(outlive_harness::built::example("notes"))
             .arg(folder)
             .args(more)
             .stdin(Stdio::piped())
@@ -45,12 +45,6 @@ impl Drop for Notes {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Path of the example: Cargo builds examples beside the tests.
-fn example() -> PathBuf {
-    let own = std::env::current_exe().unwrap();
-    own.ancestors().nth(2).unwrap().join("examples/notes")
 }
 
 fn helper(folder: &Path) -> Pid {
@@ -127,7 +121,10 @@ fn a_folder_in_memory_is_refused_with_the_way_to_accept_it() {
     let Some(folder) = in_memory.filter(loses) else {
         return eprintln!("SKIPPED: no memory is mounted at /dev/shm");
     };
-    let refused = Command::new(example()).arg(folder.path()).output().unwrap();
+    let refused = Command::new(outlive_harness::built::example("notes"))
+        .arg(folder.path())
+        .output()
+        .unwrap();
     let said = String::from_utf8(refused.stderr).unwrap();
     assert!(
         !refused.status.success() && said.contains("OUTLIVE_VOLATILE_MEDIUM=1"),

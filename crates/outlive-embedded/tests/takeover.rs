@@ -6,9 +6,7 @@ use std::process::Command;
 
 /// Whether the example has succeeded, and its last line.
 fn run(options: &[&str]) -> (bool, String) {
-    // Cargo builds examples beside the tests.
-    let own = std::env::current_exe().unwrap();
-    let example = own.ancestors().nth(2).unwrap().join("examples/takeover");
+    let example = outlive_harness::built::example("takeover");
     let output = Command::new(example).args(options).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let last = text.lines().last().unwrap_or_default();

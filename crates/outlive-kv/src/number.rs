@@ -57,8 +57,8 @@ pub(crate) fn float_text(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "inf" } else { "-inf" }.into();
     }
-    // Clients read whole scores, such as times, as integers.
-    if value.fract() == 0.0 && value.abs() < 1e17 {
+    // Clients read whole scores, such as times, as integers. Usual fractions need no exponent.
+    if value.fract() == 0.0 && value.abs() < 1e17 || (1e-3..1e15).contains(&value.abs()) {
         return value.to_string();
     }
     let scientific = format!("{value:e}");

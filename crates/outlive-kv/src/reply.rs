@@ -1,5 +1,7 @@
 //! The reply to a command, and its encoding.
 
+use std::fmt::NumBuffer;
+
 use bytes::Bytes;
 
 use crate::error::CommandError;
@@ -121,7 +123,7 @@ impl Reply {
             Self::Status(text) => line(out, b'+', text),
             Self::StatusText(text) => single_line(out, b'+', text),
             Self::Error(text) => single_line(out, b'-', text.as_bytes()),
-            Self::Int(n) => line(out, b':', &n.to_string()),
+            Self::Int(n) => line(out, b':', n.format_into(&mut NumBuffer::new())),
             Self::Bulk(bytes) => write_bulk(out, bytes.len(), [&bytes[..]]),
             Self::Nil => line(out, b'$', "-1"),
             Self::NilArray => line(out, b'*', "-1"),
@@ -174,6 +176,7 @@ impl Head {
 }
 
 /// Appends a bulk string whose parts have `len` bytes in all.
+#[inline]
 pub(crate) fn write_bulk<'a>(out: &mut Vec<u8>, len: usize, parts: impl IntoIterator<Item = &'a [u8]>) {
     out.reserve(len + ITEM_BYTES);
     length(out, b'$', len);
@@ -182,15 +185,10 @@ pub(crate) fn write_bulk<'a>(out: &mut Vec<u8>, len: usize, parts: impl IntoIter
 }
 
 /// Appends a line with a length, without allocating its text.
+#[inline]
 pub(crate) fn length(out: &mut Vec<u8>, kind: u8, len: usize) {
-    fn digits(out: &mut Vec<u8>, number: usize) {
-        if number >= 10 {
-            digits(out, number / 10);
-        }
-        out.push(b"0123456789"[number % 10]);
-    }
     out.push(kind);
-    digits(out, len);
+    out.extend_from_slice(len.format_into(&mut NumBuffer::new()).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 

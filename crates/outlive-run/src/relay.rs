@@ -15,7 +15,6 @@
 mod family;
 mod target;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,7 +83,7 @@ pub struct Relay {
     address: SocketAddr,
     route: watch::Sender<Route>,
     /// Disconnected when no connection uses the present route.
-    unused: Mutex<Receiver<Infallible>>,
+    unused: Mutex<Receiver<!>>,
     /// One permit for each further client.
     slots: Arc<Semaphore>,
     max_connections: usize,
@@ -124,11 +123,11 @@ struct Route {
     family: Family,
     /// Why the target has not accepted for a while. `None` once it has.
     failure: Arc<Mutex<Option<String>>>,
-    _in_use: Sender<Infallible>,
+    _in_use: Sender<!>,
 }
 
 impl Route {
-    fn new(target: Target, admits: Admits) -> (Self, Receiver<Infallible>) {
+    fn new(target: Target, admits: Admits) -> (Self, Receiver<!>) {
         let (in_use, unused) = channel();
         let route = Self {
             target,

@@ -367,7 +367,6 @@ impl Crew {
 }
 
 /// A client's connection, if it is open.
-#[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Asker {
     Session(Option<SessionClient>),
     Plain(Option<Connection>),

@@ -12,6 +12,7 @@
 //! - [`in_turns`] measures several systems alike. A [`Row`] compares two [`Summary`]s, and
 //!   [`comparison`] prints the rows.
 
+pub mod built;
 mod disk_speed;
 mod event;
 #[cfg(target_os = "linux")]

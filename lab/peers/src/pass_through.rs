@@ -12,13 +12,13 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, Owner, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite,
-    Request, Session, SessionACL, TimeOrNow, WriteFlags,
+    BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, InitFlags, KernelConfig, LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite, Request,
+    SecurityContext, Session, SessionACL, SetAttr, TimeOrNow, WriteFlags,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -158,28 +158,26 @@ impl Filesystem for PassThrough {
         &self,
         _: &Request,
         file: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr {
+            mode,
+            uid,
+            gid,
+            size,
+            mtime,
+            ..
+        } = changes;
         let file = self.file(file);
         let set = || {
             size.map(|size| file.set_len(size)).transpose()?;
             uid.or(gid).map(|_| fchown(&file, uid, gid)).transpose()?;
-            mode.map(|mode| file.set_permissions(Permissions::from_mode(mode)))
+            mode.map(|mode| file.set_permissions(Permissions::from_mode(mode.bits().into())))
                 .transpose()?;
-            if let Some(TimeOrNow::SpecificTime(time)) = modified {
+            if let Some(TimeOrNow::SpecificTime(time)) = mtime {
                 file.set_modified(time)?;
             }
             attributes(&file)
@@ -192,14 +190,15 @@ impl Filesystem for PassThrough {
         _: &Request,
         folder: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let path = self.path(folder, name);
         let made = DirBuilder::new()
-            .mode(mode)
+            .mode(mode.bits().into())
             .create(&path)
             .and_then(|()| File::open(path));
         answer!(reply, self.enter(made, Some(owner)), made => reply.entry(&KEPT_FOR, &made, Generation(0)));
@@ -210,18 +209,19 @@ impl Filesystem for PassThrough {
         _: &Request,
         folder: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let made = File::options()
             .read(true)
             .write(true)
             .create_new(true)
-            .mode(mode)
+            .mode(mode.bits().into())
             .open(self.path(folder, name));
         let (made, flags) = (self.enter(made, Some(owner)), FopenFlags::FOPEN_KEEP_CACHE);
         answer!(reply, made, made => reply.created(&KEPT_FOR, &made, Generation(0), FileHandle(0), flags));

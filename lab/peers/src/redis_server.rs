@@ -95,6 +95,8 @@ pub(crate) struct Load {
     pub(crate) command: &'static str,
     pub(crate) clients: usize,
     pub(crate) pipeline: usize,
+    /// Further arguments of `redis-benchmark`. Without any, `command` names one of its tests.
+    pub(crate) words: &'static [&'static str],
 }
 
 impl fmt::Display for Load {
@@ -109,6 +111,15 @@ impl fmt::Display for Load {
 }
 
 impl Load {
+    pub(crate) fn new(command: &'static str, clients: usize, pipeline: usize) -> Self {
+        Self {
+            command,
+            clients,
+            pipeline,
+            words: &[],
+        }
+    }
+
     /// The number of requests that take about `time` at this address.
     ///
     /// # Errors
@@ -149,7 +160,8 @@ impl Load {
             .args(["--csv", "-h", "127.0.0.1", "-p", &address.port().to_string()])
             .args(["-t", &self.command.to_lowercase(), "-n", &requests.to_string()])
             .args(["-c", &self.clients.to_string(), "-P", &self.pipeline.to_string()])
-            .args(["-r", KEYS, "-d", &VALUE_BYTES.to_string()]);
+            .args(["-r", KEYS, "-d", &VALUE_BYTES.to_string()])
+            .args(self.words);
         let printed = output(&mut benchmark)?;
         rate_in(&printed).ok_or_else(|| PeerError::Program {
             program: "redis-benchmark".to_owned(),
@@ -164,7 +176,7 @@ fn rate_in(printed: &str) -> Option<f64> {
         .lines()
         .skip_while(|line| !line.starts_with("\"test\",\"rps\""))
         .nth(1)?;
-    result.split(',').nth(1)?.trim_matches('"').parse().ok()
+    result.split("\",\"").nth(1)?.trim_matches('"').parse().ok()
 }
 
 #[cfg(test)]

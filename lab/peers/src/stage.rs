@@ -131,6 +131,10 @@ pub(crate) fn summary(samples: Samples, unit: Unit) -> Summary {
     summary.expect("every system is measured at least once")
 }
 
+pub(crate) fn in_workspace(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
 /// Compiles a C program that uses one library into the file `name` in `folder`.
 pub(crate) fn compile(folder: &Path, name: &str, source: &str, library: &str) -> Result<()> {
     let file = format!("{name}.c");

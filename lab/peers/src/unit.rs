@@ -93,11 +93,7 @@ impl Unit {
         start_site(hosts.each_ref(), |host, arguments| {
             site.add_host(names[host], arguments)
         })?;
-        output(
-            Command::new(stage.outlive)
-                .args(["status", "--wait", "60s"])
-                .env("OUTLIVE_CONTEXT", &site.context),
-        )?;
+        output(site.command().args(["status", "--wait", "60s"]))?;
         Ok(site)
     }
 
@@ -118,11 +114,8 @@ impl Unit {
 
     fn add_host(&mut self, host: &str, arguments: Vec<OsString>) -> Result<()> {
         self.context = self.folder.join(format!("{host}.json"));
-        let mut command = Command::new(&self.program);
-        command
-            .arg("--json")
-            .args(arguments)
-            .env("OUTLIVE_CONTEXT", &self.context);
+        let mut command = self.command();
+        command.arg("--json").args(arguments);
         self.hosts
             .push(Server::start(host, &self.folder, &command, r#""event":"ready""#)?);
         Ok(())
@@ -180,6 +173,13 @@ impl Unit {
         Server::start(&host, stage.folder, &command, STANDS_BY)
     }
 
+    /// The command `outlive` for this site.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(&self.program);
+        command.env("OUTLIVE_CONTEXT", &self.context);
+        command
+    }
+
     /// Connects this process to the unit's manager.
     ///
     /// # Errors
@@ -197,9 +197,7 @@ impl Unit {
     /// Starts `outlive proxy` for the pair, and waits until it listens at this address.
     pub(crate) fn proxy(&self, address: SocketAddr) -> Result<Server> {
         let mut command = Command::new(&self.program);
-        command
-            .args(["--json", "proxy", PAIR, "--listen", &address.to_string()])
-            .env("OUTLIVE_CONTEXT", &self.context);
+        command.args(["--json", "proxy", PAIR, "--listen", &address.to_string()]);
         Server::start("proxy", &self.folder, &command, r#""event":"listening""#)
     }
 
@@ -208,13 +206,12 @@ impl Unit {
     /// # Errors
     /// If the member does not get the role.
     pub(crate) fn member(&self, name: &str, listens: Listens, level: &str, role: &str) -> Result<Member> {
-        let mut command = Command::new(&self.program);
+        let mut command = self.command();
         command
             .arg("--json")
             .args(member(PAIR, self.region, &listens.clients.to_string()))
             .args(["--level", level, "--sentinel", &listens.sentinel.to_string()])
-            .args(self.options)
-            .env("OUTLIVE_CONTEXT", &self.context);
+            .args(self.options);
         let server = Server::start(name, &self.folder, &command, &format!(r#""role":"{role}""#))?;
         Ok(Member { server, listens })
     }

@@ -61,7 +61,7 @@ impl<'a> Tokens<'a> {
 
     fn array(&mut self, count: usize) -> Option<Token<'a>> {
         let Marker::FixPos(tag) = self.peek()? else {
-            return Some(Token::Object(self.text()?, count)).filter(|_| count <= HIDDEN + 1);
+            return (count <= HIDDEN + 1).then_some(Token::Object(self.text()?, count));
         };
         self.0 = &self.0[1..];
         match (tag, count) {

@@ -145,7 +145,7 @@ struct Permit<'a>(&'a AtomicUsize);
 
 impl<'a> Permit<'a> {
     fn take(count: &'a AtomicUsize, limit: usize) -> Option<Self> {
-        let taken = count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
+        let taken = count.try_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
             (count < limit).then_some(count + 1)
         });
         // Created lazily: dropping a permit that was never taken would still return one.

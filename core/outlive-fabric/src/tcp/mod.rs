@@ -42,4 +42,4 @@ pub use options::{ConnectOptions, Limits, MAX_OP_BYTES, Rdma};
 pub use read_ahead::KEEPALIVE_EVERY;
 pub use retransmission::retransmit_sooner;
 pub use round_trip::shortest_round_trip;
-pub use tls::{DataCertificate, Encryption, PinnedCertificate, TlsError, TlsPolicy};
+pub use tls::{DataCertificate, Encryption, PinnedCertificate, TlsError, TlsPolicy, tls_provider};

@@ -142,7 +142,7 @@ struct Server<'a> {
 type Step<T> = Result<T, CloseReason>;
 
 impl Server<'_> {
-    fn run(&mut self) -> Result<std::convert::Infallible, CloseReason> {
+    fn run(&mut self) -> Result<!, CloseReason> {
         loop {
             self.carry_out()?;
             self.carry_out_requests()?;

@@ -95,7 +95,7 @@ impl DataCertificate {
         let made = rcgen::generate_simple_self_signed([NAME.to_owned()]).map_err(TlsError::new)?;
         let der = made.cert.der().clone();
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
-        let config = ServerConfig::builder_with_provider(provider())
+        let config = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(TlsError::new)?
             .with_no_client_auth()
@@ -157,7 +157,7 @@ impl PinnedCertificate {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from(self.0.clone());
         roots.add(certificate).map_err(TlsError::new)?;
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let mut config = ClientConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(TlsError::new)?
             .with_root_certificates(roots)
@@ -179,8 +179,13 @@ pub(crate) fn binding(session: &rustls::Connection) -> Result<ChannelBinding, ru
     session.export_keying_material(ChannelBinding::default(), EXPORTER_LABEL, None)
 }
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+/// The algorithms of all TLS connections of Outlive.
+#[expect(
+    deprecated,
+    reason = "only aws-lc has post-quantum algorithms, and it would lengthen every first build"
+)]
+pub fn tls_provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ impl Offer {
         for (range, into) in self
             .ranges
             .iter()
-            .zip(rest.chunks_exact_mut(size_of::<RawRange>()))
+            .zip(rest.as_chunks_mut::<{ size_of::<RawRange>() }>().0)
         {
             let raw = RawRange {
                 key: range.key.0.into(),

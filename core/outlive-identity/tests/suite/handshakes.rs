@@ -187,7 +187,7 @@ async fn without_a_certificate_nobody_is_let_in() {
     let mut roots = rustls::RootCertStore::empty();
     let der = rustls::pki_types::pem::PemObject::from_pem_slice(authority.certificate_pem().as_bytes());
     roots.add(der.unwrap()).unwrap();
-    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+    let provider = std::sync::Arc::new(outlive_fabric::tcp::tls_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

@@ -4,8 +4,6 @@
 
 pub(crate) mod primary;
 
-use std::convert::Infallible;
-
 use outlive_layout::{Geometry, RegionId, Source};
 
 pub(crate) const REGION: RegionId = RegionId([0x5a; 16]);
@@ -134,9 +132,9 @@ impl Random {
 }
 
 impl Source for Region {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         let at = usize::try_from(offset).expect("small");
         into.copy_from_slice(&self.placed[at..at + into.len()]);
         self.reads += 1;
@@ -144,7 +142,7 @@ impl Source for Region {
         Ok(())
     }
 
-    fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, Infallible> {
+    fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, !> {
         let at = usize::try_from(offset).expect("small");
         let range = at..at + usize::try_from(len).expect("small");
         Ok(self.placed[range].iter().all(|byte| *byte == 0))

@@ -1,14 +1,12 @@
 //! The round trips of a read, for a source that can make several small reads in one.
 
-use std::convert::Infallible;
-
 use crate::region::REGION;
 use crate::region::primary::{Primary, SAVE_PHASES, state_of};
 use outlive_layout::{Batch, Geometry, ReadError, ReadOptions, Reader, Source};
 
 /// Makes the reads of a batch one by one.
 pub(crate) fn batch_of(
-    source: &mut impl Source<Error = Infallible>,
+    source: &mut impl Source<Error = !>,
     reads: [(u64, u64); 2],
     blank: (u64, u64),
 ) -> Batch {
@@ -31,19 +29,19 @@ struct Remote {
 }
 
 impl Source for Remote {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.round_trips += 1;
         self.primary.region.read_at(offset, into)
     }
 
-    fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, Infallible> {
+    fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, !> {
         self.round_trips += 1;
         self.primary.region.is_blank(offset, len)
     }
 
-    fn read_batch(&mut self, reads: [(u64, u64); 2], blank: (u64, u64)) -> Result<Option<Batch>, Infallible> {
+    fn read_batch(&mut self, reads: [(u64, u64); 2], blank: (u64, u64)) -> Result<Option<Batch>, !> {
         self.round_trips += 1;
         Ok(Some(batch_of(&mut self.primary.region, reads, blank)))
     }

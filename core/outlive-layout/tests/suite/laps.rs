@@ -1,8 +1,6 @@
 //! A walk can go around the whole ring if the writer saves and continues meanwhile. The reader must
 //! still take every set only once.
 
-use std::convert::Infallible;
-
 use crate::region::REGION;
 use crate::region::primary::{Primary, SAVE_PHASES, apply, state_of};
 use outlive_layout::{Fresh, Geometry, ReadOptions, Reader, Source};
@@ -14,9 +12,9 @@ struct Interrupted {
 }
 
 impl Source for Interrupted {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.reads_left = self.reads_left.saturating_sub(1);
         if self.reads_left == 1 {
             self.primary.save(SAVE_PHASES, &mut |_| {});

@@ -1,7 +1,5 @@
 //! A reader with a writer that is active during every read.
 
-use std::convert::Infallible;
-
 use crate::batches::batch_of;
 use crate::region::REGION;
 use crate::region::primary::{Primary, SAVE_PHASES, apply, state_of};
@@ -49,9 +47,9 @@ impl Live {
 }
 
 impl Source for Live {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.act();
         let middle = into.len() / 16 * 8;
         let (first, second) = into.split_at_mut(middle);
@@ -62,7 +60,7 @@ impl Source for Live {
         Ok(())
     }
 
-    fn read_batch(&mut self, reads: [(u64, u64); 2], blank: (u64, u64)) -> Result<Option<Batch>, Infallible> {
+    fn read_batch(&mut self, reads: [(u64, u64); 2], blank: (u64, u64)) -> Result<Option<Batch>, !> {
         Ok(self.batches.then(|| batch_of(self, reads, blank)))
     }
 }

@@ -1,7 +1,5 @@
 //! A follower that polls for new sets reads only one header, and misses no set in the journal.
 
-use std::convert::Infallible;
-
 use crate::region::primary::{Primary, SAVE_PHASES};
 use crate::region::{REGION, Region};
 use outlive_layout::{Cursor, Fresh, Geometry, Reader, Source};
@@ -17,9 +15,9 @@ struct Counted<'a> {
 }
 
 impl Source for Counted<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.bytes += into.len();
         self.region.read_at(offset, into)
     }

@@ -1,8 +1,6 @@
 //! Design rules that need specially prepared regions: seeds, the order of snapshots, laps, retries,
 //! withdrawn seals.
 
-use std::convert::Infallible;
-
 use crate::region::REGION;
 use crate::region::primary::{Primary, SAVE_PHASES, snapshot_payload, state_of};
 use outlive_layout::checksum::Checksum;
@@ -230,9 +228,9 @@ struct Restless {
 }
 
 impl Source for Restless {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.primary.region.read_at(offset, into)?;
         self.looks += 1;
         for _ in 0..2 {

@@ -1,7 +1,5 @@
 //! A backup that takes over knows in advance what it will read.
 
-use std::convert::Infallible;
-
 use crate::region::primary::Primary;
 use crate::region::{REGION, Region};
 use outlive_layout::{Cursor, Geometry, Reader, RecoveryOptions, Source, Start};
@@ -14,9 +12,9 @@ struct Announced<'a> {
 }
 
 impl Source for Announced<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         let end = offset + into.len() as u64;
         let is_within = |(start, len): &(u64, u64)| *start <= offset && end <= start + len;
         assert!(
@@ -27,7 +25,7 @@ impl Source for Announced<'_> {
         self.region.read_at(offset, into)
     }
 
-    fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, Infallible> {
+    fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, !> {
         assert_eq!((offset, len), self.blank);
         self.region.is_blank(offset, len)
     }

@@ -4,7 +4,6 @@
 //! would go on.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 impl Membership {
     /// Tells each attachment of a unit about each ended identity, until the unit has confirmed it.
-    pub(crate) async fn end_expired_access(&self) -> Infallible {
+    pub(crate) async fn end_expired_access(&self) -> ! {
         let mut confirmed = BTreeSet::new();
         loop {
             let (mut ended, now_ms) = (self.units.identities(), now_ms());

@@ -4,7 +4,6 @@
 //! hands out a copy, and the hosts pass it on. An outdated copy can delay a takeover or cause a
 //! needless one, but a manager serves only with the units that the catalogs name.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,7 +124,7 @@ impl Membership {
     }
 
     /// Keeps the list of this process up to date.
-    pub(crate) async fn keep_hosts(&self) -> Infallible {
+    pub(crate) async fn keep_hosts(&self) -> ! {
         loop {
             if let Err(error) = self.record_moves().await {
                 tracing::debug!(%error, "the new addresses of a host are not recorded yet");

@@ -1,7 +1,6 @@
 //! Renews the certificates of clients when they ask, and those of units unasked.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -89,7 +88,7 @@ impl Membership {
     }
 
     /// Follows the trust folder, and has the units follow it.
-    pub(crate) async fn keep_certificates(&self, trust: &Folder) -> Infallible {
+    pub(crate) async fn keep_certificates(&self, trust: &Folder) -> ! {
         let mut read = None;
         // The edition of the folder, and the attachment, for which a unit needs nothing more.
         let mut served: HashMap<_, (u64, Instant)> = HashMap::new();

@@ -414,7 +414,7 @@ impl Membership {
         // An administrator has decided that the site goes on with fewer units.
         self.units.await_founders(0);
         tracing::info!(address = unit.entry().address, "removed a unit");
-        self.announce_hosts(Some(unit.entry()).filter(|_| is_here)).await;
+        self.announce_hosts(is_here.then_some(unit.entry())).await;
         Ok(())
     }
 

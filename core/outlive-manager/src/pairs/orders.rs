@@ -432,7 +432,7 @@ impl Pair {
             )));
         };
         let to = match backups().find(|backup| backup.is_called(to)) {
-            _ if to.is_empty() => Some(fittest).filter(|_| self.is_paused()),
+            _ if to.is_empty() => self.is_paused().then_some(fittest),
             Some(named) => Some(named),
             None if primary.is_called(to) => {
                 return Err(invalid(format!(

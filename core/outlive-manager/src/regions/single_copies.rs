@@ -4,8 +4,6 @@
 //! recovered site. A region of a release before 0.5.0 does not say whether its single copy was
 //! asked for, so it stays as it is, and the status names it.
 
-use std::convert::Infallible;
-
 use outlive_fabric::RegionId;
 use outlive_identity::{Caller, Party, Serial};
 use outlive_layout::catalog::CopyRule;
@@ -19,7 +17,7 @@ use crate::site::placement::{can_mirror, is_recovered};
 
 impl Regions {
     /// Runs until the manager is stopped.
-    pub(crate) async fn mirror_single_copies(&self) -> Infallible {
+    pub(crate) async fn mirror_single_copies(&self) -> ! {
         loop {
             tokio::time::sleep(limits::UPKEEP).await;
             let all = self.units.all();

@@ -7,17 +7,15 @@
 //! reservation begins while a trim is in flight, nor after one that got no answer. The unit refuses
 //! the calls of earlier attachments.
 
-use std::convert::Infallible;
-
 use outlive_layout::catalog::Extent;
 use outlive_proto::v1;
 
 use super::managed_unit::{Attachment, ManagedUnit, UnitGrowth};
 
 /// Runs for as long as the attachment is in use.
-pub(crate) async fn keep_trimmed(unit: &ManagedUnit, attachment: &Attachment) -> Infallible {
+pub(crate) async fn keep_trimmed(unit: &ManagedUnit, attachment: &Attachment) -> ! {
     let Some(growth) = &attachment.growth else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     // The unit has left all holes at its start, but a copied file also has some inside regions.
     for held in unit.catalog.held_space() {

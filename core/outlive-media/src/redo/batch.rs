@@ -454,7 +454,7 @@ mod tests {
         for (sequence, at, bytes) in entries {
             let fill = |into: &mut [u8]| {
                 into.copy_from_slice(bytes);
-                Ok::<_, std::convert::Infallible>(())
+                Ok::<_, !>(())
             };
             let Ok(()) = note(&mut one, ID, (*sequence, *at, bytes.len()), fill);
             notes.extend_from_slice(&one);

@@ -1,7 +1,6 @@
 //! A checkpoint region on a medium, and the checks of what the real reader finds in it.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 
 use outlive_layout::{
@@ -36,9 +35,9 @@ impl Source for OnMedium<'_> {
 pub(crate) struct InImage<'a>(pub(crate) &'a Image, pub(crate) Region);
 
 impl Source for InImage<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.0.read(self.1.start + offset, into);
         Ok(())
     }

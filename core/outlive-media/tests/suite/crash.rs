@@ -22,7 +22,7 @@ fn stores(media: &SimulatedMedia) -> Vec<(Image, u64, Vec<u8>)> {
     let mut images = Vec::new();
     let seen = media.trace().each_cut(|cut| {
         images.push(cut.placed().clone());
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
     let Ok(()) = seen;
     let trace = media.trace();

@@ -179,7 +179,7 @@ fn crash_everywhere(to: u64) {
                 assert_eq!(committed(again.medium(), last), 7);
             }
         }
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
     let Ok(()) = checked;
 
@@ -251,7 +251,7 @@ fn commits_end_during_each_step_of_a_growth_and_survive_a_crash_at_any_point() {
                 }
             }
         }
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
 }
 
@@ -285,7 +285,7 @@ fn a_replay_writes_nothing_into_space_that_was_given_back_and_keeps_other_commit
     assert_eq!(committed(restarted(file.disk.placed()).medium(), deleted), 0);
     let Ok(()) = file.disk.trace().each_cut(|cut| {
         assert_eq!(committed(restarted(cut.persistent().clone()).medium(), kept), 7);
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
 }
 

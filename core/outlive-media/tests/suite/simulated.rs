@@ -1,7 +1,6 @@
 //! The simulated medium loses only what real memory may lose.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io::ErrorKind;
 
 use outlive_media::simulated::{Cut, FlushFault, Happened, Image, SimulatedMedia, Survival};
@@ -21,7 +20,7 @@ fn last_cut<T>(media: &SimulatedMedia, look: impl Fn(&Cut<'_>) -> T) -> T {
         if cut.event() == media.events() {
             found = Some(look(cut));
         }
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
     let Ok(()) = outcome;
     found.unwrap()
@@ -100,7 +99,7 @@ fn every_store_and_every_persist_is_a_point_to_cut_at() {
             text(cut.persistent(), 0, 9),
             text(cut.placed(), 0, 9),
         ));
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
     let Ok(()) = outcome;
     let expected = [

@@ -241,7 +241,7 @@ impl Connection {
                         }
                     );
                     let error = link.read_error(error);
-                    self.link = Some(link).filter(|_| !is_lost);
+                    self.link = (!is_lost).then_some(link);
                     return Err(error);
                 }
             };

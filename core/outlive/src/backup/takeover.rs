@@ -153,14 +153,14 @@ impl Backup {
             lineage: Some(&self.trail.read),
             replaces_fork: false,
         };
-        let snapshot_seen = Some(self.snapshot_seen).filter(|_| self.options.follow == Follow::Everything);
+        let snapshot_seen = (self.options.follow == Follow::Everything).then_some(self.snapshot_seen);
         let known = Known {
             start,
             reader,
             needs_state: true,
             unit_persists: granted.unit_persists,
             brought,
-            marks: Some(&self.marks).filter(|_| has_read && cursor.is_some()),
+            marks: (has_read && cursor.is_some()).then_some(&self.marks),
             snapshot_seen,
         };
         let recovered = primary::recover(&self.session, granted.link, &open, known);

@@ -95,10 +95,7 @@ impl Site {
     }
 
     fn start(&self, example: &str, arguments: &[&str]) -> Example {
-        // Cargo builds the examples beside the tests, unless a test target is named.
-        let own = std::env::current_exe().expect("this program");
-        let build = own.ancestors().nth(2).expect("the folder of the build");
-        let mut process = Command::new(build.join("examples").join(example))
+        let mut process = Command::new(outlive_harness::built::example(example))
             .args(arguments)
             .env("OUTLIVE_CONTEXT", self.folder.path().join("context.json"))
             .stdin(Stdio::piped())

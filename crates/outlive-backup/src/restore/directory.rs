@@ -43,7 +43,7 @@ impl Restore {
                 Some(plan) => {
                     let [usual, least] = [plan.usual_size(), plan.least_size()].map(|size| plan.region(size));
                     let (primary, is_original) = creator.fitting(shape.spec(), usual, least)?;
-                    (primary, Some(plan).filter(|_| !is_original))
+                    (primary, (!is_original).then_some(plan))
                 }
                 None => ((creator.create)(shape.spec())?, None),
             },

@@ -155,7 +155,7 @@ mod tests {
             // Closing with unread bytes would reset the connection.
             drop(stream.read_to_end(&mut Vec::new()));
         });
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(outlive::layers::tls_provider().install_default());
         let store = Store::over(Arc::new(client.build().unwrap()), Duration::ZERO, Arc::default()).unwrap();
         store.wait(store.objects().delete(&[id])).unwrap_err()
     }

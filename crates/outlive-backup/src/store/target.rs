@@ -55,7 +55,7 @@ impl Target {
         let name = format!("{scheme}://{rest}");
         let prefix = Path::parse(prefix).map_err(|error| unusable(&name, &error))?;
         // Fails only if the process has a provider already.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(outlive::layers::tls_provider().install_default());
         // A client cannot be built if the system has no authorities, though plain HTTP needs none.
         let client =
             client(scheme, bucket, true).or_else(|error| client(scheme, bucket, false).map_err(|_| error))?;

@@ -124,7 +124,7 @@ fn requests_that_never_come_in_whole_are_bounded() {
         stream.read_exact(&mut settings).await.unwrap();
         settings
     });
-    let setting = settings.chunks_exact(6).find_map(|setting| {
+    let setting = settings.as_chunks::<6>().0.iter().find_map(|setting| {
         let name = u16::from_be_bytes([setting[0], setting[1]]);
         let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
         (name == MAX_CONCURRENT_STREAMS).then_some(value)

@@ -177,7 +177,7 @@ fn random_operations(seed: u64, keys: [u64; 4]) -> Vec<(Op, Vec<u8>)> {
         1 << 63,
         u64::MAX,
     ];
-    let operations = random.chunks_exact(32).map(|chunk| {
+    let operations = random.as_chunks::<32>().0.iter().map(|chunk| {
         let number = |at: usize| u64::from_le_bytes(chunk[at..at + 8].try_into().unwrap());
         let key = RemoteKey(keys[chunk[0] as usize % 4]);
         let near = edges[chunk[1] as usize % edges.len()]

@@ -50,7 +50,7 @@ pub(crate) fn knock(address: &str, shown: Option<(&str, &str)>) -> Outcome {
 
 /// Opens the connection; the caller does the rest.
 pub(crate) fn call(address: &str, shown: Option<(&str, &str)>) -> Channel {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(outlive::layers::tls_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

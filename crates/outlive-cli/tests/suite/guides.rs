@@ -102,7 +102,7 @@ fn shell_with_mpi() -> Option<Shell> {
 /// The installer takes the libraries that were built for this test, instead of building a release.
 fn shell_with_c_library() -> Option<Shell> {
     let shell = Shell::with(&["c++", "cmake", "make", "pkg-config"])?;
-    let built = std::env::current_exe().unwrap().with_file_name("");
+    let built = outlive_harness::built::c_libraries();
     let script = "crates/outlive-c/install.sh";
     shell.add_script(
         script,

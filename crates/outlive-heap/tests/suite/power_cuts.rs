@@ -1,6 +1,5 @@
 //! The unit loses power. The heap then holds one whole commit, and no older one than was promised.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use outlive::Level;
@@ -86,7 +85,7 @@ fn cut_power_at_every_event(level: Level) {
             );
             commit(&mut heap);
         }
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
 }
 

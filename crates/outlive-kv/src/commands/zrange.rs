@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use either::Either::{Left, Right};
+
 use super::{Args, Outcome, is_word, put_result};
 use crate::cow::Blob;
 use crate::error::CommandError;
@@ -180,11 +182,11 @@ pub(super) fn show<'a>(
     found: impl Iterator<Item = Scored<'a>>,
     with_scores: bool,
 ) -> Outcome {
-    let shown = found.flat_map(|(member, score)| {
-        let score = with_scores.then(|| Reply::bulk(float_text(score)));
-        std::iter::once(Reply::bulk(member)).chain(score)
-    });
-    view.room.array(shown)
+    if !with_scores {
+        return view.room.bulks(found.map(|(member, _)| member));
+    }
+    let both = |(member, score): Scored<'a>| [Left(member), Right(float_text(score))];
+    view.room.bulks(found.flat_map(both))
 }
 
 fn range(view: View<'_>, args: Args<'_>, named: Option<(By, bool)>) -> Outcome {

@@ -10,7 +10,7 @@ impl FromIterator<usize> for Sums {
     fn from_iter<I: IntoIterator<Item = usize>>(lengths: I) -> Self {
         let mut sums: Vec<usize> = lengths.into_iter().collect();
         for at in 1..=sums.len() {
-            let next = at + lowest_bit(at);
+            let next = at + at.isolate_lowest_one();
             if next <= sums.len() {
                 sums[next - 1] += sums[at - 1];
             }
@@ -25,7 +25,7 @@ impl Sums {
         let (mut at, mut sum) = (count, 0);
         while at > 0 {
             sum += self.0[at - 1];
-            at -= lowest_bit(at);
+            at -= at.isolate_lowest_one();
         }
         sum
     }
@@ -35,7 +35,7 @@ impl Sums {
         let mut at = run + 1;
         while let Some(sum) = self.0.get_mut(at - 1) {
             *sum = sum.wrapping_add_signed(change);
-            at += lowest_bit(at);
+            at += at.isolate_lowest_one();
         }
     }
 
@@ -53,10 +53,6 @@ impl Sums {
         }
         (run, index)
     }
-}
-
-fn lowest_bit(number: usize) -> usize {
-    number & number.wrapping_neg()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Replies that may be as long as a whole collection.
 //!
-//! Beyond [`LONG_BYTES`], such a reply is encoded while it is read from the store, and then only
-//! moved. So it takes its own size in memory once, and a lack of memory is an error.
+//! Strings, and any reply beyond [`LONG_BYTES`], are encoded while they are read from the store, and
+//! then only moved. So it takes its own size in memory once, and a lack of memory is an error.
 
 use super::{ITEM_BYTES, Reply, length, write_bulk};
 use crate::error::CommandError;
@@ -40,15 +40,13 @@ impl Room {
             let mut push = |item: Reply| meter.push(&mut first, item.heap_bytes(), item);
             return in_slabs(|| items.try_for_each(&mut push)).map(|()| Reply::Array(first));
         }
-        let (mut encoded, mut count, mut head) = (Vec::new(), 0, Vec::new());
+        let (mut encoded, mut count) = (Vec::new(), 0);
         for item in first.into_iter().chain(items) {
             self.admit(encoded.len() + item.size())?;
             item.append_to(&mut encoded)?;
             count += 1;
         }
-        length(&mut head, b'*', count);
-        Reply::Encoded(encoded).append_to(&mut head)?;
-        Ok(Reply::Encoded(head))
+        array_of(count, encoded)
     }
 
     /// As [`array`](Self::array), for items that may fail.
@@ -66,16 +64,27 @@ impl Room {
         self,
         values: impl IntoIterator<Item = T>,
     ) -> Result<Reply, CommandError> {
-        self.try_array(values.into_iter().map(|value| Reply::try_maybe(Some(value))))
+        let mut values = values.into_iter();
+        if matches!(self, Self::ForScript) {
+            return self.try_array(values.map(|value| Reply::try_maybe(Some(value))));
+        }
+        let (mut encoded, mut count) = (Vec::new(), 0);
+        values.try_for_each(|value| {
+            let value = value.as_ref();
+            self.admit(encoded.len() + value.len())?;
+            count += 1;
+            reserve(&mut encoded, value.len()).map(|()| write_bulk(&mut encoded, value.len(), [value]))
+        })?;
+        array_of(count, encoded)
     }
 
-    /// A bulk string whose parts have `len` bytes in all. `None` if it need not be encoded here.
+    /// A bulk string whose parts have `len` bytes in all. `None` for a script.
     pub(crate) fn long_bulk<'a>(
         self,
         len: usize,
         parts: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Option<Reply>, CommandError> {
-        if len <= LONG_BYTES || matches!(self, Self::ForScript) {
+        if matches!(self, Self::ForScript) {
             return Ok(None);
         }
         let mut encoded = Vec::new();
@@ -87,7 +96,7 @@ impl Room {
 
     pub(crate) fn admit(self, bytes: usize) -> Result<(), CommandError> {
         match self {
-            Self::Bytes(most) if bytes > most => Err(CommandError::ReplyTooLarge),
+            Self::Bytes(most) if bytes > most.max(LONG_BYTES) => Err(CommandError::ReplyTooLarge),
             _ => Ok(()),
         }
     }
@@ -129,8 +138,17 @@ impl Reply {
     }
 }
 
+/// An array of so many items that are encoded already.
+fn array_of(count: usize, items: Vec<u8>) -> Result<Reply, CommandError> {
+    let mut head = Vec::new();
+    length(&mut head, b'*', count);
+    Reply::Encoded(items).append_to(&mut head)?;
+    Ok(Reply::Encoded(head))
+}
+
 /// Makes room for a reply of this [size](Reply::size). A long buffer grows by a sixteenth, because
 /// a limit of the process also counts the memory that is only reserved.
+#[inline]
 fn reserve(out: &mut Vec<u8>, size: usize) -> Result<(), CommandError> {
     // The size leaves out the text of numbers and errors.
     let bytes = size + 64 * ITEM_BYTES;

@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -60,7 +59,7 @@ impl Tls {
             .cloned()
             .ok_or(rustls::Error::NoCertificatesPresented)?;
         let validity = validity_of(&chain);
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(outlive::layers::tls_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_no_client_auth()
             .with_single_cert(chain, key)?;

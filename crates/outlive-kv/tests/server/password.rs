@@ -7,7 +7,6 @@ use outlive_kv::client::{SessionClient, SessionOptions};
 use outlive_kv::{KvOptions, Password, ServeError, Tls};
 use outlive_pair::PairConfig;
 use redis::{Commands, cmd};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
@@ -131,7 +130,7 @@ fn a_connection_with_tls_is_served_like_any_other() {
     let member = lab.member_with(|options| options.tls = Some(tls.expect("it belongs together")));
     let mut trusted = RootCertStore::empty();
     trusted.add(cert.der().clone()).expect("a certificate");
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(outlive::layers::tls_provider()))
         .with_safe_default_protocol_versions()
         .expect("TLS 1.3")
         .with_root_certificates(trusted)

@@ -315,7 +315,7 @@ impl Member {
     pub fn owned(&self) -> Option<(RegionId, u64)> {
         let view = self.role();
         let region = lock(&self.inner.shared.state).region;
-        Some((region?, view.generation)).filter(|_| view.role == Role::Primary)
+        (view.role == Role::Primary).then_some((region?, view.generation))
     }
 
     /// The error with which the member would refuse a request now. `None` while it is primary.

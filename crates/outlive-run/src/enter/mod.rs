@@ -7,7 +7,6 @@
 mod registration;
 mod stage;
 
-use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -139,7 +138,7 @@ impl EnterError {
 ///
 /// # Errors
 /// If the program does not run here, or the command cannot be prepared.
-pub fn enter(options: &EnterOptions) -> Result<Infallible, EnterError> {
+pub fn enter(options: &EnterOptions) -> Result<!, EnterError> {
     enter_in(options, &Place::default())
 }
 
@@ -147,7 +146,7 @@ pub fn enter(options: &EnterOptions) -> Result<Infallible, EnterError> {
 ///
 /// # Errors
 /// As for [`enter`].
-pub fn enter_in(options: &EnterOptions, place: &Place) -> Result<Infallible, EnterError> {
+pub fn enter_in(options: &EnterOptions, place: &Place) -> Result<!, EnterError> {
     if options.command.is_empty() {
         return Err(EnterError::NoCommand);
     }

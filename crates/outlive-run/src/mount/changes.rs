@@ -263,7 +263,7 @@ impl Files {
         if mode.is_some() || uid.is_some() || gid.is_some() {
             let before = self.recorder.replica.tree().node(file)?.permissions;
             let permissions = Permissions {
-                mode: mode.map_or(before.mode, |mode| mode & 0o7777),
+                mode: mode.unwrap_or(before.mode),
                 uid: uid.unwrap_or(before.uid),
                 gid: gid.unwrap_or(before.gid),
             };

@@ -4,19 +4,19 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite,
-    ReplyXattr, Request, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    ReplyXattr, Request, SecurityContext, SetAttr, StatxAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
 use outlive_directory::{
     BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
     is_followed_attribute, lock,
 };
-use rustix::fs::{FallocateFlags, FileType, fstatvfs};
+use rustix::fs::{FallocateFlags, fstatvfs};
 
 use super::changes::Settings;
 use super::{Files, Lease, READ_BYTES, attributes, empty};
@@ -28,19 +28,11 @@ const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 const MOST_IN_BACKGROUND: u16 = 64;
 /// Numbers are not used again, so there is only one generation of each.
 const ONLY: Generation = Generation(0);
-/// `setxattr`: only if the attribute does not exist.
-const XATTR_CREATE: i32 = 1;
-/// `setxattr`: only if the attribute exists.
-const XATTR_REPLACE: i32 = 2;
 
 /// Flags of a write. `O_SYNC` and `RWF_DSYNC` have the second one, too.
 const DURABLE_DIRECT: i32 = nix::libc::O_DIRECT | nix::libc::O_DSYNC;
 /// About so many bytes of a snapshot are for one more file.
 const SNAPSHOT_BYTES_OF_FILE: u64 = 300;
-
-/// Whence of `lseek`.
-const SEEK_DATA: i32 = 3;
-const SEEK_HOLE: i32 = 4;
 
 impl Files {
     fn id(&self, number: INodeNo) -> FileId {
@@ -58,7 +50,7 @@ impl Files {
 /// For how long the kernel may keep these attributes; see [`Lease`].
 fn kept_for(lease: &Lease, attributes: &FileAttr) -> Duration {
     match attributes.kind {
-        fuser::FileType::Directory => lease.cached_for().min(KEPT_FOR),
+        FileType::Directory => lease.cached_for().min(KEPT_FOR),
         _ => KEPT_FOR,
     }
 }
@@ -140,7 +132,6 @@ impl Filesystem for Files {
         request: &Request,
         file: INodeNo,
         _: Option<FileHandle>,
-        _: u32,
         _: StatxMask,
         reply: ReplyStatx,
     ) {
@@ -159,30 +150,20 @@ impl Filesystem for Files {
         &self,
         request: &Request,
         file: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         drops_privileges: bool,
         reply: ReplyAttr,
     ) {
         let file = self.id(file);
         self.usage.note();
         let settings = Settings {
-            mode,
-            uid,
-            gid,
-            size,
-            accessed,
-            modified,
+            mode: changes.mode.map(|mode| mode.bits().into()),
+            uid: changes.uid,
+            gid: changes.gid,
+            size: changes.size,
+            accessed: changes.atime,
+            modified: changes.mtime,
             drops_privileges,
         };
         let set = self.set(file, settings).and_then(|()| self.attributes(file));
@@ -206,23 +187,25 @@ impl Filesystem for Files {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = match FileType::from_raw_mode(mode) {
+        let kind = match kind {
             FileType::RegularFile => {
                 self.writers.note(request.pid());
                 Kind::File
             }
-            FileType::Fifo => Kind::Fifo,
+            FileType::NamedPipe => Kind::Fifo,
             FileType::Socket => Kind::Socket,
             // A device of this host means something else on another one.
             _ => return reply.error(Errno::EPERM),
         };
-        let made = self.create(self.entry(parent, name), kind, mode, owner);
+        let made = self.create(self.entry(parent, name), kind, mode.bits().into(), owner);
         self.answer_change(request, made, with_entry(&self.lease, reply));
     }
 
@@ -231,12 +214,13 @@ impl Filesystem for Files {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let made = self.create(self.entry(parent, name), Kind::Folder, mode, owner);
+        let made = self.create(self.entry(parent, name), Kind::Folder, mode.bits().into(), owner);
         self.answer_change(request, made, with_entry(&self.lease, reply));
     }
 
@@ -247,6 +231,7 @@ impl Filesystem for Files {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let kind = Kind::Symlink {
@@ -326,11 +311,12 @@ impl Filesystem for Files {
         _: &Request,
         _: INodeNo,
         _: &OsStr,
-        _: u32,
-        _: u32,
-        _: i32,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         reply.error(Errno::ENOSYS);
@@ -340,15 +326,16 @@ impl Filesystem for Files {
         &self,
         _: &Request,
         parent: INodeNo,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         self.usage.note();
-        match self.create_unnamed(self.id(parent), mode, owner) {
+        match self.create_unnamed(self.id(parent), mode.bits().into(), owner) {
             Ok(made) => reply.created(
                 &KEPT_FOR,
                 &made,
@@ -460,10 +447,10 @@ impl Filesystem for Files {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        let mode = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         self.answer_change(
             request,
             self.allocate(self.id(file), mode, offset, length),
@@ -471,24 +458,30 @@ impl Filesystem for Files {
         );
     }
 
-    fn lseek(&self, _: &Request, file: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+    fn lseek(
+        &self,
+        _: &Request,
+        file: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        whence: Whence,
+        reply: ReplyLseek,
+    ) {
         // The kernel then takes all for data. It has not asked for the pages that it has gathered.
         if self.options.writeback_cache {
             return reply.error(Errno::ENOSYS);
         }
         let file = self.id(file);
         let find = || {
-            let offset = u64::try_from(offset).map_err(|_| rustix::io::Errno::NXIO)?;
             let size = self.tree()?.node(file)?.size();
             let local = self.recorder.replica.handle(file)?;
             match whence {
-                SEEK_DATA => self.holes.next_data(file, &local, size, offset),
-                SEEK_HOLE => self.holes.next_hole(file, &local, size, offset),
-                _ => Err(rustix::io::Errno::INVAL.into()),
+                Whence::Data => self.holes.next_data(file, &local, size, offset),
+                Whence::Hole => self.holes.next_hole(file, &local, size, offset),
             }
         };
         match find() {
-            Ok(found) => reply.offset(i64::try_from(found).unwrap_or(i64::MAX)),
+            Ok(found) => reply.offset(found),
             Err(error) => reply.error(error.into()),
         }
     }
@@ -511,7 +504,7 @@ impl Filesystem for Files {
     ) {
         let listed = self.list(self.id(folder), offset, |position, name, attributes| {
             let kept_for = kept_for(&self.lease, attributes);
-            let is_full = reply.add(attributes.ino, position, name, &kept_for, attributes, ONLY);
+            let is_full = reply.add(position, name, &kept_for, attributes, ONLY);
             // The kernel counts each name as a lookup, except these two.
             if !is_full && name != "." && name != ".." {
                 self.known.add(self.id(attributes.ino));
@@ -553,8 +546,9 @@ impl Filesystem for Files {
         file: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         let (file, name) = (self.id(file), name.as_bytes());
@@ -564,8 +558,8 @@ impl Filesystem for Files {
         self.usage.note();
         let exists = self.has_attribute(file, name);
         match (flags, exists) {
-            (XATTR_CREATE, true) => reply.error(Errno::EEXIST),
-            (XATTR_REPLACE, false) => reply.error(Errno::ENODATA),
+            (XattrFlags::XATTR_CREATE, true) => reply.error(Errno::EEXIST),
+            (XattrFlags::XATTR_REPLACE, false) => reply.error(Errno::ENODATA),
             _ => self.answer_change(request, self.set_attribute(file, name, Some(value)), empty(reply)),
         }
     }

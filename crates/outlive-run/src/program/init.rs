@@ -4,7 +4,6 @@
 //! supervisor is gone. A parent-death signal for the program would not do: the kernel clears it
 //! when a process changes its user.
 
-use std::convert::Infallible;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
@@ -72,7 +71,7 @@ impl<'a> Init<'a> {
     }
 
     /// Ends all processes when the supervisor is gone.
-    pub(super) fn serve(mut self) -> io::Result<Infallible> {
+    pub(super) fn serve(mut self) -> io::Result<!> {
         loop {
             let sources = [self.supervisor.as_fd(), self.signals.as_fd()];
             let sources = sources.into_iter().chain(self.syncs.as_ref().map(AsFd::as_fd));

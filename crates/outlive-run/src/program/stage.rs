@@ -1,6 +1,5 @@
 //! The stage: mounts the directory, starts the init, and sees to its end.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, PipeReader};
@@ -129,7 +128,7 @@ fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) ->
     }
 }
 
-fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<Infallible, Failure> {
+fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<!, Failure> {
     let _ = rustix::thread::set_name(c"outlive-init");
     // The supervisor does not see the death of the stage alone, but it sees that of both.
     set_parent_process_death_signal(Some(rustix::process::Signal::KILL)).map_err(Step::Init.failed())?;

@@ -3,7 +3,6 @@
 //! A stream has no queue. It makes its next event from the newest sample when the connection has
 //! room, so a slow browser skips samples and delays no other.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
@@ -73,7 +72,7 @@ impl Streams {
         token: String,
         selection: Selection,
         keep: &Keep,
-    ) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
+    ) -> impl Stream<Item = Result<Event, !>> + use<> {
         let watcher = self
             .viewer(&token)
             .and_then(|viewer| self.place(viewer))

@@ -1,6 +1,5 @@
 //! Destination of the audit log.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -50,9 +49,9 @@ impl AuditLog {
 }
 
 impl FromStr for AuditLog {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(text: &str) -> Result<Self, Infallible> {
+    fn from_str(text: &str) -> Result<Self, !> {
         Ok(if text == "off" {
             Self::Off
         } else {

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -161,7 +160,7 @@ impl Peer<'_> {
         }
     }
 
-    async fn maintain(&self, fitness: &Fitness) -> Infallible {
+    async fn maintain(&self, fitness: &Fitness) -> ! {
         let mut ticks = maintenance_ticks();
         loop {
             ticks.tick().await;
@@ -185,7 +184,7 @@ impl Peer<'_> {
     }
 
     /// The active manager has read its files, so only the certificate in use matters.
-    async fn watch_certificate(&self, tls: &ServerTls, fitness: &Fitness) -> Infallible {
+    async fn watch_certificate(&self, tls: &ServerTls, fitness: &Fitness) -> ! {
         let (client, mut ticks) = (self.client(), maintenance_ticks());
         loop {
             ticks.tick().await;

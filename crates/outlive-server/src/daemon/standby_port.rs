@@ -6,7 +6,6 @@
 //! On request it calls back, which shows the same of the active manager. Probes are not
 //! authenticated: they affect nothing but the status, and which of the managers is active.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +54,7 @@ enum Found {
 }
 
 /// Answers probes, and notes each in `fitness`. Tells clients the `managers`.
-pub(super) async fn answer(listener: TcpListener, managers: Vec<String>, fitness: Fitness) -> Infallible {
+pub(super) async fn answer(listener: TcpListener, managers: Vec<String>, fitness: Fitness) -> ! {
     let managers: Arc<[String]> = managers.into();
     let mut connections = JoinSet::new();
     loop {
@@ -108,12 +107,7 @@ async fn call_back(mut stream: TcpStream, managers: &[String], fitness: &Fitness
 
 /// Keeps probing the manager at `address`, and notes in `fitness` whether that reaches this one at
 /// its `own` address.
-pub(super) async fn keep_probing(
-    address: String,
-    own: String,
-    abilities: u8,
-    fitness: Fitness,
-) -> Infallible {
+pub(super) async fn keep_probing(address: String, own: String, abilities: u8, fitness: Fitness) -> ! {
     let (mut pause, mut until_callback) = (PAUSE, 0_u8);
     loop {
         let own = (until_callback == 0).then(|| match fitness.revocations() {

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use outlive_layout::UnitId;
@@ -60,7 +59,7 @@ impl JoinedHost {
     }
 
     /// Passes the list on. Calls `save` for each new one, and regularly in between.
-    pub async fn follow(&self, mut save: impl FnMut()) -> Infallible {
+    pub async fn follow(&self, mut save: impl FnMut()) -> ! {
         let exchange = async {
             loop {
                 self.links.exchange_with_all(None).await;

@@ -257,7 +257,7 @@ impl Kind {
             Self::NoSpareVote => row("no_spare_vote", "NO SPARE", Warning, "OutliveRegionNoSpare",
                 "Start the unit, or replace it"),
             Self::NoBackup => row("no_backup", "NO BACKUP", Warning, "OutlivePairWithoutBackup",
-                "Start another member, with the primary's command but an address of its own"),
+                "Start another member with the primary's command, on another host or at an address of its own"),
             Self::OneHost => row("one_host", "ONE HOST", Warning, "OutliveProblem",
                 "Start a member elsewhere"),
             Self::OneZone => row("one_zone", "ONE ZONE", Warning, "OutliveProblem",
@@ -269,7 +269,7 @@ impl Kind {
                 "After the maintenance")
                 .run("outlive resume NAME"),
             Self::MemberWarning => row("member_warning", "WARNING", Warning, "OutliveProblem",
-                "Read that member's log"),
+                "If the warning names no step, read that member's log"),
             Self::NoOwner => row("no_owner", "NO OWNER", Warning, "OutliveProblem",
                 "Start it again. Only to retire it")
                 .run("outlive takeover NAME"),

@@ -5,7 +5,6 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ use super::failover::{self, Follower};
 use super::redis::Mirrored;
 use crate::error::{PeerError, Result};
 use crate::server::Server;
-use crate::stage::{Stage, output};
+use crate::stage::{Stage, in_workspace, output};
 use crate::unit::PAIR;
 
 pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
@@ -114,8 +113,4 @@ impl Drop for Node {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-fn in_workspace(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }

@@ -175,7 +175,7 @@ pub(crate) fn await_watch(stage: &Stage<'_>, sentinel: SocketAddr) -> Result<()>
         stage.check()?;
         let fields: Vec<String> = cmd("SENTINEL").arg("MASTER").arg(PAIR).query(&mut connection)?;
         let is = |name: &str, count: usize| {
-            let mut pairs = fields.chunks_exact(2);
+            let mut pairs = fields.as_chunks::<2>().0.iter();
             pairs.any(|pair| pair[0] == name && pair[1] == count.to_string())
         };
         if is("num-slaves", 1) && is("num-other-sentinels", SENTINELS - 1) {

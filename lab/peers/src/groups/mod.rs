@@ -12,6 +12,7 @@ use crate::{etcd, postgres, redis_server};
 use outlive_chaos::packages::Wanted;
 
 mod bullmq;
+mod commands;
 pub(crate) mod failover;
 mod files;
 mod heap;
@@ -19,8 +20,10 @@ mod memory;
 mod patroni;
 mod pgbench;
 mod proxy;
+mod python;
 mod redis;
 mod run;
+mod snapshots;
 mod state;
 mod waits;
 
@@ -29,6 +32,8 @@ mod waits;
 pub(crate) enum Group {
     /// `outlive kv` against Redis, driven by redis-benchmark
     Redis,
+    /// Scripts, streams, long replies and new connections, directly and by the proxy: against Redis
+    Commands,
     /// From the kill of a primary to the first write after it: against Redis Sentinel and etcd
     Failover,
     /// `outlive proxy` before a pair, against HAProxy in TCP mode: rates, memory for idle clients,
@@ -64,6 +69,10 @@ pub(crate) enum Group {
     Memory,
     /// Durable commits of a heap against LMDB; needs the package liblmdb-dev
     Heap,
+    /// `outlive save` and `outlive load` against dd and cat
+    Snapshots,
+    /// The Python package against torch, safetensors and numpy; `python3` needs all four
+    Python,
     /// Only with --zones: the time until a returning mirror is in sync, and what the disks read
     Resync,
     /// Only with --zones: waits, memory and disk space while a state grows and switches over
@@ -96,13 +105,15 @@ impl Group {
     pub(crate) fn programs(self, in_zones: bool) -> Vec<Wanted> {
         let of = match self {
             Self::Redis if in_zones => [redis_server::PROGRAMS, etcd::PROGRAMS],
-            Self::Redis | Self::Bullmq | Self::Waits | Self::Memory | Self::Size => {
+            Self::Redis | Self::Commands | Self::Bullmq | Self::Waits | Self::Memory | Self::Size => {
                 [redis_server::PROGRAMS, &[]]
             }
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
             Self::Proxy => [redis_server::PROGRAMS, proxy::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap
+            | Self::Snapshots
+            | Self::Python
             | Self::Files
             | Self::Tools
             | Self::Bulk
@@ -136,6 +147,9 @@ impl Group {
             Self::Patroni => patroni::measure_speed(stage),
             Self::PatroniGap => patroni::measure_gap(stage),
             Self::Heap => heap::measure(stage),
+            Self::Commands => commands::measure(stage),
+            Self::Snapshots => snapshots::measure(stage),
+            Self::Python => python::measure(stage),
             Self::Run => run::measure(stage),
             Self::State => state::measure(stage),
             Self::Memory => memory::measure(stage),

@@ -14,9 +14,9 @@ use redis::{Commands, Connection};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::failover::kill_each;
-use super::redis::{compare, load};
+use super::redis::compare;
 use crate::error::{PeerError, Result};
-use crate::redis_server::RedisServer;
+use crate::redis_server::{Load, RedisServer};
 use crate::server::Server;
 use crate::stage::Stage;
 use crate::unit::Unit;
@@ -113,7 +113,7 @@ fn rates(stage: &Stage<'_>, addresses: [SocketAddr; 3]) -> Result<Vec<Row>> {
     // The first load creates the keys that the others use.
     for command in ["SET", "GET"] {
         for (clients, pipeline) in [(50, 32), (50, 1), (1, 1)] {
-            let load = load(command, clients, pipeline);
+            let load = Load::new(command, clients, pipeline);
             let [ours, theirs, direct] = compare(stage, load, addresses)?;
             let against =
                 |baseline, target| row(load.to_string(), Counts::PerSecond, ours, Some(baseline), target);

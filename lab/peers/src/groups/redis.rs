@@ -35,12 +35,12 @@ fn persistent(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     // The first load creates the keys that the others use.
     for (load, target) in [
-        (load("SET", 50, 32), None),
-        (load("SET", 1, 1), Some(0.9)),
-        (load("SET", 50, 1), Some(1.1)),
-        (load("GET", 1, 1), Some(0.9)),
-        (load("GET", 50, 1), None),
-        (load("GET", 50, 32), Some(1.0)),
+        (Load::new("SET", 50, 32), None),
+        (Load::new("SET", 1, 1), Some(0.9)),
+        (Load::new("SET", 50, 1), Some(1.1)),
+        (Load::new("GET", 1, 1), Some(0.9)),
+        (Load::new("GET", 50, 1), None),
+        (Load::new("GET", 50, 32), Some(1.0)),
     ] {
         let sides = compare(stage, load, [ours.listens.clients, relay.address, theirs.address])?;
         let case = format!("{load}, persistent");
@@ -55,10 +55,10 @@ fn leased(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     // The first load creates the keys that the others use.
     for (load, target) in [
-        (load("SET", 50, 32), None),
-        (load("GET", 1, 1), Some(0.9)),
-        (load("GET", 50, 1), None),
-        (load("GET", 50, 32), None),
+        (Load::new("SET", 50, 32), None),
+        (Load::new("GET", 1, 1), Some(0.9)),
+        (Load::new("GET", 50, 1), None),
+        (Load::new("GET", 50, 32), None),
     ] {
         let sides = compare(stage, load, [ours.listens.clients, theirs.address])?;
         rows.push(row(
@@ -118,7 +118,7 @@ fn mirrored(stage: &Stage<'_>) -> Result<Vec<Row>> {
         let sides = stage.compare(systems, stage.rounds(), Counts::PerSecond, |(address, burst)| {
             burst.rate(*address, clients, stage.round_time())
         })?;
-        let case = format!("{}, mirrored", load("SET", clients, 1));
+        let case = format!("{}, mirrored", Load::new("SET", clients, 1));
         rows.extend(with_relay(
             &case,
             sides,
@@ -133,20 +133,12 @@ fn placed(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let (_unit, ours) = member(stage, "placed", &[])?;
     let theirs = RedisServer::start(stage, "everysec", "everysec", &[])?;
     let mut rows = Vec::new();
-    for (load, target) in [(load("SET", 1, 1), 0.5), (load("SET", 50, 1), 0.8)] {
+    for (load, target) in [(Load::new("SET", 1, 1), 0.5), (Load::new("SET", 50, 1), 0.8)] {
         let sides = compare(stage, load, [ours.listens.clients, theirs.address])?;
         let case = format!("{load}, placed");
         rows.push(row(case, sides, "Redis, appendfsync everysec", Some(target)));
     }
     Ok(rows)
-}
-
-pub(super) fn load(command: &'static str, clients: usize, pipeline: usize) -> Load {
-    Load {
-        command,
-        clients,
-        pipeline,
-    }
 }
 
 /// Measures the servers in turns.

@@ -66,11 +66,7 @@ fn redis(stage: &Stage<'_>, units: &Units) -> Result<Vec<Row>> {
     let addresses = [0, 1, 2].map(|server: usize| servers[server].address);
     let mut found = Vec::new();
     for clients in CLIENTS {
-        let load = Load {
-            command: "SET",
-            clients,
-            pipeline: 1,
-        };
+        let load = Load::new("SET", clients, 1);
         let sides = stage.compare(addresses, stage.rounds(), Counts::PerSecond, |address| {
             let requests = load.requests_in(stage, *address, stage.round_time())?;
             load.rate(stage, *address, requests)

@@ -55,9 +55,11 @@ impl Lists {
 
 /// Decodes the numbers in an answer or a snapshot.
 pub(super) fn numbers(bytes: &[u8]) -> Vec<u64> {
-    let words = bytes.chunks_exact(8);
-    words
-        .map(|word| u64::from_le_bytes(word.try_into().expect("eight bytes")))
+    bytes
+        .as_chunks()
+        .0
+        .iter()
+        .map(|word| u64::from_le_bytes(*word))
         .collect()
 }
 

@@ -1,7 +1,5 @@
 //! Finds a byte on a medium that a reader of a region needs.
 
-use std::convert::Infallible;
-
 use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::{ReadOptions, Reader, RegionId, Source};
@@ -16,9 +14,9 @@ struct Extent<'a> {
 }
 
 impl Source for Extent<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.image.read(self.base + offset, into);
         Ok(())
     }

@@ -8,7 +8,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::codegen::http::Uri;
 
 use super::EtcdTls;
@@ -38,7 +38,7 @@ fn host(url: &Uri) -> Option<&str> {
 fn config(tls: &EtcdTls) -> Result<ClientConfig, Box<dyn Error>> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&tls.authority).flatten());
-    let config = ClientConfig::builder_with_provider(crypto::ring::default_provider().into())
+    let config = ClientConfig::builder_with_provider(outlive_fabric::tcp::tls_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
     Ok(match &tls.identity {

@@ -23,7 +23,6 @@ mod sync;
 mod tests;
 
 use std::collections::{BTreeSet, HashMap};
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -200,7 +199,7 @@ impl Etcd {
     }
 
     /// Keeps asking each member, because other calls succeed until a majority is lost.
-    async fn keep_probing(&self) -> Infallible {
+    async fn keep_probing(&self) -> ! {
         let mut links_due = Instant::now();
         loop {
             let silent = self.seat.cluster.silent_members(keys::SEAT).await;
@@ -221,9 +220,9 @@ impl Etcd {
     }
 
     /// Has the status announce the end of this manager's certificate for etcd, and of etcd's own.
-    async fn watch_certificates(&self, units: &Units) -> Infallible {
+    async fn watch_certificates(&self, units: &Units) -> ! {
         let Some(tls) = &self.tls else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         let obstacle = "it is etcd's, and read only at the start: restart with a new one";
         units
@@ -242,7 +241,7 @@ impl Etcd {
     }
 
     /// Keeps asking whether etcd takes writes, because reads and renewals succeed during an alarm.
-    async fn keep_trying_writes(&self) -> Infallible {
+    async fn keep_trying_writes(&self) -> ! {
         loop {
             match self.seat.cluster.try_writing(keys::SEAT).await {
                 Ok(()) => self.note_refusal(None),

@@ -4,7 +4,6 @@
 //! manager still has the seat, and only before every later write. A lease does not stop a manager's
 //! calls to units: they refuse it when its successor has attached.
 
-use std::convert::Infallible;
 use std::sync::Mutex;
 
 use etcdrs::client::{TransactionCheck, TransactionCheckOp, TransactionOp};
@@ -81,7 +80,7 @@ impl Seat {
     }
 
     /// Extends the lease again and again. The next write shows whether that has succeeded.
-    pub(super) async fn keep_extending(&self) -> Infallible {
+    pub(super) async fn keep_extending(&self) -> ! {
         loop {
             tokio::time::sleep(limits::ETCD_RENEWAL).await;
             drop(self.extend().await);

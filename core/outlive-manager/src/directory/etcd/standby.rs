@@ -1,7 +1,6 @@
 //! A standby manager waits until etcd's seat is vacant.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ impl Standby {
     }
 
     /// Lets the status say it if this standby's `--etcd` would fail it when it is needed.
-    async fn keep_checking_members(&self, cluster: &Cluster) -> Infallible {
+    async fn keep_checking_members(&self, cluster: &Cluster) -> ! {
         loop {
             let roll = cluster.roll(&[]).await;
             let lone = || roll.lone_member(&self.process.as_ref()?.address);

@@ -1,7 +1,5 @@
 //! A returning mirror gets what it has missed. The tests count the bytes that each unit must read.
 
-use std::convert::Infallible;
-
 use outlive_fabric::Exposure;
 use outlive_fabric::testing::{KEY, noise};
 use outlive_layout::checksum::Checksum;
@@ -43,9 +41,9 @@ fn index(bytes: u64) -> usize {
 struct Image(Vec<u8>);
 
 impl Source for Image {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         into.copy_from_slice(&self.0[index(offset)..][..into.len()]);
         Ok(())
     }

@@ -94,7 +94,7 @@ impl Instance {
 
     /// All files that `enable` may have written.
     pub(super) fn files(&self) -> Vec<PathBuf> {
-        let context = Some(self.context_file()).filter(|_| self.kind != Kind::Serve);
+        let context = (self.kind != Kind::Serve).then_some(self.context_file());
         [self.settings_file(), self.once_file()]
             .into_iter()
             .chain(context)

@@ -52,7 +52,7 @@ impl ApiServer {
             fs::write(account.join(name), text).unwrap();
         }
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(Arc::new(outlive::layers::tls_provider()));
         let config = config
             .with_safe_default_protocol_versions()
             .unwrap()

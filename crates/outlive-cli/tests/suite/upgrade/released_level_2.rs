@@ -94,7 +94,7 @@ fn typed_roots_and_a_group_of_heaps_resume() {
     }
     let world = unpacked("131cdd08-programs.tar.xz");
     let _server = world.serve();
-    let library = std::env::current_exe().unwrap().with_file_name("liboutlive_c.so");
+    let library = outlive_harness::built::c_libraries().join("liboutlive_c.so");
     std::os::unix::fs::symlink(library, world.path("liboutlive.so.0")).unwrap();
     let run = |script: &str| {
         let mut shell = world.on(shell(&world.path(""), script), &[]);

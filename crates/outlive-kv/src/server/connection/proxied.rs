@@ -387,7 +387,7 @@ impl Reader {
     pub(super) async fn release_bulky(&mut self) {
         let (answered, until) = (self.link.answered.load(Relaxed), &self.link.bulky_until);
         let is_due = |until: u64| (1..=answered).contains(&until).then_some(0);
-        if let Ok(position) = until.fetch_update(Relaxed, Relaxed, is_due) {
+        if let Ok(position) = until.try_update(Relaxed, Relaxed, is_due) {
             let change = Change::Acknowledge(self.proxied().attach.session, position);
             drop(self.shared.member.send(Request::plain(change.request())).await);
         }

@@ -1,6 +1,5 @@
 //! A running host's membership: it has itself added, and follows the site's list of hosts.
 
-use std::convert::Infallible;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -85,7 +84,7 @@ impl Membership {
     }
 
     /// Passes the list on, and saves each new one. A record that was deleted is written again.
-    pub(super) async fn follow(&self) -> Infallible {
+    pub(super) async fn follow(&self) -> ! {
         let given_up = lock(&self.record).given_up.clone();
         let mut has_failed = false;
         let save = || {

@@ -3,7 +3,6 @@
 //! The site knows a host by the id of its unit. The host writes its new addresses into its own copy
 //! of the list, from which they spread with each exchange.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::UNIX_EPOCH;
 
@@ -61,7 +60,7 @@ impl Membership {
     }
 
     /// Exchanges lists with each peer, until it has answered or is listed.
-    pub(super) async fn find_peers(&self) -> Infallible {
+    pub(super) async fn find_peers(&self) -> ! {
         join_all(self.peers.iter().map(|addresses| self.find_peer(addresses))).await;
         pending().await
     }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// Longest time to connect. The address may lead to an API server on the node that has just died,
 /// and the next attempt to another one.
@@ -183,7 +183,7 @@ fn connector(authorities_pem: &str) -> Result<TlsConnector, AnyError> {
     if roots.is_empty() {
         return Err("it has no certificate".into());
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(outlive::layers::tls_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

@@ -157,7 +157,7 @@ fn installation(folder: &Path) -> Result<PathBuf, Failure> {
         Path::new(&package).join("../outlive-c/install.sh"),
         folder.join("prefix"),
     );
-    run(Command::new(install).arg(&prefix).arg(here.join("deps")))?;
+    run(Command::new(install).arg(&prefix).arg(here))?;
     Ok(prefix)
 }
 

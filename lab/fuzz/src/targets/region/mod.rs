@@ -4,8 +4,6 @@ pub(super) mod examine;
 pub(super) mod history;
 pub(super) mod reseal;
 
-use std::convert::Infallible;
-
 use outlive_layout::{RegionId, Source};
 
 pub(super) const REGION: RegionId = RegionId([0x5a; 16]);
@@ -37,9 +35,9 @@ impl Region {
 }
 
 impl Source for Region {
-    type Error = Infallible;
+    type Error = !;
 
-    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Infallible> {
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), !> {
         self.reads += 1;
         assert!(self.reads <= MAX_READS, "reading does not end");
         let at = usize::try_from(offset).expect("inside the region");

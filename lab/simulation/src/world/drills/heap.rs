@@ -1,7 +1,6 @@
 //! A heap with one process on each host. Its bytes are a function of the number of its commit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -129,11 +128,7 @@ pub(super) fn own(session: &Session, name: &str) -> outlive_heap::Result<(Heap, 
     Ok((heap, number))
 }
 
-fn follow_and_commit(
-    session: &Session,
-    host: u8,
-    ledger: &Mutex<Ledger>,
-) -> outlive_heap::Result<Infallible> {
+fn follow_and_commit(session: &Session, host: u8, ledger: &Mutex<Ledger>) -> outlive_heap::Result<!> {
     let (mut heap, mut number) = own(session, HEAP)?;
     with(ledger, |ledger| {
         (ledger.owner, ledger.owners) = (host, ledger.owners + 1)

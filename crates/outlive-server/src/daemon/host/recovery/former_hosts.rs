@@ -3,7 +3,6 @@
 //! They call only the addresses of the old site. If the recovered site has none of those, two of
 //! them would elect a manager, and serve the clients that still name them.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -23,7 +22,7 @@ const CALL_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Offers the list at each address until a host of this site has that address. A host that has
 /// answered is called again, because it may return from a snapshot.
-pub(in crate::daemon::host) async fn dismiss(host: &JoinedHost, addresses: &[String]) -> Infallible {
+pub(in crate::daemon::host) async fn dismiss(host: &JoinedHost, addresses: &[String]) -> ! {
     let (links, epoch) = (&host.links, host.links.known.list().epoch());
     let end = Duration::from_secs(epoch.0.into()) + CALL_FOR;
     let is_former = |address: String| async move {
@@ -59,7 +58,7 @@ async fn keep_calling<A, T>(
     addresses: &[String],
     is_former: &impl Fn(String) -> A,
     tell: &impl Fn(String) -> T,
-) -> Result<Vec<Infallible>, Original>
+) -> Result<Vec<!>, Original>
 where
     A: Future<Output = Result<bool, Original>>,
     T: Future<Output = ()>,
