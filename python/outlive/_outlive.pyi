@@ -27,6 +27,7 @@ __all__ = [
     "HeapStatus",
     "Ledger",
     "Member",
+    "Memory",
     "Rank",
     "Reader",
     "Receipt",
@@ -368,6 +369,11 @@ class Ledger:
     def timers(self) -> Call[list[tuple[str, int, int, int, str | None]]]: ...
     def forget_consumer(self, consumer: str) -> Call[None]: ...
     def advance(self, seconds: float) -> Call[None]: ...
+
+@final
+class Memory:
+    def __new__(cls, address: int, length: int, owner: object) -> Self: ...
+    def __buffer__(self, flags: int, /) -> memoryview: ...
 
 @final
 class Registered:

@@ -215,7 +215,11 @@ impl Memory {
     /// `owner` must keep so many writable bytes at that address.
     #[new]
     fn new(address: usize, length: ffi::Py_ssize_t, owner: Py<PyAny>) -> Self {
-        Self { address, len: length, _owner: owner }
+        Self {
+            address,
+            len: length,
+            _owner: owner,
+        }
     }
 
     /// # Safety
