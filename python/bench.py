@@ -72,7 +72,9 @@ def model_of(tensors: int, size: int) -> torch.nn.Module:
     return torch.nn.ModuleList(map(torch.nn.ParameterList, layers))
 
 
-def states(server: outlive.testing.Server, folder: Path, tensors: int, size: int, rounds: int) -> None:
+def states(
+    server: outlive.testing.Server, folder: Path, tensors: int, size: int, rounds: int
+) -> None:
     """Compare the saves and loads of one model."""
     model, session = model_of(tensors, size), server.connect()
     times = Times(size, f"{tensors} tensors, {size // MB} MB")

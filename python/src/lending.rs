@@ -202,7 +202,7 @@ impl Registered {
     }
 }
 
-/// Bytes at an address, as a buffer. Torch offers none, and its `numpy()` forbids `resize_` for ever.
+/// Bytes at an address, as a buffer. Torch offers none, and its `numpy()` forbids a `resize_`.
 #[pyclass(frozen, module = "outlive._outlive")]
 pub(crate) struct Memory {
     address: usize,

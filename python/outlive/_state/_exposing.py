@@ -1,4 +1,4 @@
-"""Shows the memory of tensors on this host as arrays, and keeps it alive for those."""
+"""Shows the memory of tensors on this host as buffers, and keeps it alive for those."""
 
 from __future__ import annotations
 
@@ -8,32 +8,27 @@ from typing import Any
 import numpy as np
 import torch
 
-
-class _Bytes:
-    """Memory as numpy takes it. Its arrays keep this object, and so the memory's owner."""
-
-    def __init__(self, address: int, length: int, owner: object) -> None:
-        self.owner = owner
-        self.__array_interface__ = {
-            "version": 3,
-            "data": (address, False),
-            "shape": (length,),
-            "typestr": "|u1",
-        }
+from outlive._outlive import Memory
 
 
-# The memories that were taken from their storages, by address and length.
-_taken: weakref.WeakValueDictionary[tuple[int, int], _Bytes] = weakref.WeakValueDictionary()
+class _Taken:
+    """Memory that was taken from its storage."""
+
+    owner: object
 
 
-def briefly(tensor: torch.Tensor) -> Any:  # noqa: ANN401
-    """View a flat tensor's bytes while its user waits. `numpy()` would forbid `resize_` forever."""
-    storage = tensor.untyped_storage()
-    end = tensor.storage_offset() * tensor.element_size() + tensor.nbytes
-    if not storage.data_ptr() or end > storage.nbytes():
+# By address and length.
+_taken: weakref.WeakValueDictionary[tuple[int, int], _Taken] = weakref.WeakValueDictionary()
+
+
+def briefly(tensor: torch.Tensor) -> Memory:
+    """View the bytes of a flat tensor that is not empty, while its user waits."""
+    storage, address, length = tensor.untyped_storage(), tensor.data_ptr(), tensor.nbytes
+    begin = storage.data_ptr()
+    if not begin or address + length > begin + storage.nbytes():
         message = "the memory of a tensor was freed: gather or allocate it first"
         raise RuntimeError(message)
-    return np.asarray(_Bytes(tensor.data_ptr(), tensor.nbytes, storage))
+    return Memory(address, length, storage)
 
 
 def can_last(tensor: torch.Tensor) -> bool:
@@ -54,8 +49,9 @@ def lasting(tensor: torch.Tensor) -> Any:  # noqa: ANN401
     whole = _taken.get(key)
     # A storage that can be resized still owns its memory: the one that was taken was an alias.
     if whole is None or storage.resizable():
-        whole = _Bytes(*key, None)
-        whole.owner = other = torch.from_numpy(np.asarray(whole)).untyped_storage()
+        whole = _Taken()
+        array = np.frombuffer(Memory(*key, whole), np.uint8)
+        whole.owner = other = torch.from_numpy(array).untyped_storage()
         storage._swap_data_ptr_(other)
         _taken[key] = whole
-    return np.asarray(_Bytes(tensor.data_ptr(), tensor.nbytes, whole))
+    return np.frombuffer(Memory(tensor.data_ptr(), tensor.nbytes, whole), np.uint8)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 import torch
 
 import outlive
-from outlive._state import _image, _memory, _shards, _values
+from outlive._state import _exposing, _image, _memory, _shards, _values
 from outlive._state._memory import SMALL_BYTES, Node, Stored
 
 if TYPE_CHECKING:
@@ -126,13 +126,13 @@ def fill(
         # One call cannot load a range twice, as a tied weight for an untied model would need.
         if not isinstance(source, Stored) or source.offset in ranges or not tensor.numel():
             copied.append((source, tensor))
+        elif at not in overlapping and _memory.is_flat(tensor) and tensor.dtype == source.dtype:
+            ranges[source.offset] = _exposing.briefly(tensor)
+            direct.append(tensor)
         elif tensor.nbytes < SMALL_BYTES:
             values = _empty(source)
-            ranges[source.offset] = _memory.raw(values)
+            ranges[source.offset] = _exposing.briefly(values)
             copied.append((values, tensor))
-        elif at not in overlapping and _memory.is_flat(tensor) and tensor.dtype == source.dtype:
-            ranges[source.offset] = _memory.raw(tensor)
-            direct.append(tensor)
         else:
             copied.append((source, tensor))
     for tensor in direct:
@@ -168,7 +168,7 @@ def _read_tensors(
 ) -> list[torch.Tensor]:
     tensors = [_empty(stored) for stored in entries]
     pairs = zip(entries, tensors, strict=True)
-    if ranges := [(at.offset, _memory.raw(tensor)) for at, tensor in pairs if tensor.numel()]:
+    if ranges := [(at.offset, _exposing.briefly(it)) for at, it in pairs if it.numel()]:
         reader.load_into(sequence, *ranges)
     return tensors
 

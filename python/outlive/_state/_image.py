@@ -135,7 +135,7 @@ def encode(state: object, modules: object = None, *, every_name: bool = False) -
     for entry in entries:
         data = entry.data
         if isinstance(data, torch.Tensor):
-            data = raw(_memory.bits(data).clone() if entry.nbytes < SMALL_BYTES else data)
+            data = bytes(raw(data)) if entry.nbytes < SMALL_BYTES else raw(data)
         parts.append(data)
     return parts
 

@@ -99,7 +99,8 @@ class Entries:
         view = _View(tensor, name, {})
         storage = tensor.untyped_storage()
         if tensor.numel():
-            if not storage.data_ptr() or span(tensor)[1] > storage.nbytes():
+            begin = storage.data_ptr()
+            if not begin or tensor.data_ptr() + _length(tensor) > begin + storage.nbytes():
                 message = "its memory was freed"
                 raise RuntimeError(message)
             # Not its address: torch does not tie two storages that wrap the same memory.
@@ -154,7 +155,8 @@ class Entries:
         return name
 
     def _unique(self, name: str) -> str:
-        name = name.encode(errors="replace").decode() or "tensor"
+        if not (name and name.isascii()):
+            name = name.encode(errors="replace").decode() or "tensor"
         while name in self._names:
             name += "_"
         self._names.add(name)
@@ -202,8 +204,9 @@ def raw(tensor: torch.Tensor) -> Any:  # noqa: ANN401
     """Return the elements' bytes row by row: the tensor's own memory if `is_flat`, or a copy."""
     if not tensor.numel():
         return b""
-    flat = bits(tensor.detach().resolve_conj().resolve_neg()).cpu().contiguous()
-    return _exposing.briefly(flat)
+    if not is_flat(tensor):
+        tensor = bits(tensor.detach().resolve_conj().resolve_neg()).cpu().contiguous()
+    return as_bytes(_exposing.briefly(tensor))
 
 
 def is_flat(tensor: torch.Tensor) -> bool:

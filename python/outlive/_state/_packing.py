@@ -48,7 +48,7 @@ _SPARSE_PARTS = {
 }
 
 
-@dataclasses.dataclass
+@dataclasses.dataclass(slots=True)
 class _Object:
     """The node of a value with an identity, which the state may hold in several places."""
 
@@ -150,6 +150,8 @@ class Packer:
         return [self._pack(item, (*path, str(at))) for at, item in enumerate(items)]
 
     def _pair(self, key: object, item: object, path: Path) -> Node:
+        if type(key) is str and key.isascii():
+            return [key, self._pack(item, (*path, key))]
         name = "tensor" if isinstance(key, torch.Tensor) else str(key)
         return [self._pack(key, (*path, f"<key {name}>")), self._pack(item, (*path, name))]
 
@@ -271,8 +273,7 @@ class Packer:
         if tensor.is_quantized:
             return self._quantized(tensor, path)
         # The tensors of XLA have no storage to look at.
-        is_opaque = tensor.device.type == "xla"
-        return self.memory.add_tensor(tensor.cpu() if is_opaque else tensor, _name(path))
+        return self.memory.add_tensor(tensor.cpu() if tensor.is_xla else tensor, _name(path))
 
     def _quantized(self, tensor: torch.Tensor, path: Path) -> Node:
         storage = tensor.untyped_storage()

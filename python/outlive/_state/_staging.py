@@ -1,13 +1,14 @@
 """Fixes a state at one moment, so that training can go on while it is sent.
 
-Tensors are copied into memory that the next save uses again. Those that the caller lends are sent
-from where they lie; if one of them is seen to change, the save fails before its commit. Tensors on
-a GPU are copied into pinned memory on a stream of their own, and the host does not wait for that.
+Large tensors are copied into memory that the next save uses again. Those that the caller lends are
+sent from where they lie; if one of them is seen to change, the save fails before its commit.
+Tensors on a GPU are copied into pinned memory on a stream of their own, while the host goes on.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import threading
 import weakref
@@ -17,7 +18,7 @@ import numpy as np
 import torch
 
 import outlive
-from outlive._outlive import Registered
+from outlive._outlive import Memory, Registered
 from outlive._state import _exposing, _image, _memory, _shards
 
 if TYPE_CHECKING:
@@ -120,7 +121,9 @@ class Staging:
         known, self._lent = self._lent, {}
         for at, entry in enumerate(entries):
             tensor = entry.origin
-            if tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
+            if tensor is not None and self._is_small_and_flat(tensor):
+                parts[at] = _exposing.briefly(tensor)
+            elif tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
                 parts[at] = self._copy(entry.data, staged)
             elif self._lane_of(tensor) is not None:
                 later.append((at, entry.name, tensor))
@@ -137,12 +140,13 @@ class Staging:
             staged.borrow(name, tensor, None)
             parts[at] = self._copy(tensor, staged)
         staged.copy_queued()
+        parts = _with_small_ones_joined(parts)
         self._spare = {}
-        for name, version in _versions(entries).items():
-            if version != versions[name]:
+        for entry, version in versions:
+            if entry.data._version != version:  # noqa: SLF001
                 message = (
-                    f"{name} changed while the state was copied, so nothing was saved: stop the "
-                    "thread that changes it until the call returns"
+                    f"{entry.name} changed while the state was copied, so nothing was saved: stop "
+                    "the thread that changes it until the call returns"
                 )
                 raise outlive.Changed(message)
         return staged.complete([header, *parts])
@@ -163,6 +167,10 @@ class Staging:
     def close(self) -> None:
         """Free the memory, as soon as no save reads it."""
         self._used, self._spare, self._lent = {}, {}, {}
+
+    def _is_small_and_flat(self, tensor: torch.Tensor) -> bool:
+        is_small = 0 < tensor.nbytes < _memory.SMALL_BYTES
+        return is_small and _memory.is_flat(tensor) and self._lane_of(tensor) is None
 
     def _begin(self) -> Staged:
         self._spare, self._used = self._used, {}
@@ -381,9 +389,18 @@ def _version(tensor: torch.Tensor) -> int:
     return int(tensor._version)  # noqa: SLF001
 
 
-def _versions(entries: list[_memory.Entry]) -> dict[str, int]:
-    tensors = ((entry.name, entry.origin) for entry in entries if entry.origin is not None)
-    return {name: _version(tensor) for name, tensor in tensors if not tensor.is_inference()}
+def _versions(entries: list[_memory.Entry]) -> list[tuple[_memory.Entry, int]]:
+    counted = (it for it in entries if it.origin is not None and not it.origin.is_inference())
+    return [(entry, entry.data._version) for entry in counted]  # noqa: SLF001
+
+
+def _with_small_ones_joined(parts: _image.Parts) -> _image.Parts:
+    """Copy each run of small tensors at once. A call of torch for each would take far longer."""
+    joined: _image.Parts = []
+    for kind, run in itertools.groupby(parts, type):
+        buffers = list(run)
+        joined += [b"".join(buffers)] if kind is Memory else buffers
+    return joined
 
 
 def _lend(tensor: torch.Tensor, known: _Lent | None) -> _Lent:

@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use either::Either::{Left, Right};
-
 use super::{Args, Outcome, is_word, put_result};
 use crate::cow::Blob;
 use crate::error::CommandError;
@@ -185,7 +183,7 @@ pub(super) fn show<'a>(
     if !with_scores {
         return view.room.bulks(found.map(|(member, _)| member));
     }
-    let both = |(member, score): Scored<'a>| [Left(member), Right(float_text(score))];
+    let both = |(member, score): Scored<'a>| [member.to_vec(), float_text(score).into_bytes()];
     view.room.bulks(found.flat_map(both))
 }
 

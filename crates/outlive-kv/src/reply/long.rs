@@ -1,7 +1,7 @@
 //! Replies that may be as long as a whole collection.
 //!
-//! Strings, and any reply beyond [`LONG_BYTES`], are encoded while they are read from the store, and
-//! then only moved. So it takes its own size in memory once, and a lack of memory is an error.
+//! Strings, and any reply beyond [`LONG_BYTES`], are encoded while they are read from the store,
+//! and then only moved. So each takes its size in memory once, and a lack of memory is an error.
 
 use super::{ITEM_BYTES, Reply, length, write_bulk};
 use crate::error::CommandError;
