@@ -50,8 +50,8 @@ def lasting(tensor: torch.Tensor) -> Any:  # noqa: ANN401
     # A storage that can be resized still owns its memory: the one that was taken was an alias.
     if whole is None or storage.resizable():
         whole = _Taken()
-        array = np.frombuffer(Memory(*key, whole), np.uint8)
+        array = np.asarray(memoryview(Memory(*key, whole)))
         whole.owner = other = torch.from_numpy(array).untyped_storage()
         storage._swap_data_ptr_(other)
         _taken[key] = whole
-    return np.frombuffer(Memory(tensor.data_ptr(), tensor.nbytes, whole), np.uint8)
+    return np.asarray(memoryview(Memory(tensor.data_ptr(), tensor.nbytes, whole)))
