@@ -69,7 +69,7 @@ impl Authority {
     /// # Errors
     /// [`IdentityError::Randomness`].
     pub fn generate() -> Result<Self, IdentityError> {
-        let key = Zeroizing::new(KeyPair::generate().map_err(|_| IdentityError::Randomness)?);
+        let key = new_key()?;
         // The tag distinguishes this authority from other generated ones, even where only names are
         // compared.
         let tag: String = random_serial()?[..4]
@@ -214,7 +214,7 @@ impl Authority {
         hosts: Vec<SanType>,
         validity: Duration,
     ) -> Result<Credentials, IdentityError> {
-        let key = Zeroizing::new(KeyPair::generate().map_err(|_| IdentityError::Randomness)?);
+        let key = new_key()?;
         let issued = self.sign(name, usage, hosts, validity, random_serial()?, &*key)?;
         Ok(Credentials {
             certificate_pem: issued.certificate_pem,
@@ -373,4 +373,10 @@ fn set_validity(params: &mut CertificateParams, validity: Validity) {
     let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
     params.not_before = epoch + since_epoch(validity.from);
     params.not_after = epoch + since_epoch(validity.until);
+}
+
+/// A key on P-256, which tokens need of their authority.
+fn new_key() -> Result<Zeroizing<KeyPair>, IdentityError> {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+    key.map(Zeroizing::new).map_err(|_| IdentityError::Randomness)
 }

@@ -134,7 +134,7 @@ fn a_growth_costs_what_changed() {
     let updates = session.backup("h").unwrap().read_all().unwrap().updates;
     assert_eq!(
         Vec::from_iter(updates.iter().map(|set| set.bytes[6])),
-        [2, 1],
+        [2, 2, 1],
         "versions"
     );
     follow(&mut standby);

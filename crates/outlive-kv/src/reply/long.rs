@@ -160,7 +160,8 @@ fn reserve(out: &mut Vec<u8>, size: usize) -> Result<(), CommandError> {
 }
 
 fn grow(out: &mut Vec<u8>, bytes: usize) -> Result<(), CommandError> {
-    afford(bytes)?;
+    // A short buffer is copied to its new place.
+    afford(bytes + out.len().min(LONG_BYTES))?;
     out.try_reserve_exact(bytes).map_err(|_| refuse())
 }
 
