@@ -8,7 +8,7 @@ use rustix::param::page_size;
 /// Asks the kernel to back the untouched part of `buffer` with huge pages. Allocation then takes an
 /// eighth of the time. If the system has no huge pages, it uses small ones. Loading 64 MiB takes
 /// 21 ms instead of 50.
-pub fn prefer_large(buffer: &mut [u8]) {
+pub fn prefer_large<T>(buffer: &mut [T]) {
     let (pages, len) = whole_pages(buffer);
     // SAFETY: the pages lie inside a buffer that is mutably borrowed here, and madvise(2) says that
     // MADV_HUGEPAGE changes no byte of them.
@@ -26,10 +26,13 @@ pub(crate) fn populate(buffer: &mut [u8]) {
 
 /// The start of the first page that lies completely inside `buffer`, and the length in bytes of all
 /// such pages.
-fn whole_pages(buffer: &mut [u8]) -> (*mut u8, usize) {
-    let begin = buffer.as_ptr().align_offset(page_size()).min(buffer.len());
-    let len = (buffer.len() - begin) / page_size() * page_size();
-    (buffer[begin..].as_mut_ptr(), len)
+fn whole_pages<T>(buffer: &mut [T]) -> (*mut u8, usize) {
+    let (bytes, start) = (size_of_val(buffer), buffer.as_mut_ptr().cast::<u8>());
+    let begin = start.align_offset(page_size()).min(bytes);
+    (
+        start.wrapping_add(begin),
+        (bytes - begin) / page_size() * page_size(),
+    )
 }
 
 #[cfg(test)]

@@ -21,8 +21,6 @@ use crate::scratch::Scratch;
 
 /// A user who names this file deliberately stores nothing.
 const NULL_DEVICE: &str = "/dev/null";
-/// Bytes of a large input in one read.
-const READ_BYTES: usize = 256 << 10;
 /// Batches of lines that are read ahead. A batch is a line, and those behind it in the buffer.
 const BATCHES_AHEAD: usize = 64;
 
@@ -153,9 +151,7 @@ impl Input {
             .file
             .take()
             .map_or_else(|| Scratch::new(output), Scratch::of_file);
-        self.consume(limit_bytes, limit, |input| {
-            io::copy(&mut BufReader::with_capacity(READ_BYTES, input), &mut scratch)
-        })?;
+        self.consume(limit_bytes, limit, |input| scratch.append(input))?;
         Ok(scratch)
     }
 

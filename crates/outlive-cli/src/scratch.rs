@@ -4,7 +4,7 @@
 //! in memory, so a read returns what was pushed, or fails.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::FileExt;
 
 use outlive_backup::{scratch_file, scratch_folder};
@@ -63,6 +63,20 @@ impl Scratch {
         (self.sums.len() * BLOCK_BYTES + self.tail.len()) as u64
     }
 
+    /// Adds all of a stream, and returns the new length.
+    pub(crate) fn append(&mut self, input: &mut dyn Read) -> io::Result<u64> {
+        let mut room = Vec::new();
+        let block = aligned_block(&mut room);
+        loop {
+            match input.read(block) {
+                Ok(0) => return Ok(self.len()),
+                Ok(bytes) => self.write_all(&block[..bytes])?,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     /// Takes all bytes out, if they are in memory.
     pub(crate) fn take_small(&mut self) -> Option<Vec<u8>> {
         self.sums.is_empty().then(|| std::mem::take(&mut self.tail))
@@ -92,10 +106,10 @@ impl Scratch {
     }
 
     fn block(&mut self, number: usize) -> io::Result<&[u8]> {
-        let (bytes, cached) = &mut self.cached;
+        let (room, cached) = &mut self.cached;
+        let bytes = aligned_block(room);
         if *cached != Some(number) {
             *cached = None;
-            bytes.resize(BLOCK_BYTES, 0);
             let file = self
                 .file
                 .as_ref()
@@ -140,7 +154,13 @@ impl Write for Scratch {
     /// Fails only for lack of memory.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(BLOCK_BYTES)];
-        if self.tail.len() + bytes.len() > MEMORY_BYTES {
+        // Once there is a file, the bytes go there while the processor's cache still has them.
+        let most = if self.sums.is_empty() {
+            MEMORY_BYTES
+        } else {
+            BLOCK_BYTES
+        };
+        if self.tail.len() + bytes.len() > most {
             self.spill();
         }
         self.tail.try_reserve(bytes.len())?;
@@ -166,6 +186,15 @@ pub(crate) fn buffer(len: u64) -> io::Result<Vec<u8>> {
 /// A length as an index. Outlive builds only where those have 64 bits.
 pub(crate) fn index(len: u64) -> usize {
     usize::try_from(len).unwrap_or(usize::MAX)
+}
+
+/// A block that begins at a cache line. On AMD's processors, a read from a file takes three times
+/// as long into a plain `Vec`.
+fn aligned_block(room: &mut Vec<u8>) -> &mut [u8] {
+    const LINE_BYTES: usize = 64;
+    room.resize(BLOCK_BYTES + LINE_BYTES, 0);
+    let start = room.as_ptr().align_offset(LINE_BYTES);
+    &mut room[start..][..BLOCK_BYTES]
 }
 
 fn sum(block: &[u8]) -> u32 {

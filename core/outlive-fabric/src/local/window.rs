@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 use rustix::fs::{Mode, OFlags, SealFlags, fcntl_get_seals, openat, readlinkat};
@@ -9,12 +10,16 @@ use rustix::process::geteuid;
 
 use super::gate::Pass;
 use super::offer::{Offer, pieces};
-use crate::RemoteKey;
 use crate::mapping::Mapping;
 use crate::verbs::ExposedRange;
+use crate::{RemoteKey, pages};
 
 /// A read is passed on in steps of this size, which are then still in the processor's cache.
 const STEP_BYTES: u64 = 256 << 10;
+/// On AMD's processors, the kernel's copy takes three times as long if its target lies so many
+/// bytes after its source within a page. Every large `Vec` does that for a snapshot.
+const SLOW_DISTANCES: Range<usize> = 1..32;
+const PAGE_BYTES: usize = 4096;
 
 /// Reads from the medium's file.
 pub(super) struct Reader {
@@ -37,15 +42,14 @@ impl Reader {
         into: &mut [u8],
         arrived: &mut dyn FnMut(&[u8]),
     ) -> usize {
-        let mut done = 0;
+        let (mut done, mut detour) = (0, Vec::new());
         let pieces = pieces(&self.ranges, key, offset, into.len() as u64);
         for (number, mut piece) in pieces.into_iter().flatten() {
             while !piece.is_empty() {
                 let len = STEP_BYTES.min(piece.end - piece.start);
                 let step = &mut into[done..][..in_memory(len)];
                 if self
-                    .file
-                    .read_exact_at(step, self.ranges[number].at + piece.start)
+                    .fill(step, self.ranges[number].at + piece.start, &mut detour)
                     .is_err()
                 {
                     return done;
@@ -56,6 +60,21 @@ impl Reader {
             }
         }
         done
+    }
+
+    /// Reads the bytes at `at`, through `detour` where a direct copy would be slow.
+    fn fill(&self, into: &mut [u8], at: u64, detour: &mut Vec<u8>) -> io::Result<()> {
+        pages::populate(into);
+        let distance = |memory: &[u8]| memory.as_ptr().addr().wrapping_sub(in_memory(at)) % PAGE_BYTES;
+        if !SLOW_DISTANCES.contains(&distance(into)) {
+            return self.file.read_exact_at(into, at);
+        }
+        detour.resize(into.len() + PAGE_BYTES, 0);
+        let start = (PAGE_BYTES + PAGE_BYTES / 2 - distance(detour)) % PAGE_BYTES;
+        let between = &mut detour[start..][..into.len()];
+        self.file.read_exact_at(between, at)?;
+        into.copy_from_slice(between);
+        Ok(())
     }
 }
 
@@ -148,4 +167,26 @@ impl Descriptors {
 
 fn in_memory(len: u64) -> usize {
     usize::try_from(len).expect("64 bits")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_are_the_same_at_every_distance() {
+        let file = File::from(rustix::fs::memfd_create("medium", rustix::fs::MemfdFlags::CLOEXEC).unwrap());
+        let bytes = Vec::from_iter((0..=250).cycle().take(3 * PAGE_BYTES));
+        file.write_all_at(&bytes, 0).unwrap();
+        let reader = Reader {
+            file,
+            ranges: Vec::new(),
+        };
+        let (mut into, mut detour) = (vec![0; PAGE_BYTES + 5], Vec::new());
+        for at in 0..PAGE_BYTES {
+            reader.fill(&mut into, at as u64, &mut detour).unwrap();
+            assert!(into == bytes[at..][..into.len()], "{at}");
+        }
+        assert!(!detour.is_empty());
+    }
 }

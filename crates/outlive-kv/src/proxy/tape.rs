@@ -7,7 +7,6 @@ use std::time::Instant;
 use bytes::{Buf, BytesMut};
 
 use crate::link::{Attach, Chunk, Frame, Note, ORIGIN, VERSION, WINDOW_BYTES, Wait};
-use crate::reply::LONG_BYTES;
 use crate::request::{Framer, encode};
 use crate::sessions::{SessionId, pack, unpack};
 
@@ -254,7 +253,7 @@ impl Tape {
             notes.into_iter().for_each(|note| self.note(note, &now));
             self.link.is_complete |= frame.is_last;
             input.advance(notes_bytes);
-            if reply_bytes > LONG_BYTES && output.is_empty() {
+            if reply_bytes > CHUNK_BYTES && output.is_empty() {
                 // The rest moves instead, so that the reply's memory is freed with it.
                 *output = input.split_to(reply_bytes);
                 *input = BytesMut::from(&input[..]);

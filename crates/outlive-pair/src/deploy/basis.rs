@@ -10,7 +10,7 @@
 
 use super::fields::{self, Opaque};
 use super::replay::Mismatch;
-use super::state_hash::snapshots_match;
+use super::state_hash::{freezes_as, snapshots_match};
 use super::{COPIED_BYTES, SMALL_STATE_BYTES, trial};
 use crate::Service;
 use crate::guard::guard;
@@ -103,6 +103,10 @@ impl Basis {
 
     /// `service` has just loaded this snapshot of another edition.
     pub(crate) fn examine(&mut self, service: &dyn Service, snapshot: &[u8], declared: &Declared) {
+        if freezes_as(service, snapshot) {
+            self.is_outdated = false;
+            return;
+        }
         let rewritten = guard(|| service.snapshot());
         self.is_outdated = !rewritten
             .as_ref()

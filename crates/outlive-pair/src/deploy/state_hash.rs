@@ -135,6 +135,18 @@ pub(crate) fn snapshots_match(service: &dyn Service, one: &[u8], other: &[u8]) -
     one == other || one[..header(one)] == other[..header(other)] && hash(one).compare(hash(other)).is_match()
 }
 
+/// Whether the service's frozen state has exactly these bytes. That needs no copy of them.
+pub(super) fn freezes_as(service: &dyn Service, snapshot: &[u8]) -> bool {
+    let mut rest = Some(snapshot);
+    let mut sink = Sink {
+        take: |piece: &[u8]| rest = rest.and_then(|rest| rest.strip_prefix(piece)),
+        bytes: 0,
+        limit_bytes: snapshot.len(),
+    };
+    let written = guard(|| service.freeze().map(|frozen| frozen.write_to(&mut sink)));
+    matches!(written, Ok(Some(Ok(())))) && rest.is_some_and(<[u8]>::is_empty)
+}
+
 /// Passes the service's snapshot to `take` in pieces, and returns its length. It stops as soon as
 /// that exceeds `limit_bytes`.
 pub(crate) fn read_snapshot(
