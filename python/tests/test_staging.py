@@ -42,6 +42,27 @@ def region(session, name):
         yield region
 
 
+def test_small_tensors_are_copied_in_runs_between_the_large_ones():
+    sizes = [3, 5, COUNT, 0, 7, 1]
+    state = {str(at): torch.full((size,), float(at)) for at, size in enumerate(sizes)}
+    image, parts = b"".join(_image.encode(state)), Staging().stage(state).parts()
+    for tensor in state.values():
+        tensor.fill_(-1)
+    assert [len(part) // 4 for part in parts[1:]] == [8, COUNT, 0, 8]
+    assert b"".join(parts) == image
+
+
+@pytest.mark.parametrize("collects", [True, False])
+def test_the_collector_is_as_before_after_a_save_that_is_refused(collects):
+    (gc.enable if collects else gc.disable)()
+    try:
+        with pytest.raises(TypeError):
+            Staging().stage({"lock": threading.Lock()})
+        assert gc.isenabled() == collects
+    finally:
+        gc.enable()
+
+
 def test_a_copy_holds_whatever_changes_afterwards(region):
     state = ones()
     staged = Staging().stage(state)

@@ -196,7 +196,7 @@ impl Unit {
 
     /// Starts `outlive proxy` for the pair, and waits until it listens at this address.
     pub(crate) fn proxy(&self, address: SocketAddr) -> Result<Server> {
-        let mut command = Command::new(&self.program);
+        let mut command = self.command();
         command.args(["--json", "proxy", PAIR, "--listen", &address.to_string()]);
         Server::start("proxy", &self.folder, &command, r#""event":"listening""#)
     }

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 import torch
 
 import outlive
-from outlive._state import _exposing, _image, _memory, _shards, _values
+from outlive._state import _collector, _exposing, _image, _memory, _shards, _values
 from outlive._state._memory import SMALL_BYTES, Node, Stored
 
 if TYPE_CHECKING:
@@ -25,6 +25,7 @@ _ABSENT: Node = object()
 _SEQUENCES = (list, tuple, collections.deque)
 
 
+@_collector.paused()
 def load_state(
     reader: outlive.Reader, snapshot: outlive.SnapshotInfo, *, meshes: Sequence[Any] | None = None
 ) -> Any:  # noqa: ANN401
@@ -49,6 +50,7 @@ def load_member(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, path: Se
     return unpacker.unpack(node)
 
 
+@_collector.paused()
 def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: object) -> None:
     """Give each tensor of a state the values at the same place in an image."""
     _fill_state(reader, snapshot.sequence, contents(reader, snapshot), state)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import torch
 
-from outlive._state import _memory
+from outlive._state import _collector, _memory
 from outlive._state._memory import DTYPE_NAMES, DTYPES, SMALL_BYTES, Entry, Node, Stored, raw
 from outlive._state._packing import Packer
 from outlive._state._shards import Shard
@@ -83,6 +83,7 @@ class Contents(NamedTuple):
         return Unpacker(_memory.Storages(self.storages, load), meshes)
 
 
+@_collector.paused()
 def check(state: object) -> None:
     """Raise a `TypeError` that names what an image cannot keep. Reads no dense tensor."""
     Packer(state)
@@ -99,6 +100,7 @@ def meshes(state: object) -> list[Any]:
     return Packer(state).meshes
 
 
+@_collector.paused()
 def plan(state: object, modules: object = None, *, every_name: bool = False) -> Plan:
     """Lay out the image of a state.
 
@@ -140,6 +142,7 @@ def encode(state: object, modules: object = None, *, every_name: bool = False) -
     return parts
 
 
+@_collector.paused()
 def decode(image: Any, *, own: bool = False, meshes: Sequence[Any] | None = None) -> Any:  # noqa: ANN401
     """Return the state in an image. Large tensors use the image's memory, unless `own`.
 
@@ -189,6 +192,7 @@ def contents(first: Callable[[int], bytes], length: int) -> Contents:
     return Contents(entries, [], {"d": [[name, {"#": name}] for name in entries]})
 
 
+@_collector.paused()
 def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored], object]) -> Any:  # noqa: ANN401
     """Return an image's containers as plain ones, with what `tensor` makes of each entry.
 

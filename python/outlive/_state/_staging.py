@@ -19,7 +19,7 @@ import torch
 
 import outlive
 from outlive._outlive import Memory, Registered
-from outlive._state import _exposing, _image, _memory, _shards
+from outlive._state import _collector, _exposing, _image, _memory, _shards
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -112,6 +112,7 @@ class Staging:
         # By address and length.
         self._lent: dict[tuple[int, int], _Lent] = {}
 
+    @_collector.paused()
     def stage(self, state: object, lend: Callable[[torch.Tensor], bool] | None = None) -> Staged:
         """Fix the image of a state. Tensors for which `lend` is true may be read later."""
         header, entries = _image.plan(state)
@@ -121,7 +122,8 @@ class Staging:
         known, self._lent = self._lent, {}
         for at, entry in enumerate(entries):
             tensor = entry.origin
-            if tensor is not None and self._is_small_and_flat(tensor):
+            is_small = 0 < entry.nbytes < _memory.SMALL_BYTES
+            if is_small and tensor is not None and self._is_flat_on_host(tensor):
                 parts[at] = _exposing.briefly(tensor)
             elif tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
                 parts[at] = self._copy(entry.data, staged)
@@ -168,9 +170,8 @@ class Staging:
         """Free the memory, as soon as no save reads it."""
         self._used, self._spare, self._lent = {}, {}, {}
 
-    def _is_small_and_flat(self, tensor: torch.Tensor) -> bool:
-        is_small = 0 < tensor.nbytes < _memory.SMALL_BYTES
-        return is_small and _memory.is_flat(tensor) and self._lane_of(tensor) is None
+    def _is_flat_on_host(self, tensor: torch.Tensor) -> bool:
+        return _memory.is_flat(tensor) and self._lane_of(tensor) is None
 
     def _begin(self) -> Staged:
         self._spare, self._used = self._used, {}

@@ -339,6 +339,36 @@ mod tests {
     }
 
     #[test]
+    fn a_frozen_state_is_compared_across_its_pieces() {
+        struct Pieces;
+        impl Service for Pieces {
+            fn is_read_only(&self, _: &[u8]) -> bool {
+                unreachable!()
+            }
+            fn apply(&mut self, _: &[u8], _: crate::Moment) -> Vec<u8> {
+                unreachable!()
+            }
+            fn query(&self, _: &[u8], _: crate::Moment) -> Vec<u8> {
+                unreachable!()
+            }
+            fn snapshot(&self) -> Vec<u8> {
+                unreachable!()
+            }
+            fn restore(&mut self, _: &[u8]) -> Result<(), crate::RestoreError> {
+                unreachable!()
+            }
+            fn freeze(&self) -> Option<crate::Frozen> {
+                Some(crate::Frozen::new(|to| {
+                    to.write_all(b"ab").and(to.write_all(b"cd"))
+                }))
+            }
+        }
+        for snapshot in ["abcd", "abc", "abcde", "xbcd", "abcx", "cd", ""] {
+            assert_eq!(freezes_as(&Pieces, snapshot.as_bytes()), snapshot == "abcd");
+        }
+    }
+
+    #[test]
     fn each_key_is_bound_to_its_value_and_each_element_to_its_array() {
         let packed = |json| {
             let value: serde_json::Value = serde_json::from_str(json).expect("JSON");
