@@ -51,7 +51,11 @@ impl Namesakes {
 async fn set_aside_if_hidden(units: &Units, seen: &KnownRegion) -> Result<(), ControlError> {
     // A renaming that replaces a region leaves two with one name while it holds their locks.
     let _lock = units.regions.lock_region(seen.id, LockFor::Change).await;
-    let is_hidden = |region: &KnownRegion| units.named(&region.name).is_some_and(|it| it.id != region.id);
+    // While members of the other region are unread, that one can still turn out to be a remnant.
+    let is_hidden = |region: &KnownRegion| {
+        let named = units.named(&region.name);
+        named.is_some_and(|it| it.id != region.id && it.is_held_by_majority() == it.may_be_held_by_majority())
+    };
     let Some(region) = units.identified(seen.id).filter(is_hidden) else {
         return Ok(());
     };

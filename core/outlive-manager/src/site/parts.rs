@@ -145,6 +145,20 @@ impl KnownRegion {
         self.units.iter().filter(holds).count() >= self.majority()
     }
 
+    /// Whether most members have a part of it, or have not been read yet.
+    pub(crate) fn may_be_held_by_majority(&self) -> bool {
+        let may_hold =
+            |unit: &&Arc<ManagedUnit>| !unit.has_been_read() || unit.catalog.identified(self.id).is_some();
+        self.units.iter().filter(may_hold).count() >= self.majority()
+    }
+
+    /// The greatest wins among regions of one name. A deletion takes most parts of a mirrored region,
+    /// so one that has them is alive. An old disk can bring back the whole of a single copy.
+    pub(crate) fn claim_to_name(&self) -> (bool, bool, u64) {
+        let is_alive = self.members.is_some() && self.is_held_by_majority();
+        (is_alive, self.may_be_held_by_majority(), self.created_ms)
+    }
+
     /// Refuses to ask an owner for a region that nobody could open afterwards.
     ///
     /// # Errors

@@ -267,7 +267,7 @@ impl Units {
             // A unit that was unreachable can have an earlier region of this name.
             let found = known
                 .filter(|region| region.name == name)
-                .max_by_key(|region| (region.is_held_by_majority(), region.created_ms));
+                .max_by_key(KnownRegion::claim_to_name);
             // Another region can take the name between the two lookups.
             if found.is_some() || with_name() == ids {
                 return found;
