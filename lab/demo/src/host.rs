@@ -18,7 +18,7 @@ pub(crate) struct Host {
     /// A free address for a member of the pair.
     pub(super) listen: SocketAddrV4,
     /// The folder with its medium and its trust folder.
-    disk: PathBuf,
+    pub(super) disk: PathBuf,
     /// What its server is started with each time.
     pub(super) arguments: Vec<OsString>,
     process: Option<ChildProcess>,

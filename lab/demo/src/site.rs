@@ -2,6 +2,7 @@
 //! when any one unit is gone.
 
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use outlive::{Context, Session, UnitSpec};
@@ -94,6 +95,7 @@ impl Site {
 fn start_unit(number: u8, media: Media, folder: &Path, interrupt: &Interrupt) -> Result<Host, Failure> {
     let (Media::File(bytes) | Media::Memory(bytes)) = media;
     let mut host = Host::new(number, folder, bytes);
+    fs::create_dir_all(&host.disk).map_err(|error| Failure::file("create", &host.disk, &error))?;
     if let Media::Memory(_) = media {
         host.place.media = format!("memory:size={bytes}");
     }

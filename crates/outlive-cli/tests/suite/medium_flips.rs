@@ -128,6 +128,7 @@ fn flips_where_nothing_lies_harm_nobody() {
 fn a_flip_in_the_redo_log_of_a_closed_medium_harms_nobody() {
     let world = small_world();
     let clean = std::fs::read(world.medium()).unwrap();
+    let sets = check(&world, &world.medium(), false).1["sets"].as_u64().unwrap();
     let log = medium_len(&clean)..clean.len();
     let written: Vec<_> = log.filter(|at| clean[*at] != 0).collect();
     assert!(written.len() > 100, "{}", written.len());
@@ -137,7 +138,7 @@ fn a_flip_in_the_redo_log_of_a_closed_medium_harms_nobody() {
         std::fs::write(world.medium(), &bytes).unwrap();
         let (code, report) = check(&world, &world.medium(), false);
         assert_eq!(code, 0, "byte {at}: {report}");
-        assert_eq!(report["sets"], 18, "byte {at}: {report}");
+        assert_eq!(report["sets"], sets, "byte {at}: {report}");
     }
 }
 

@@ -120,7 +120,7 @@ fn a_member_that_finds_another_unit_after_its_restart_does_not_serve() {
     let (mut process, _) = member(&world, "holding", &[]);
     process.signal(Signal::TERM);
     assert_eq!(process.wait(), 0);
-    member(&world, "primary", &["--rehome"]);
+    member(&world, "primary", &["--discard-state"]);
 }
 
 #[test]

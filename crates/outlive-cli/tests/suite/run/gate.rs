@@ -229,8 +229,10 @@ fn reads_skip_the_queue_until_the_next_write() {
 fn uploads_and_traffic_within_the_service_do_not_wait() {
     with_gate(|hosts| {
         let (host, client) = hosts.service_with_held_reply();
+        // TCP could put the acknowledgement of a request into a held reply, and so delay the next.
+        let datagrams = Client::udp("127.0.0.1:0", "127.0.0.1:7000");
         // As behind a web server, each request has a new connection.
-        (0..20).for_each(|_| client.ask(&host, "i"));
+        (0..20).for_each(|_| datagrams.ask(&host, "i"));
         let mut upload = TcpStream::connect("127.0.0.1:7000").unwrap();
         upload.set_write_timeout(Some(ARRIVES)).unwrap();
         upload.write_all(&vec![0; 64 << 20]).unwrap();

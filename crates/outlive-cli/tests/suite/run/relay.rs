@@ -45,7 +45,7 @@ fn only_the_check_passes_the_relay_before_the_program_is_ready() {
 #[test]
 fn a_check_over_http_passes_the_relay_too() {
     let Some(hosts) = Hosts::new() else { return };
-    let program = Echo::start("HTTP/1.1 200");
+    let program = Echo::start("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
     let (host, _) = host(&hosts, "a", &program, "http://127.0.0.1:$LISTEN/");
     host.await_event("ready", 1);
 }

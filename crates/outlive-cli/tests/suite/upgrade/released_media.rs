@@ -147,7 +147,7 @@ fn released_layers_are_recognised_until_they_declare_themselves() {
         take_over: true,
         ..OpenOptions::default()
     };
-    for is_finished in [false, true] {
+    for has_declared in [false, true] {
         let mut found = Vec::new();
         for region in session.regions().unwrap() {
             let name = region.name.as_str();
@@ -156,6 +156,7 @@ fn released_layers_are_recognised_until_they_declare_themselves() {
             let Err(Error::OtherContent { holds, .. }) = opened.and_then(|plain| plain.save("x")) else {
                 panic!("{name} was not refused");
             };
+            assert_eq!(region.purpose.content, has_declared.then_some(holds));
             assert_eq!(has_opened, holds == Content::TrainingRun);
             world.fails_with_input(
                 &["save", name, "--take-over"],
@@ -169,10 +170,6 @@ fn released_layers_are_recognised_until_they_declare_themselves() {
                 .unwrap()
                 .close()
                 .unwrap();
-            assert_eq!(
-                session.describe(name).unwrap().purpose.content,
-                is_finished.then_some(holds)
-            );
             found.push(holds);
         }
         found.sort();
@@ -186,6 +183,5 @@ fn released_layers_are_recognised_until_they_declare_themselves() {
                 Content::TrainingRun
             ]
         );
-        world.ok(&FINISH);
     }
 }
