@@ -7,8 +7,10 @@ mod example;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt};
 use outlive_pair::{Moment, Pair, Role, State};
 use outlive_testing::{Rehearsal, check_deterministic};
+use outlive_unit::Unit;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -83,6 +85,51 @@ async fn the_bookings_of_version_1_are_converted() {
     new.kill().await;
     assert_eq!(new.call(pay(1)).await, Reply::Paid);
     assert_eq!(new.call(pay(2)).await, Reply::Refused("not held".into()));
+}
+
+/// `make-hall.sh`, beside the archive, has put seats 1 and 2 into the snapshot, and seats 3 and 4
+/// into the journal.
+#[tokio::test]
+async fn the_seats_keys_timers_and_events_of_release_0_4_0_open_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../outlive-cli/tests/released/8794acb7-hall.tar.xz"
+    );
+    let mut tar = std::process::Command::new("tar");
+    assert!(
+        tar.args(["-xf", archive])
+            .current_dir(&folder)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let medium = format!("file:{}", folder.path().join("unit.media").display())
+        .parse()
+        .unwrap();
+    let server = Server::with(move |options| Unit::open(&medium, options).unwrap());
+    let hall = Pair::<Hall>::join_with(server.session(), config("hall", "a"))
+        .await
+        .unwrap();
+    within(hall.wait_until(|view| view.role == Role::Primary)).await;
+
+    let events = hall
+        .events(Some(0))
+        .await
+        .unwrap()
+        .map_ok(|event| event.data.what)
+        .take(6);
+    let kinds: Vec<_> = within(events.try_collect()).await.unwrap();
+    assert_eq!(kinds, ["held", "held", "paid", "held", "held", "expired"]);
+    assert_eq!(hall.timers().await.unwrap().len(), 2);
+    assert_eq!(hall.submit_once("pay 1", pay(1)).await.unwrap(), Reply::Paid);
+    for (seat, is_held) in [(1, false), (2, true), (3, true), (4, false)] {
+        assert_eq!(
+            hall.submit(pay(seat)).await.unwrap() == Reply::Paid,
+            is_held,
+            "{seat}"
+        );
+    }
 }
 
 async fn send(address: &str, head: &str, body: &str) -> TcpStream {

@@ -2,6 +2,7 @@
 //!
 //! - `c3a05017-grown.tar.xz` has a medium with holes, expanded and shrunk regions, a `kv` pair with
 //!   HyperLogLogs and the sessions of a proxy, and a backup of that whole site.
+//!   `8794acb7-grown.tar.xz` has the same of 0.4.0.
 //! - `c3a05017-moving.tar.xz` was written by `tests/released/programs/make-moving.sh`.
 //!   `python/tests/test_released.py` reads its heap and its pair.
 //! - [`super::released_media`] and [`super::released_mirrors`] read the other two archives.
@@ -13,21 +14,54 @@ use super::released_media::{digest, joined_hosts, unpacked};
 use super::*;
 use crate::support::ends_well;
 
+/// What an archive `RELEASE-grown.tar.xz` holds. `pieces` and `files` are digests.
+struct Grown {
+    release: &'static str,
+    counts_in_snapshot: &'static str,
+    counts_in_journal: &'static str,
+    pieces: &'static str,
+    shrunk: &'static str,
+    files: &'static str,
+}
+
 #[test]
 fn grown_and_shrunk_regions_open_whole_from_their_medium_and_from_a_backup() {
-    let (world, restored) = (unpacked("c3a05017-grown.tar.xz"), World::with_media("256MiB"));
+    assert_grown(&Grown {
+        release: "c3a05017",
+        counts_in_snapshot: "500 84 1",
+        counts_in_journal: "495 79 1",
+        pieces: "bd3219e79c6d65e4",
+        shrunk: "0.6541582936770026",
+        files: "769f0eda4de5745d",
+    });
+    assert_grown(&Grown {
+        release: "8794acb7",
+        counts_in_snapshot: "496 84 1",
+        counts_in_journal: "497 83 1",
+        pieces: "1ef5b35cd3aef711",
+        shrunk: "0.18585619074690418",
+        files: "e5bc85a93b8e0f69",
+    });
+}
+
+fn assert_grown(stored: &Grown) {
+    let archive = format!("{}-grown.tar.xz", stored.release);
+    let (world, restored) = (unpacked(&archive), World::with_media("256MiB"));
     let _servers = [world.serve(), restored.serve()];
     restored.ok(&["restore", world.path("store").to_str().unwrap(), "--all"]);
     for world in [&world, &restored] {
         let mut kv = Kv::start(world, "shop");
         // The keys' names say where they are stored.
-        for (at, expected) in [("snapshot", "500 84 1"), ("journal", "495 79 1")] {
+        for (at, expected) in [
+            ("snapshot", stored.counts_in_snapshot),
+            ("journal", stored.counts_in_journal),
+        ] {
             let requests = "PFCOUNT seen@ all@; BITCOUNT other@; GET open@".replace('@', at);
             assert_eq!(kv.ask(&requests), expected);
         }
         let pieces = Vec::from_iter((0..240).map(|number| kv.ask(&format!("GET piece{number}"))));
-        assert_eq!(&digest(pieces.join(" ").as_bytes())[..16], "bd3219e79c6d65e4");
-        assert_eq!(world.ok(&["load", "shrunk"]), b"0.6541582936770026");
+        assert_eq!(&digest(pieces.join(" ").as_bytes())[..16], stored.pieces);
+        assert_eq!(world.ok(&["load", "shrunk"]), stored.shrunk.as_bytes());
         assert_eq!(
             world.ok(&["load", "shrunk", "--updates", "--lines"]),
             b"one\ntwo\n"
@@ -35,7 +69,7 @@ fn grown_and_shrunk_regions_open_whole_from_their_medium_and_from_a_backup() {
         let sum = shell(&directory(world), "cat part* | sha256sum");
         assert_eq!(
             &ends_well(&mut world.on(sum, &[]), &[0]).text()[..16],
-            "769f0eda4de5745d"
+            stored.files
         );
     }
 }

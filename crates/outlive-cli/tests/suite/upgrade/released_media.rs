@@ -3,7 +3,7 @@
 //!
 //! - `0b392c33-layers.tar.xz` has one medium with a heap, a training run, a pair and a program's
 //!   directory, and three backups. `python/tests/test_released.py` reads the heap and the run.
-//!   `131cdd08-layers.tar.xz` and `c3a05017-layers.tar.xz` have the same of 0.2.0 and 0.3.0.
+//!   The other archives `RELEASE-layers.tar.xz` have the same of the later releases.
 //! - `0b392c33-site.tar.xz` has the media and the `site.json` of three joined hosts.
 
 use std::fs;
@@ -41,6 +41,7 @@ fn a_pair_a_directory_and_their_backups_open_whole() {
     assert_layers("0b392c33", "40f3afeb8fc85636", "0.44852520573686705\n");
     assert_layers("131cdd08", "c0884e036dfa6e99", "0.7598481418510179\n");
     assert_layers("c3a05017", "ec5a7a821d90d676", "0.12820421863387943\n");
+    assert_layers("8794acb7", "fd7d993af5d57cd7", "0.8508372664392201\n");
 }
 
 fn assert_layers(release: &str, digest_of_value: &str, ordered: &str) {
@@ -52,7 +53,7 @@ fn assert_layers(release: &str, digest_of_value: &str, ordered: &str) {
     // Release 0.3.0 began to record that.
     let lacks_copies = restored.stderr.contains("does not say how many copies");
     assert!(
-        restored.code == 0 && lacks_copies == (release != "c3a05017"),
+        restored.code == 0 && lacks_copies == matches!(release, "0b392c33" | "131cdd08"),
         "{}",
         restored.stderr
     );

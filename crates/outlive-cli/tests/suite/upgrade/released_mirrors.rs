@@ -38,6 +38,14 @@ fn mirrors_open_whole_before_and_after_the_upgrade_is_finished() {
         history: "e311eea7b7818c1e fc073f29d3411502 ab7f9a5fa99136bf a4b81f01bef7ed46",
         files: "f69c7a17c36d2f78",
     });
+    assert_mirrors(&Mirrors {
+        release: "8794acb7",
+        value: "862601",
+        snapshot: "a1fd5fb391054574",
+        updates: "91c9263c56034b2e",
+        history: "beed28c8bb3fabee 4cc8c7c4280f7238 aa690b79dfc2118f 1b9b819f6468066c",
+        files: "a18b7e51147a94df",
+    });
 }
 
 fn assert_mirrors(stored: &Mirrors) {
