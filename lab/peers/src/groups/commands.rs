@@ -1,10 +1,11 @@
 //! Commands of several kinds and sizes, directly and through `outlive proxy`, against a Redis that
-//! flushes before it answers.
+//! flushes before it answers. HAProxy before that Redis shows what any further hop costs.
 
 use std::net::SocketAddr;
 
 use outlive_harness::{Row, Target, Unit as Counts};
 
+use super::proxy::haproxy;
 use super::redis::compare;
 use crate::error::Result;
 use crate::redis_server::{Load, RedisServer};
@@ -12,6 +13,7 @@ use crate::stage::Stage;
 use crate::unit::Unit;
 
 const SCRIPT: &str = "redis.call('incr', KEYS[1]); return redis.call('expire', KEYS[1], ARGV[1])";
+const READS_JOBS: &str = "return #redis.call('lrange', KEYS[1], 0, -1)";
 const KEY: &str = "key:__rand_int__";
 const XADD: &[&str] = &["XADD", "stream", "MAXLEN", "~", "1000", "*", "job", KEY];
 
@@ -24,6 +26,7 @@ const CASES: &[Case] = &[
     ("SET of 64 KiB", 10, &["-d", "65536", "-r", "100", "-t", "set"], [None; 2]),
     ("XADD", 50, XADD, [Some(1.2), Some(0.8)]),
     ("a short script", 50, &["EVAL", SCRIPT, "1", "count:__rand_int__", "60"], [Some(1.2), Some(0.8)]),
+    ("a script over 10,000 similar jobs", 1, &["EVAL", READS_JOBS, "1", "jobs"], [None; 2]),
     ("LRANGE of 10", 50, &["LRANGE", "list", "0", "9"], [None; 2]),
     ("LRANGE of 600", 50, &["LRANGE", "list", "0", "599"], [Some(1.2), None]),
     ("ZRANGE of 1,000", 50, &["ZRANGE", "ranks", "0", "999"], [Some(1.2), None]),
@@ -40,29 +43,29 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let _proxy = unit.proxy(proxy)?;
     let redis = RedisServer::start(stage, "beside-commands", "always", &[])?;
     unit.await_zeroed()?;
-    let addresses = [members[0].listens.clients, proxy, redis.address];
+    let hop = haproxy(stage, redis.address)?;
+    let addresses = [members[0].listens.clients, proxy, hop.address, redis.address];
     fill(proxy).and_then(|()| fill(redis.address))?;
     let mut rows = Vec::new();
-    for &(command, clients, words, targets) in CASES {
+    for &(command, clients, words, [directly, by_proxy]) in CASES {
         let load = Load {
             words,
             ..Load::new(command, clients, 1)
         };
-        let [direct, proxied, theirs] = compare(stage, load, addresses)?;
-        let routes = [("directly", direct), ("by the proxy", proxied)];
-        rows.extend(
-            routes
-                .into_iter()
-                .zip(targets)
-                .map(|((route, ours), target)| Row {
-                    group: "commands",
-                    case: format!("{command}, {clients} clients, {route}"),
-                    unit: Counts::PerSecond,
-                    ours,
-                    baseline: Some(("Redis, appendfsync always", theirs)),
-                    target: target.map(Target::times),
-                }),
-        );
+        let [direct, proxied, hopped, theirs] = compare(stage, load, addresses)?;
+        let routes = [
+            ("directly", direct, directly),
+            ("by the proxy", proxied, by_proxy),
+            ("Redis itself by HAProxy", hopped, None),
+        ];
+        rows.extend(routes.map(|(route, ours, target)| Row {
+            group: "commands",
+            case: format!("{command}, {clients} clients, {route}"),
+            unit: Counts::PerSecond,
+            ours,
+            baseline: Some(("Redis, appendfsync always", theirs)),
+            target: target.map(Target::times),
+        }));
     }
     Ok(rows)
 }
@@ -77,6 +80,9 @@ fn fill(address: SocketAddr) -> Result<()> {
             .rpush("list", &item)
             .zadd("ranks", &item, f64::from(number) * 1.5)
             .hset("hash", &item, number);
+    }
+    for number in 0..10_000 {
+        writes.rpush("jobs", format!(r#"{{"id":{number:6},"args":"{:x<275}"}}"#, ""));
     }
     Ok(writes.exec(&mut RedisServer::connect(address)?)?)
 }

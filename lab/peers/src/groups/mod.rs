@@ -105,11 +105,11 @@ impl Group {
     pub(crate) fn programs(self, in_zones: bool) -> Vec<Wanted> {
         let of = match self {
             Self::Redis if in_zones => [redis_server::PROGRAMS, etcd::PROGRAMS],
-            Self::Redis | Self::Commands | Self::Bullmq | Self::Waits | Self::Memory | Self::Size => {
+            Self::Redis | Self::Bullmq | Self::Waits | Self::Memory | Self::Size => {
                 [redis_server::PROGRAMS, &[]]
             }
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
-            Self::Proxy => [redis_server::PROGRAMS, proxy::PROGRAMS],
+            Self::Proxy | Self::Commands => [redis_server::PROGRAMS, proxy::PROGRAMS],
             Self::Pgbench => [postgres::PROGRAMS, &[]],
             Self::Heap
             | Self::Snapshots

@@ -35,9 +35,9 @@ const BETWEEN_KILLS: Duration = Duration::from_millis(300);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A process that leads clients to the primary.
-struct Route {
+pub(super) struct Route {
     server: Server,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
 }
 
 pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
@@ -61,8 +61,11 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
 }
 
 /// Starts HAProxy with its default buffers and threads.
-fn haproxy(stage: &Stage<'_>, primary: SocketAddr) -> Result<Route> {
-    let (folder, address) = (stage.folder_of("haproxy")?, stage.address()?);
+pub(super) fn haproxy(stage: &Stage<'_>, primary: SocketAddr) -> Result<Route> {
+    let (folder, address) = (
+        stage.folder_of(&format!("haproxy-{}", primary.port()))?,
+        stage.address()?,
+    );
     let configuration = format!(
         "global\n maxconn {}\n\
          defaults\n mode tcp\n timeout connect 10s\n timeout client 1h\n timeout server 1h\n\
