@@ -21,6 +21,8 @@ const WITH_EXAMPLES: [(&str, &str); 3] = [
 const COMMIT: &str = "8794acb7";
 /// Where its sources are unpacked. The tests look there for its guides, and for its command.
 const FOLDER: &str = "target/previous-release";
+/// The upgrade step for its examples, for `sed`: the types of a state derive `PartialEq`.
+const UPGRADE_STEP: &str = "/derive(.*Serialize/{/PartialEq/!s/derive(/derive(PartialEq, /}";
 /// Its Python tests that expect a wrong result, each with what has corrected it.
 const INTENDED_DIFFERENCES: &[&str] = &[
     // They expect the refusal of values that JSON changed, which are now kept.
@@ -75,6 +77,9 @@ fn check_examples(previous: &Path) -> Result<(), Failure> {
         )?;
         check.args(["--package", name]);
     }
+    let mut step = Command::new("find");
+    step.arg(today.join("crates/outlive-pair/examples"));
+    shown(step.args(["-name", "*.rs", "-exec", "sed", "-i", UPGRADE_STEP, "{}", "+"]))?;
     shown(check.current_dir(today))
 }
 

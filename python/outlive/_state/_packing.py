@@ -273,7 +273,8 @@ class Packer:
         if tensor.is_quantized:
             return self._quantized(tensor, path)
         # The tensors of XLA have no storage to look at.
-        return self.memory.add_tensor(tensor.cpu() if tensor.is_xla else tensor, _name(path))
+        is_xla = not tensor.is_cpu and tensor.device.type == "xla"
+        return self.memory.add_tensor(tensor.cpu() if is_xla else tensor, _name(path))
 
     def _quantized(self, tensor: torch.Tensor, path: Path) -> Node:
         storage = tensor.untyped_storage()

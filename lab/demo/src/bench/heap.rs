@@ -150,7 +150,7 @@ fn await_snapshot(rig: &Rig<'_>, owner: &ChildProcess, mut reader: Backup) -> Re
     Err(Failure::new(problem))
 }
 
-/// A process of [`takeover`]. It reports when it stands by, after its first commit, and when it has
+/// A process of `takeover`. It reports when it stands by, after its first commit, and when it has
 /// rewritten a part of the heap, which SIGUSR1 asks for.
 pub fn serve(session: &Session, name: &str, bytes: usize, report: impl Fn()) -> Result<(), Failure> {
     let mut requests = signal_hook::iterator::Signals::new([signal_hook::consts::SIGUSR1])

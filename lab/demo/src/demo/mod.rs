@@ -1,6 +1,6 @@
 //! Kills busy primaries and shows that no acknowledged write is lost, on a fast disk and on a
-//! slow one; on a mirrored region, whose [hosts] fail and whose [units](mirrored) are killed; or
-//! [kills the hosts](program) of an unmodified program.
+//! slow one; on a mirrored region, whose hosts fail and whose units are killed; or
+//! kills the hosts of an unmodified program.
 
 mod audience;
 mod client;
