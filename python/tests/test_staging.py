@@ -10,6 +10,7 @@ import pytest
 import outlive
 
 torch = pytest.importorskip("torch")
+np = pytest.importorskip("numpy")
 
 from outlive._state import _image, _staging  # noqa: E402
 from outlive._state._staging import Lane, Staging, among  # noqa: E402
@@ -27,7 +28,7 @@ def everything(_):
 
 
 def addresses(parts):
-    return {part.ctypes.data for part in parts[1:]}
+    return {np.frombuffer(part, np.uint8).ctypes.data for part in parts[1:]}
 
 
 def sums(region):

@@ -2,7 +2,7 @@
 //! `outlive` crate.
 //!
 //! The definitions are in `proto/`. `cargo run -p outlive-codegen` generates [`v1`] from them.
-//! [`error`] carries a typed reason in a gRPC status.
+//! [`ControlError`] carries a typed reason in a gRPC status.
 
 mod boot;
 #[cfg(feature = "server")]

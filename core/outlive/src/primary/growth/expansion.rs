@@ -25,7 +25,7 @@ impl Extender {
     /// [`Primary::grow`](crate::Primary::grow) has neither limit.
     ///
     /// # Errors
-    /// [`Error::Unreachable`].
+    /// [`Error::Unreachable`](crate::Error::Unreachable).
     pub fn can_expand(&self) -> Result<bool> {
         // Standbys of a site that is too old could not read the result.
         self.0.session.format_level()?;
@@ -54,8 +54,9 @@ impl Extender {
     /// ```
     ///
     /// # Errors
-    /// As for [`extend`](Self::extend); [`Error::Invalid`] if the size is too small, or the region
-    /// [cannot be expanded](Self::can_expand). The primary goes on after all of these.
+    /// As for [`extend`](Self::extend); [`Error::Invalid`](crate::Error::Invalid) if the size is
+    /// too small, or the region [cannot be expanded](Self::can_expand). The primary goes on after
+    /// all of these.
     pub fn expand(&self, growth: &Growth) -> Result<()> {
         self.expand_within(growth, self.0.session.options().retry_for)
     }
