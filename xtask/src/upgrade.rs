@@ -23,7 +23,7 @@ const COMMIT: &str = "8794acb7";
 const FOLDER: &str = "target/previous-release";
 /// The upgrade step for its examples, for `sed`: the types of a state derive `PartialEq`.
 const UPGRADE_STEP: &str = "/derive(.*Serialize/{/PartialEq/!s/derive(/derive(PartialEq, /}";
-/// Its Python tests that expect a wrong result, each with what has corrected it.
+/// Its Python tests that expect a wrong result or look at internals, each with what has changed.
 const INTENDED_DIFFERENCES: &[&str] = &[
     // They expect the refusal of values that JSON changed, which are now kept.
     "tests/test_pair.py::test_a_value_that_json_changes_is_never_stored_so",
@@ -32,6 +32,13 @@ const INTENDED_DIFFERENCES: &[&str] = &[
     "tests/trainer/test_resume.py::test_a_best_model_that_this_host_lacks_is_named",
     // The wrapper could lose checkpoints, and is refused.
     "tests/test_lightning.py::test_an_asynchronous_save_warns_and_makes_its_folder_first",
+    // No site runs below level 4.
+    "tests/test_released.py::test_keys_and_events_wait_for_the_end_of_the_upgrade",
+    "tests/trainer/test_adapters.py::test_a_run_that_has_its_base_model_keeps_it[level]",
+    // The library waits for its turn, and the test replaces the library.
+    "tests/test_torch.py::test_a_read_waits_its_turn_when_regions_are_opened_too_fast",
+    // It takes each staged part for an array of numpy.
+    "tests/test_staging.py::test_only_what_the_caller_names_is_lent",
 ];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
