@@ -3,34 +3,25 @@
 
 use crate::step::{self, Failure, cargo, shown};
 
-/// What to flip.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flips {
-    /// Region and medium.
-    All,
-    /// Only the region.
-    Region,
-    /// Only the medium.
-    Medium,
+/// Flip every bit of a small region and of a small medium in turn
+#[derive(clap::Args)]
+#[group(multiple = false)]
+pub(crate) struct Flips {
+    /// Only the region
+    #[arg(long)]
+    region: bool,
+    /// Only the medium
+    #[arg(long)]
+    medium: bool,
 }
 
 impl Flips {
-    /// Parses `--region` or `--medium`.
-    pub(crate) fn parse(arguments: &[&str]) -> Result<Self, String> {
-        match arguments {
-            [] => Ok(Self::All),
-            ["--region"] => Ok(Self::Region),
-            ["--medium"] => Ok(Self::Medium),
-            [unknown, ..] => Err(format!("unknown option, or too many: {unknown}")),
-        }
-    }
-
     /// Runs the tests in a release build.
     pub(crate) fn run(self) -> Result<(), Failure> {
-        if self != Self::Medium {
+        if !self.medium {
             every("every bit of a region", "outlive-layout", &["flips"])?;
         }
-        if self != Self::Region {
+        if !self.region {
             every("every bit of a medium", "outlive-cli", &["suite", "medium_flips"])?;
         }
         Ok(())
@@ -44,19 +35,4 @@ fn every(what: &str, package: &str, tests: &[&str]) -> Result<(), Failure> {
         command.args(tests).args(["--", "--nocapture"]);
         shown(command.env("OUTLIVE_FLIPS_EVERY", "1"))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn options_are_read_or_refused_by_name() {
-        assert_eq!(Flips::parse(&[]), Ok(Flips::All));
-        assert_eq!(Flips::parse(&["--region"]), Ok(Flips::Region));
-        assert_eq!(Flips::parse(&["--medium"]), Ok(Flips::Medium));
-        for wrong in [&["--bits"][..], &["--region", "--medium"]] {
-            assert!(Flips::parse(wrong).is_err(), "{wrong:?}");
-        }
-    }
 }

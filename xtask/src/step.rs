@@ -196,6 +196,11 @@ fn seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }
 
+/// The absolute path of a file that an option names.
+pub(crate) fn existing(path: &str) -> std::io::Result<std::path::PathBuf> {
+    std::fs::canonicalize(path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

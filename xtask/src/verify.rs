@@ -4,6 +4,9 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
+use clap::Parser;
+use clap::builder::{PossibleValue, PossibleValuesParser};
+
 use crate::packages::{self, Scope};
 use crate::step::{self, Failure, cargo, root, shown};
 use crate::test_runner::{self, Summary};
@@ -114,65 +117,50 @@ const PARTS: &[Part] = &[
     },
 ];
 
-/// Runs `cargo verify`. A part stops at its first failed step, and the other parts still run.
-pub(crate) fn command(arguments: &[&str]) -> ExitCode {
-    if matches!(arguments, [.., "--help" | "-h"]) {
-        print!("{}", help());
-        return ExitCode::SUCCESS;
-    }
-    let asked = match Asked::parse(arguments) {
-        Ok(asked) => asked,
-        Err(wrong) => {
-            eprint!("error: {wrong}\n\n{}", help());
-            return ExitCode::from(2);
-        }
-    };
-    let (started, mut summary) = (Instant::now(), Summary::default());
-    let results = match asked {
-        Asked::Quick => vec![("quick", quick(Tested::Nothing, &mut summary))],
-        Asked::Rest => vec![("rest", quick(Tested::ByCargo, &mut summary))],
-        Asked::Changed(revision) => vec![("changed", changed(revision, &mut summary))],
-        Asked::All => Vec::from_iter(PARTS.iter().map(|part| (part.name, (part.run)(&mut summary)))),
-        Asked::Named(parts) => {
-            let run = |part: &Part| (part.name, step::require_any(|| (part.run)(&mut summary)));
-            parts.into_iter().map(run).collect()
-        }
-    };
-    step::print_times(started.elapsed());
-    print!("{summary}");
-    for (part, result) in &results {
-        if let Err(failure) = result {
-            eprintln!("failed: {part}: {failure}");
-        }
-    }
-    ExitCode::from(u8::from(results.iter().any(|(_, result)| result.is_err())))
+/// Run the quick tier of checks, which CI runs; `cargo verify` does the same
+///
+/// A part stops at its first failed step, and the other parts still run. lab/tiers.txt assigns each
+/// Rust test to a part.
+#[derive(Parser)]
+#[group(multiple = false)]
+pub(crate) struct Options {
+    /// Leave out what `cargo test` runs; CI runs both
+    #[arg(long)]
+    rest: bool,
+    /// Check only the crates that differ from this revision
+    #[arg(long, value_name = "REV", num_args = 0..=1, default_missing_value = "HEAD")]
+    changed: Option<String>,
+    /// Run all parts, or only the named ones, each of which fails if it is skipped
+    #[arg(long, value_name = "PART", num_args = 0.., value_parser = names_of_parts())]
+    all: Option<Vec<String>>,
 }
 
-/// What the arguments ask for.
-enum Asked<'a> {
-    Quick,
-    Rest,
-    Changed(&'a str),
-    All,
-    Named(Vec<&'static Part>),
+fn names_of_parts() -> PossibleValuesParser {
+    PossibleValuesParser::new(PARTS.iter().map(|it| PossibleValue::new(it.name).help(it.about)))
 }
 
-impl<'a> Asked<'a> {
-    fn parse(arguments: &[&'a str]) -> Result<Self, String> {
-        let named = |name: &&str| {
-            let part = PARTS.iter().find(|part| part.name == *name);
-            part.ok_or_else(|| format!("there is no part {name}"))
+impl Options {
+    pub(crate) fn run(&self) -> ExitCode {
+        let (started, mut summary) = (Instant::now(), Summary::default());
+        let results = match (&self.changed, self.all.as_deref()) {
+            (Some(revision), _) => vec![("changed", changed(revision, &mut summary))],
+            (_, Some([])) => Vec::from_iter(PARTS.iter().map(|part| (part.name, (part.run)(&mut summary)))),
+            (_, Some(names)) => {
+                let named = |name: &String| PARTS.iter().find(|part| part.name == name);
+                let run = |part: &Part| (part.name, step::require_any(|| (part.run)(&mut summary)));
+                names.iter().filter_map(named).map(run).collect()
+            }
+            _ if self.rest => vec![("rest", quick(Tested::ByCargo, &mut summary))],
+            _ => vec![("quick", quick(Tested::Nothing, &mut summary))],
         };
-        match arguments {
-            [] => Ok(Self::Quick),
-            ["--rest"] => Ok(Self::Rest),
-            ["--changed"] => Ok(Self::Changed("HEAD")),
-            ["--changed", revision] if !revision.starts_with('-') => Ok(Self::Changed(revision)),
-            ["--changed", ..] => Err("--changed takes at most one revision".to_owned()),
-            ["--all"] => Ok(Self::All),
-            ["--all", names @ ..] => names.iter().map(named).collect::<Result<_, _>>().map(Self::Named),
-            [unknown, ..] => Err(format!("unknown argument {unknown}")),
+        step::print_times(started.elapsed());
+        print!("{summary}");
+        for (part, result) in &results {
+            if let Err(failure) = result {
+                eprintln!("failed: {part}: {failure}");
+            }
         }
+        ExitCode::from(u8::from(results.iter().any(|(_, result)| result.is_err())))
     }
 }
 
@@ -182,28 +170,6 @@ enum Tested {
     Nothing,
     /// What a plain `cargo test` runs.
     ByCargo,
-}
-
-fn help() -> String {
-    let parts = PARTS
-        .iter()
-        .map(|part| format!("  {:<11}{}\n", part.name, part.about));
-    format!(
-        "\
-Usage: cargo verify                 run the quick tier
-       cargo verify --rest          the same without what `cargo test` runs; CI runs both
-       cargo verify --changed [REV] check only the crates that differ from REV (default: HEAD)
-       cargo verify --all           run all parts
-       cargo verify --all PART...   run only these parts, each of which fails if it is skipped
-
-Parts:
-{}
-lab/tiers.txt assigns each Rust test to a part.
-
-Exit codes: 0 nothing failed, 1 a check failed, 2 wrong usage
-",
-        parts.collect::<String>()
-    )
 }
 
 /// Steps that fail fast come first.
@@ -364,21 +330,14 @@ mod tests {
 
     #[test]
     fn the_arguments_select_the_parts() {
-        let parse = Asked::parse;
-        assert!(matches!(parse(&[]), Ok(Asked::Quick)));
-        assert!(matches!(parse(&["--rest"]), Ok(Asked::Rest)));
-        assert!(matches!(parse(&["--all"]), Ok(Asked::All)));
-        let Ok(Asked::Named(parts)) = parse(&["--all", "vm", "chaos"]) else {
-            panic!("these are parts");
-        };
-        assert!(parts.iter().map(|part| part.name).eq(["vm", "chaos"]));
-        assert!(matches!(parse(&["--changed"]), Ok(Asked::Changed("HEAD"))));
-        assert!(matches!(
-            parse(&["--changed", "main~2"]),
-            Ok(Asked::Changed("main~2"))
-        ));
-        assert_eq!(parse(&["--all", "x"]).err().unwrap(), "there is no part x");
-        assert_eq!(parse(&["vm"]).err().unwrap(), "unknown argument vm");
-        assert!(parse(&["--changed", "--all"]).is_err());
+        let parse = |line: &str| Options::try_parse_from(line.split(' ')).ok();
+        let all = |line| parse(line).map(|options| options.all.map(|names| names.join(" ")));
+        assert_eq!(all("verify"), Some(None));
+        assert_eq!(all("verify --all"), Some(Some(String::new())));
+        assert_eq!(all("verify --all vm chaos"), Some(Some("vm chaos".to_owned())));
+        assert_eq!(parse("verify --changed").unwrap().changed.unwrap(), "HEAD");
+        for wrong in ["verify --all x", "verify vm", "verify --changed --all"] {
+            assert!(parse(wrong).is_none(), "{wrong}");
+        }
     }
 }

@@ -43,40 +43,24 @@ mod views;
 use std::process::ExitCode;
 
 use case::{Case, Size};
+use clap::Parser;
 
-const HELP: &str = "\
-Checks the rules of mirrored regions in every order of events, within bounds.
-
-Usage: outlive-models [--small] [NAME]
-
---small  only the bounds that every test run checks, some seconds instead of half an hour
-NAME     only cases whose names contain it, such as `views:` or `ack-at-one`
-
-Exit codes: 0 all as expected, 1 a rule is broken or a deliberate bug was missed, 2 wrong usage
-";
+/// Checks the rules of mirrored regions in every order of events, within bounds
+///
+/// Exit codes: 0 all as expected, 1 a rule is broken or a deliberate bug was missed, 2 wrong usage.
+#[derive(Parser)]
+struct Options {
+    /// Only the bounds that every test run checks, some seconds instead of half an hour
+    #[arg(long)]
+    small: bool,
+    /// Only cases whose names contain it, such as `views:` or `ack-at-one`
+    #[arg(default_value = "", hide_default_value = true)]
+    name: String,
+}
 
 fn main() -> ExitCode {
-    let mut arguments: Vec<String> = std::env::args().skip(1).collect();
-    if arguments
-        .iter()
-        .any(|argument| ["--help", "-h"].contains(&argument.as_str()))
-    {
-        print!("{HELP}");
-        return ExitCode::SUCCESS;
-    }
-    let only_small = arguments.first().is_some_and(|first| first == "--small");
-    if only_small {
-        arguments.remove(0);
-    }
-    let name = match arguments.as_slice() {
-        [] => "",
-        [name] if !name.starts_with('-') => name,
-        _ => {
-            eprint!("{HELP}");
-            return ExitCode::from(2);
-        }
-    };
-    let is_selected = |case: &Case| case.name.contains(name) && (!only_small || case.size == Size::Small);
+    let Options { small, name } = Options::parse();
+    let is_selected = |case: &Case| case.name.contains(&name) && (!small || case.size == Size::Small);
     let selected: Vec<Case> = cases().into_iter().filter(is_selected).collect();
     if selected.is_empty() {
         eprintln!("error: no case has {name} in its name");

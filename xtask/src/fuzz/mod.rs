@@ -6,22 +6,49 @@
 //! and the exit code says so.
 
 mod build;
-mod options;
 mod outcome;
 mod target;
 
 use std::collections::VecDeque;
+use std::num::NonZero;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::thread;
 
-pub(crate) use self::options::{HELP, Options};
 use self::outcome::{Found, Outcome};
 use self::target::Fuzzed;
 use crate::step::{Failure, root};
 
 /// Exit code if nothing was run because a tool is missing.
 const SKIPPED: u8 = 3;
+
+/// Fuzz every decoder of bytes from outside, until a promise is broken or the time is over
+///
+/// An input that breaks a promise is made as short as it gets, saved in lab/fuzz/corpus, and named
+/// with the command that replays it.
+///
+/// Exit codes: 0 nothing was found, 1 something was, or it could not be carried out, 2 wrong usage,
+/// 3 a C++ compiler is missing.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The time for each target
+    #[arg(long, value_name = "N", default_value = "60")]
+    seconds: NonZero<u64>,
+    /// Targets at the same time
+    #[arg(long, value_name = "N", default_value = "1")]
+    jobs: NonZero<usize>,
+    /// Add what was new to lab/fuzz/corpus, reduced to what each target's coverage needs
+    #[arg(long)]
+    keep: bool,
+    /// Show the targets, and do nothing
+    #[arg(long)]
+    list: bool,
+    /// Print the outcomes as JSON on standard output
+    #[arg(long)]
+    json: bool,
+    /// What to fuzz; default: everything
+    targets: Vec<String>,
+}
 
 /// Runs the command with these options.
 ///
@@ -53,7 +80,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
     let waiting = Mutex::new(chosen.into_iter().collect::<VecDeque<_>>());
     let outcomes = Mutex::new(Vec::new());
     thread::scope(|scope| {
-        for _ in 0..options.jobs {
+        for _ in 0..options.jobs.get() {
             scope.spawn(|| {
                 while let Some(name) = waiting.lock().expect("no thread panics").pop_front() {
                     let outcome = Fuzzed::new(&binary, &name, options).run();

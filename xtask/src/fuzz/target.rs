@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use super::Options;
 use super::build::target_folder;
-use super::options::Options;
 use super::outcome::{Found, Outcome};
 use crate::step::{Failure, root};
 

@@ -18,7 +18,7 @@ pub(super) const ADDRESSES: [&str; 2] = ["10.1.1.1", "10.1.1.2"];
 const DISK_BYTES: u64 = 1 << 30;
 
 /// The software RDMA adapter in the guest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Net {
     /// No adapter, only `lo`.
     None,
@@ -52,7 +52,7 @@ impl Cable {
 }
 
 /// How the guest uses its NVDIMM.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Dax {
     /// Not at all.
     None,

@@ -19,7 +19,8 @@ use std::process::ExitCode;
 use crate::step::Failure;
 use list::TESTS;
 use machine::Machine;
-use options::{Asked, HELP};
+use options::Action;
+pub(crate) use options::Options;
 use running::End;
 
 /// Why a run did not succeed.
@@ -43,37 +44,24 @@ const TIMED_OUT: u8 = 124;
 const NO_MACHINE: u8 = 125;
 
 /// Runs `cargo xtask vm` and returns its exit code.
-pub(crate) fn command(arguments: &[&str]) -> ExitCode {
-    match options::parse(arguments) {
-        Ok(Asked::Help) => {
-            print!("{HELP}");
-            ExitCode::SUCCESS
+pub(crate) fn command(options: Options) -> Result<ExitCode, Failure> {
+    match options.action {
+        Some(Action::Run(asked)) => {
+            let command = Vec::from_iter(asked.command.iter().map(String::as_str));
+            return Ok(ExitCode::from(run(&asked.machine(), &command)));
         }
-        Ok(Asked::List) => {
+        Some(Action::PowerCuts(asked)) => runner::shown("power cuts", || asked.run())?,
+        None if options.list => {
             for test in TESTS {
                 let when = if test.short { "" } else { " (--all)" };
                 println!("{}{when}: {}", test.name, test.proves);
             }
-            ExitCode::SUCCESS
         }
-        Ok(Asked::Tests(tests)) => ended(runner::run(&tests)),
-        Ok(Asked::PowerCuts(asked)) => ended(runner::shown("power cuts", || asked.run())),
-        Ok(Asked::Run { machine, command }) => ExitCode::from(run(&machine, &command)),
-        Err(wrong) => {
-            eprintln!("error: {wrong}\n\n{HELP}");
-            ExitCode::from(2)
-        }
+        None if options.all => runner::run(&Vec::from_iter(TESTS))?,
+        None if options.tests.is_empty() => verify()?,
+        None => runner::run(&options.tests)?,
     }
-}
-
-fn ended(result: Result<(), Failure>) -> ExitCode {
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("\nfailed: {failure}");
-            ExitCode::FAILURE
-        }
-    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs the short list of tests, as a part of `cargo verify --all`.

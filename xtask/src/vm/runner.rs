@@ -49,16 +49,10 @@ pub(super) fn short() -> Vec<&'static Test> {
     TESTS.iter().filter(|test| test.short).collect()
 }
 
-/// The tests with these names, or a message that lists the known ones.
-pub(super) fn named(names: &[&str]) -> Result<Vec<&'static Test>, String> {
-    let find = |name: &&str| {
-        let found = TESTS.iter().find(|test| test.name == *name);
-        found.ok_or_else(|| {
-            let known: Vec<&str> = TESTS.iter().map(|test| test.name).collect();
-            format!("there is no test {name}: {}", known.join(", "))
-        })
-    };
-    names.iter().map(find).collect()
+/// The test with this name.
+pub(super) fn named(name: &str) -> Result<&'static Test, &'static str> {
+    let found = TESTS.iter().find(|test| test.name == name);
+    found.ok_or("there is no such test: see `cargo xtask vm --list`")
 }
 
 fn in_guest(tests: &[&Test], programs: &HashMap<Program, PathBuf>) -> Result<(), Trouble> {

@@ -20,7 +20,7 @@ use super::machine::{self, Dax, Machine};
 use super::persistent::{Cuts, Persistent};
 use super::running::End;
 use super::stores::DEVICE;
-use crate::step::{Failure, cargo, root, shown};
+use crate::step::{Failure, cargo, existing, root, shown};
 use log::Memory;
 use recovered::Recovered;
 use scenario::{SCENARIO, allowed, script};
@@ -28,17 +28,21 @@ use scenario::{SCENARIO, allowed, script};
 /// Size of the NVDIMM in MiB.
 const SIZE: u32 = 32;
 
-/// The options of the command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Cut the power while a unit works on persistent memory, and check what the cuts have left
+#[derive(clap::Args, Clone, Debug, PartialEq, Eq)]
 pub(super) struct PowerCuts {
-    /// Number of cuts to check, spread evenly over all cuts.
-    pub(super) points: u64,
-    /// Selects the cache lines that survive a cut without a flush, whole or torn.
-    pub(super) seed: u64,
+    /// The number of cuts to check, spread evenly over all cuts
+    #[arg(long, value_name = "N", default_value_t = Self::default().points)]
+    points: u64,
+    /// Selects the cache lines that survive a cut without a flush, whole or torn
+    #[arg(long, value_name = "N", default_value_t = Self::default().seed)]
+    seed: u64,
     /// A feature that the guest's processor lacks, to prove that its absence is detected.
-    pub(super) forget: Option<&'static str>,
-    /// The `outlive` program to run. It is built if this is `None`.
-    pub(super) program: Option<PathBuf>,
+    #[arg(skip)]
+    forget: Option<&'static str>,
+    /// The `outlive` to use instead of a new build
+    #[arg(long, value_name = "FILE", value_parser = existing)]
+    program: Option<PathBuf>,
 }
 
 impl Default for PowerCuts {
