@@ -38,7 +38,6 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-pair/src/sigterm.rs",
     "crates/outlive-directory/src/replica/write_back.rs",
     "crates/outlive-run/src/fork.rs",
-    "crates/outlive-run/src/mount/allocator.rs",
     "crates/outlive-run/src/program/syncs.rs",
     "crates/outlive-run/src/supervisor/gate/bypass.rs",
     "python/src/confined.rs",

@@ -1,4 +1,4 @@
-//! How the kernel allocates memory for buffers.
+//! How the kernel and the C library allocate memory for buffers.
 
 #![allow(unsafe_code)]
 
@@ -22,6 +22,25 @@ pub(crate) fn populate(buffer: &mut [u8]) {
     // SAFETY: as in `prefer_large`; madvise(2) says that MADV_POPULATE_WRITE changes no byte
     // either.
     let _ = unsafe { madvise(pages.cast(), len, Advice::LinuxPopulateWrite) };
+}
+
+/// Makes glibc map only blocks of 4 MiB or more, and keep `kept_bytes` of smaller ones after they
+/// were freed. This holds for the whole process. By default, glibc derives both limits from the
+/// largest block that was freed so far.
+#[cfg_attr(
+    not(target_env = "gnu"),
+    allow(unused_variables, reason = "musl has no such limits")
+)]
+pub fn keep_freed(kept_bytes: i32) {
+    #[cfg(target_env = "gnu")]
+    for (option, bytes) in [
+        (libc::M_MMAP_THRESHOLD, 4 << 20),
+        (libc::M_TRIM_THRESHOLD, kept_bytes),
+    ] {
+        // SAFETY: mallopt(3) takes no memory, and both options affect only later calls. glibc
+        // itself changes these limits while other threads allocate.
+        unsafe { libc::mallopt(option, bytes) };
+    }
 }
 
 /// The start of the first page that lies completely inside `buffer`, and the length in bytes of all

@@ -15,7 +15,7 @@
 pub mod threads;
 
 #[doc(hidden)]
-pub use outlive_fabric::{pages::prefer_large, tcp::tls_provider};
+pub use outlive_fabric::{pages, tcp::tls_provider};
 pub use outlive_layout::catalog::{Content, Duty};
 pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
 pub use outlive_layout::survey::{RawChunk, RawFormat};

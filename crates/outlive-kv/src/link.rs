@@ -54,7 +54,7 @@ pub(crate) struct Attach {
     /// The client has watched keys over an earlier link, so its transaction must abort unless
     /// the restoring commands renew that watch.
     pub is_watching: bool,
-    /// The last link led to another primary. Only members of 0.3.0 and 0.4.0 need to know.
+    /// The last link led to another primary. Only members of 0.4.0 need to know.
     pub has_moved: bool,
     /// The command that was waiting, and for how many milliseconds.
     pub wait: Option<(Wait, u64)>,
@@ -171,11 +171,24 @@ impl Frame {
     }
 
     /// `None` unless the whole frame has arrived.
-    pub(crate) fn peek(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn peek(bytes: &[u8]) -> Option<Self> {
+        Self::header(bytes).filter(|_| Self::lacking_bytes(bytes) == 0)
+    }
+
+    /// How much of the first frame has not arrived, once its header has.
+    pub(crate) fn lacking_bytes(bytes: &[u8]) -> usize {
+        Self::header(bytes).map_or(0, |frame| {
+            let body_bytes = frame.reply_bytes.saturating_add(frame.notes_bytes.into());
+            let body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
+            body_bytes.saturating_sub(bytes.len() - Self::HEADER_BYTES)
+        })
+    }
+
+    fn header(mut bytes: &[u8]) -> Option<Self> {
         (bytes.len() >= Self::HEADER_BYTES).then_some(())?;
         let (position, reply_bytes) = (bytes.get_u64_le(), bytes.get_u64_le());
         let (notes_bytes, flags) = (bytes.get_u32_le(), bytes.get_u8());
-        (reply_bytes.checked_add(notes_bytes.into())? <= bytes.len() as u64).then_some(Self {
+        Some(Self {
             position,
             reply_bytes,
             notes_bytes,
@@ -232,6 +245,7 @@ mod tests {
         );
         assert!((0..bytes.len()).all(|len| Frame::peek(&bytes[..len]).is_none()));
         assert!(Frame::peek(&bytes).is_some_and(|frame| frame.position == 7 && frame.is_watching));
+        assert_eq!(Frame::lacking_bytes(&bytes[..bytes.len() - 3]), 3);
         assert_eq!(Frame::peek(&[0xff; 100]), None);
 
         let (chunk, mut bytes) = (

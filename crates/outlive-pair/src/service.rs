@@ -356,7 +356,7 @@ pub(crate) fn read_whole(snapshot: &mut dyn BufRead, bytes: u64) -> Result<Vec<u
     let mut whole = Vec::new();
     let len = usize::try_from(bytes).map_err(RestoreError::new)?;
     whole.try_reserve_exact(len).map_err(RestoreError::new)?;
-    outlive::layers::prefer_large(whole.spare_capacity_mut());
+    outlive::layers::pages::prefer_large(whole.spare_capacity_mut());
     snapshot.read_to_end(&mut whole).map_err(RestoreError::new)?;
     Ok(whole)
 }

@@ -4,8 +4,6 @@
 //! [`Recorder`]. Only this file system changes the directory, so the kernel may keep what it was
 //! told. Locks are left to the kernel.
 
-#[cfg(target_env = "gnu")]
-mod allocator;
 mod attributes;
 mod cache;
 mod changes;
@@ -118,8 +116,9 @@ pub(crate) fn serve(
     must_wait: MustWait,
     on_loss: OnLoss,
 ) -> io::Result<Mounted> {
-    #[cfg(target_env = "gnu")]
-    allocator::map_large_blocks();
+    // Each thread of a mount allocates 16 MiB of zeros, and uses little of them. Unless such a block
+    // is mapped, glibc clears all of its pages, and keeps them after the mount has ended.
+    outlive::layers::pages::keep_freed(8 << 20);
     let (recorder, options, lease) = directory.parts();
     recorder.journal.before_failing(Arc::downgrade(&on_loss));
     let mut config = Config::default();

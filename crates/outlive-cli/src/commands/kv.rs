@@ -119,6 +119,7 @@ impl Kv {
             return self.background.start();
         }
         self.background.enter()?;
+        outlive::layers::pages::keep_freed(crate::KEPT_BUFFER_BYTES);
         let mut options = self.options();
         options.max_clients = room_for("member", self.max_clients, 1, invocation.output);
         self.protect(&mut options, invocation.output)?;

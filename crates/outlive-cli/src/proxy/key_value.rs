@@ -27,6 +27,7 @@ pub(crate) struct KeyValue {
 
 impl KeyValue {
     pub(crate) fn new(options: ProxyOptions, listen: SocketAddr) -> Self {
+        outlive::layers::pages::keep_freed(crate::KEPT_BUFFER_BYTES);
         let (members, known) = watch::channel(Vec::new());
         Self {
             uses_tls: options.member_tls.is_some(),

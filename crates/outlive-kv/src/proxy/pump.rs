@@ -12,6 +12,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::dial::Stream;
 use super::tape::Tape;
+use crate::link::Frame;
 use crate::server::{Input, Output};
 
 /// Least room for a read.
@@ -200,6 +201,10 @@ impl Client {
             .tape
             .receive(&mut link.input, &mut self.replies.bytes, Instant::now);
         link.has_served |= received.or(Err(Stop::Lost))?;
+        // A long reply then takes few reads, and is not moved while it grows.
+        if let lacking @ 1.. = Frame::lacking_bytes(&link.input) {
+            link.input.reserve(lacking.min(MAX_UNREAD_BYTES) + READ_BYTES);
+        }
         if self.tape.is_ended {
             Err(Stop::Ended)
         } else {

@@ -82,6 +82,35 @@ fn one_connection_with_tls_and_a_password_outlives_every_member() {
 }
 
 #[test]
+#[cfg(target_env = "gnu")]
+fn long_replies_need_no_new_pages() {
+    const CLIENTS: u64 = 30;
+    const ROUNDS: u64 = 40;
+    let world = World::new();
+    let _server = world.serve();
+    let (primary, _) = member(&world, &[], "primary");
+    let proxy = Proxy::start(&world, "cache", &[]);
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|_| Client::of(proxy.address())));
+    assert_eq!(clients[0].ask("SETRANGE long 199999 x"), ":200000");
+    let mut faults_after = |rounds| {
+        for _ in 0..rounds {
+            clients.iter_mut().for_each(|it| it.say("GET long").unwrap());
+            for client in &mut clients {
+                assert_eq!(client.hear().unwrap(), "$200000");
+                assert_eq!(client.hear().unwrap().len(), 200_000);
+            }
+        }
+        let stat = |process: &Process| outlive_procfs::read::<outlive_procfs::Stat>(process.id(), "stat");
+        [&primary, &proxy.process].map(|process| stat(process).unwrap().minflt)
+    };
+    let (before, after) = (faults_after(10), faults_after(ROUNDS));
+    for (before, after) in before.into_iter().zip(after) {
+        // A reply has 49 pages.
+        assert!(after - before < 5 * CLIENTS * ROUNDS, "{} faults", after - before);
+    }
+}
+
+#[test]
 fn a_connection_outlives_the_primary_while_no_manager_answers() {
     let site = Site::new(3);
     let (world, (_units, manager)) = (&site.world, site.start());
