@@ -75,19 +75,8 @@ pub fn connect(
     connect_watched(address, ticket, options, false).map(|(endpoint, _)| endpoint)
 }
 
-/// As [`connect`]. Without RDMA, the connection [shares memory](local) with a target on this host.
-///
-/// # Errors
-/// As for [`connect`].
-pub fn connect_sharing(
-    address: &str,
-    ticket: &Ticket,
-    options: &tcp::ConnectOptions,
-) -> Result<Box<dyn Endpoint>, FabricError> {
-    connect_watched(address, ticket, options, true).map(|(endpoint, _)| endpoint)
-}
-
-/// As [`connect`], or as [`connect_sharing`] if it `shares_memory`. Also returns the route.
+/// As [`connect`], and also returns the route. With `shares_memory` and without RDMA, the connection
+/// [shares memory](local) with a target on this host.
 ///
 /// # Errors
 /// As for [`connect`].

@@ -53,7 +53,7 @@ impl MemberOrders {
     }
 
     /// How often the pair was paused or resumed. The manager takes the highest count that a member
-    /// [recalls](MemberNotes::recall_pause_count), so a member that stores it preserves a pause.
+    /// reports, so a member that stores it preserves a pause.
     #[must_use]
     pub fn pause_count(&self) -> u64 {
         self.pause
@@ -98,11 +98,6 @@ impl MemberNotes {
     /// Confirms these orders with the next reports. Call it once the member obeys them.
     pub fn confirm(&mut self, orders: &MemberOrders) {
         (self.stays_back, self.pause) = (orders.stay_back, orders.pause);
-    }
-
-    /// Reports a stored [count](MemberOrders::pause_count), unless a later one was confirmed.
-    pub fn recall_pause_count(&mut self, count: u64) {
-        self.pause = self.pause.max(count);
     }
 
     /// For a backup that last read its region and applied the result so long ago. If that is too

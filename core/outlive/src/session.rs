@@ -9,10 +9,7 @@ mod next_login;
 mod opening;
 mod pairs;
 mod probes;
-mod promotion;
-mod purpose;
 mod reach;
-mod units;
 mod unreported;
 
 use std::hash::{BuildHasher, RandomState};
@@ -29,13 +26,12 @@ use crate::status::{AddressContext, RegionId, RegionView, StatusView};
 use crate::transport::Transport;
 use crate::{Context, Error, RegionSpec, Result};
 
+pub use self::administration::{Promotion, UnitSpec};
 pub use self::brief::BriefUse;
 pub(crate) use self::grants::label;
+pub(crate) use self::opening::content;
 pub use self::pairs::{Directed, PairOrder};
-pub use self::promotion::Promotion;
-pub(crate) use self::purpose::content;
 pub(crate) use self::reach::{Reach, Reaches};
-pub use self::units::UnitSpec;
 
 /// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.
 const LONGEST_CREATION: Duration = Duration::from_secs(3600);
@@ -227,14 +223,6 @@ impl Session {
     /// [`Error::NoSuchRegion`].
     pub fn describe(&self, name: &str) -> Result<RegionView> {
         self.described(name, false).map(RegionView::from)
-    }
-
-    /// The size up to which a region can [grow](crate::Primary::grow) now.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchRegion`]; [`Error::NoAccess`] if this identity may not grow it.
-    pub fn largest_size(&self, name: &str) -> Result<u64> {
-        self.described(name, true).map(|region| region.size + region.room)
     }
 
     pub(crate) fn described(&self, name: &str, room: bool) -> Result<v1::Region> {

@@ -436,7 +436,6 @@ impl From<v1::Region> for RegionView {
     fn from(region: v1::Region) -> Self {
         Self {
             kind: RegionKind::from_proto(region.kind()),
-            // A manager of an earlier release does not say it, and mirrors with two copies.
             copies: region.copies.max(if region.members.is_empty() { 1 } else { 2 }),
             min_copies: region.min_copies.max(1),
             single_copy: region.single_copy.map(SingleCopy::from),

@@ -107,10 +107,6 @@ fn of_site(error: &SiteError) -> Failure {
             Exit::Usage,
             "start it with its old medium and trust folder; if they are lost, add --new-medium, which with an empty medium gives up for good what `outlive status` shows only on that host",
         ),
-        SiteError::Renamed { .. } => (
-            Exit::Usage,
-            "upgrade the other hosts first, or start it as before",
-        ),
         SiteError::Unknown => (
             Exit::Usage,
             "start it with its old medium or at its old addresses; or let it --join with an empty trust folder, and then remove the old host with `outlive host rm`",

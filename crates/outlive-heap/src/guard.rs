@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use zerocopy::FromBytes;
 
-use crate::arena::{Arena, EDITION};
+use crate::arena::Arena;
 use crate::containers::{Recogniser, WORDS};
 use crate::format::{Changes, HEADER_BYTES, WORD_BYTES, each_run};
 use crate::memory::View;
@@ -16,8 +16,6 @@ pub(crate) struct Guard {
     resource: usize,
     /// Where the memory from brk(2) begins.
     data_start: usize,
-    /// A heap that release 0.1.0 created gets one warning instead of refusals.
-    has_warned: bool,
 }
 
 /// The search in one commit.
@@ -37,7 +35,6 @@ impl Guard {
                 .ok()
                 .and_then(|it| it.start_brk?.try_into().ok())
                 .unwrap_or(usize::MAX),
-            has_warned: false,
         }
     }
 
@@ -63,9 +60,6 @@ impl Guard {
     }
 
     fn check(&mut self, view: &mut View, look: impl FnOnce(&mut Search<'_>)) -> Result<()> {
-        if self.has_warned {
-            return Ok(());
-        }
         let mut search = Search {
             recogniser: Recogniser {
                 resource: self.resource,
@@ -83,14 +77,7 @@ impl Guard {
             return Ok(());
         };
         let at = check::locate(view, offset);
-        if Arena(view).read(EDITION)? > 0 {
-            return Err(Error::Outside { container, at });
-        }
-        tracing::error!(
-            "the {container} at {at} allocates outside the heap, so the next owner will lack its elements"
-        );
-        self.has_warned = true;
-        Ok(())
+        Err(Error::Outside { container, at })
     }
 }
 

@@ -82,8 +82,6 @@ pub use findings::{Findings, Location};
 pub use heap::{Heap, KeepMapped, Root, Status};
 pub use memory::LOCAL_BYTES;
 pub use options::{Address, Options};
-#[doc(hidden)]
-pub use region::refuse_heap;
 pub use root_type::RootType;
 pub use standby::Standby;
 

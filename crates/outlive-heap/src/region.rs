@@ -1,6 +1,5 @@
 //! The checkpoint region that holds a heap.
 
-use outlive::layers::Content;
 use outlive::status::RegionView;
 use outlive::writing::Extender;
 use outlive::{Error, Growth, Primary, RegionSpec, Result, Session};
@@ -96,22 +95,4 @@ pub(crate) fn make_room_by(
         longest_step,
         extender.can_expand()?,
     ))
-}
-
-/// Refuses a heap. Every open for another content does that by itself.
-///
-/// # Errors
-/// [`Error::Invalid`] if the region holds a heap; [`Error::Unreachable`] without a manager.
-pub fn refuse_heap(session: &Session, name: &str) -> Result<()> {
-    match session.describe(name).and_then(|region| session.content(&region)) {
-        Ok(Some(Content::Heap)) => Err(Error::Invalid {
-            reason: format!("region {name} holds a heap: open it as one, choose another name, or delete it"),
-        }),
-        Err(
-            error @ Error::Unreachable {
-                what: "the manager", ..
-            },
-        ) => Err(error),
-        _ => Ok(()),
-    }
 }

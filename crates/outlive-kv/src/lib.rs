@@ -28,8 +28,7 @@
 //! 7. `proxy.rs`: keeps the connections of ordinary clients through a takeover. `link.rs` is what
 //!    it and a member say to each other, and `sessions.rs` the replies that the pair keeps for it.
 //!
-//! `transfer.rs` is another client, which copies all keys from or to a Redis. `compat/` has what
-//! exists only for earlier releases.
+//! `transfer.rs` is another client, which copies all keys from or to a Redis.
 //!
 //! The same without a network:
 //!

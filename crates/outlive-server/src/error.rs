@@ -199,16 +199,6 @@ pub enum SiteError {
     /// A joining host would take the place of the one whose unit had this address.
     #[error("the site already has a host at {0}, whose medium may hold the only copy of regions or commits")]
     Occupied(String),
-    /// The host cannot move, because the site has hosts of an earlier build.
-    #[error(
-        "the site knows this host's manager as {manager} and its unit as {unit}, which cannot change while a host runs an earlier release"
-    )]
-    Renamed {
-        /// The control address.
-        manager: String,
-        /// The admin address.
-        unit: String,
-    },
     /// The host has new addresses, and a medium that the site does not know.
     #[error("the site knows a host by its medium or by its addresses, and both are new")]
     Unknown,

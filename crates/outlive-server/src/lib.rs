@@ -27,6 +27,8 @@ pub mod election;
 mod error;
 pub mod files;
 pub mod health;
+#[cfg(any(feature = "console", feature = "metrics"))]
+mod http;
 #[cfg(any(feature = "console", feature = "daemon", feature = "metrics"))]
 mod locks;
 #[cfg(feature = "metrics")]

@@ -18,7 +18,7 @@ use super::answers::{Answers, Failure};
 use super::arrivals::{self, SendTimes};
 use super::frame::{AttachStep, MAKES_REQUESTS, Op, OpFrame};
 use super::handshake::initiator;
-use super::handshake::messages::{Extras, HelloError, Reply};
+use super::handshake::messages::{HelloError, Reply};
 use super::redeem;
 use super::sink::Sink;
 use super::socket;
@@ -57,9 +57,6 @@ pub fn connect(address: &str, ticket: &Ticket, options: &ConnectOptions) -> Resu
         wire: established.wire,
         session: established.session,
         max_op_bytes: established.max_op_bytes,
-        extras: established.extras,
-        answers_local: established.answers_local,
-        reports_arrivals: established.reports_arrivals,
         caches: established.caches,
         receives: 0,
         sent_bytes: 0,
@@ -91,9 +88,6 @@ pub struct TcpEndpoint {
     wire: Wire,
     session: SessionInfo,
     max_op_bytes: u32,
-    extras: Extras,
-    answers_local: bool,
-    reports_arrivals: bool,
     caches: bool,
     receives: u64,
     /// Bytes that the wire has accepted since the handshake.
@@ -149,13 +143,13 @@ impl TcpEndpoint {
         self.wire.as_fd()
     }
 
-    /// Whether the target answers requests for shared memory, and has an address of this host.
+    /// Whether the target has an address of this host.
     pub(crate) fn may_be_local(&self) -> bool {
         let is_here = |peer: SocketAddr| {
             let own = || self.wire.stream().local_addr();
             peer.ip().is_loopback() || own().is_ok_and(|own| own.ip() == peer.ip())
         };
-        self.answers_local && self.peer_addr().is_ok_and(is_here)
+        self.peer_addr().is_ok_and(is_here)
     }
 
     /// Whether the target's adapter reaches a cache of its medium.
@@ -359,9 +353,6 @@ impl Endpoint for TcpEndpoint {
     }
 
     fn pulse(&mut self, key: RemoteKey) -> Result<Option<Pulse>, FabricError> {
-        if !self.extras.signs_of_life {
-            return Ok(None);
-        }
         self.post(Op::Pulse { key }, 0)?;
         let answer = self.await_answer()?.map_err(FabricError::Refused)?;
         let broken = || FabricError::Protocol("a pulse of another form".into());
@@ -413,7 +404,7 @@ impl Endpoint for TcpEndpoint {
     }
 
     fn track_contact(&mut self, contact: &Contact) {
-        if !self.reports_arrivals || self.send_times.is_some() {
+        if self.send_times.is_some() {
             return;
         }
         // A report proves only when its bytes entered the socket, so they should not wait there.

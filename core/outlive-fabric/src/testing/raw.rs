@@ -90,6 +90,7 @@ pub fn client_proof(ticket: &Ticket, challenge: &Challenge, binding: ChannelBind
         binding,
     };
     Response {
+        wants_keepalives: false,
         proof: handshake.about(ticket).client_proof(),
     }
 }

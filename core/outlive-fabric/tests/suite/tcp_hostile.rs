@@ -182,6 +182,7 @@ fn a_replayed_answer_lets_nobody_in() {
         &mut reflected,
         &Response {
             proof: other_challenge.proof,
+            wants_keepalives: false,
         },
     );
     assert!(

@@ -11,39 +11,10 @@ use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
 use crate::{RegionId, RegionKind};
 
-/// Version of both encodings, of updates and of snapshots.
-const VERSION: u16 = 2;
-/// Version of an update that renames a region. Programs that know only version 2 refuse it.
-const RENAMING_VERSION: u16 = 3;
-/// Version of an update or snapshot with members of regions, or with units. Earlier programs refuse
-/// it.
-const PLACEMENT_VERSION: u16 = 4;
-/// Version of an update or snapshot with a [`CopyRule`]. Earlier programs refuse it, and so cannot
-/// ignore the rule.
-const COPIES_VERSION: u16 = 5;
-/// Version of an update or snapshot with a `NameList`. Earlier programs refuse it, and so cannot
-/// create a region without listing it.
-const NAMES_VERSION: u16 = 6;
-/// Version of an update or snapshot that names a damaged mirror. Earlier programs refuse it.
-const DAMAGE_VERSION: u16 = 7;
-/// Version of an update or snapshot in which a unit names its manager. Earlier programs refuse it.
-const HOSTS_VERSION: u16 = 8;
-/// Version of an update or snapshot with [`Followers`] by region. It is no longer written.
-const FOLLOWERS_VERSION: u16 = 9;
-/// Version of an update or snapshot with [`Followers`] by name. Earlier programs refuse it.
-const PLACES_VERSION: u16 = 10;
-/// Version of an update or snapshot with a [`CertificateSpan`]. Earlier programs refuse it.
-const SPANS_VERSION: u16 = 11;
-/// Version of an update or snapshot with a format level. This and every later version may be
-/// written only in a site whose level allows it.
-const LEVEL_VERSION: u16 = 12;
-/// Version of an update or snapshot with a [`Purpose`]. It belongs to format level 2.
-const PURPOSE_VERSION: u16 = 13;
-/// Version of an update or snapshot with a zone or a move. It belongs to format level 3.
-const ZONES_VERSION: u16 = 14;
-/// Version of an update or snapshot with `Deletions`. It belongs to format level 4.
-const DELETIONS_VERSION: u16 = 15;
-const NEWEST_VERSION: u16 = DELETIONS_VERSION;
+/// The first version of both encodings, of updates and of snapshots, that a release has written.
+const OLDEST_VERSION: u16 = 2;
+/// The version that is written. It belongs to format level 4.
+const VERSION: u16 = 15;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 5;
@@ -55,25 +26,7 @@ impl Record {
     /// Encodes the payload of one update: records that take effect together.
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
-        let version = |record: &Self| match record {
-            Self::DeletionListed { .. } => DELETIONS_VERSION,
-            Self::DirectorySet { directory } if directory.has_zones() => ZONES_VERSION,
-            Self::MembersSet { members, .. } if members.moving.is_some() => ZONES_VERSION,
-            Self::PurposeSet { .. } => PURPOSE_VERSION,
-            Self::FormatRaised { .. } => LEVEL_VERSION,
-            Self::IdentitySet { identity } if !identity.spans.is_empty() => SPANS_VERSION,
-            Self::FollowerListed { .. } => PLACES_VERSION,
-            Self::FollowerSet { .. } => FOLLOWERS_VERSION,
-            Self::DirectorySet { directory } if directory.managers().next().is_some() => HOSTS_VERSION,
-            Self::DamageSet { .. } => DAMAGE_VERSION,
-            Self::NameListed { .. } | Self::NamesComplete { .. } => NAMES_VERSION,
-            Self::CopiesSet { .. } => COPIES_VERSION,
-            Self::MembersSet { .. } | Self::DirectorySet { .. } => PLACEMENT_VERSION,
-            Self::Renamed { .. } => RENAMING_VERSION,
-            _ => VERSION,
-        };
-        let version = records.iter().map(version).max().unwrap_or(VERSION);
-        encoder.u16(version).count(records.len());
+        encoder.u16(VERSION).count(records.len());
         records.iter().for_each(|record| record.encode(&mut encoder));
         encoder.finish()
     }
@@ -316,7 +269,7 @@ impl Record {
 fn versioned(payload: &[u8]) -> Result<(u16, Decoder<'_>), DecodeError> {
     let mut decoder = Decoder::new(payload);
     let version = decoder.u16("version")?;
-    if !(VERSION..=NEWEST_VERSION).contains(&version) {
+    if !(OLDEST_VERSION..=VERSION).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     Ok((version, decoder))

@@ -189,10 +189,6 @@ impl Directory {
         managers.filter(|manager| !manager.is_empty())
     }
 
-    pub(super) fn has_zones(&self) -> bool {
-        self.units.iter().any(|unit| !unit.zone.is_empty())
-    }
-
     /// Checks the entry's own bounds.
     pub(super) fn check(&self) -> Result<(), CatalogError> {
         let units: BTreeSet<_> = self.units.iter().map(|unit| unit.unit).collect();

@@ -10,7 +10,7 @@ use super::{
 use crate::{Geometry, RegionId, RegionKind};
 
 /// The format level of a catalog that has recorded none.
-pub(super) const FIRST_FORMAT_LEVEL: u32 = 1;
+const FIRST_FORMAT_LEVEL: u32 = 1;
 
 /// The regions of one unit, the known identities, and what several units know together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Catalog {
     identities: BTreeMap<String, IdentityEntry>,
     /// Of the mirrored regions only.
     members: BTreeMap<RegionId, Members>,
-    /// Only those that differ from [`CopyRule::TWO`], so that earlier builds read most snapshots.
+    /// Only those that differ from [`CopyRule::TWO`].
     copy_rules: BTreeMap<RegionId, CopyRule>,
     purposes: BTreeMap<RegionId, Purpose>,
     damaged: BTreeSet<RegionId>,

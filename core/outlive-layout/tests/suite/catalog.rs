@@ -460,6 +460,42 @@ fn the_owner_of_a_generation_is_kept_with_its_identity() {
     assert_eq!(restored.region(id(1)).expect("kept").owner, Some(owner));
 }
 
+/// Checks that an update of any version has these records, and that they are written in the same way.
+fn assert_update(bytes: &[u8], records: &[Record]) {
+    assert_eq!(Record::decode_all(bytes).as_deref(), Ok(records));
+    assert_eq!(Record::encode_all(records), [&[15], &bytes[1..]].concat());
+}
+
+/// The snapshot of this version: today's, without the parts that came later.
+fn snapshot_of_version(catalog: &Catalog, version: u8) -> Vec<u8> {
+    let empty_parts = [
+        (4, 16),
+        (5, 4),
+        (6, 12),
+        (7, 4),
+        (9, 4),
+        (12, 4),
+        (13, 4),
+        (15, 4),
+    ];
+    let later = empty_parts.iter().filter(|(since, _)| *since > version);
+    let newest = catalog.encode();
+    let end = newest.len() - later.map(|(_, bytes)| bytes).sum::<usize>();
+    [&[version], &newest[1..end]].concat()
+}
+
+/// Checks that the snapshots from this version on restore the catalog.
+fn assert_snapshots(catalog: &Catalog, since: u8) {
+    for version in (since..=15).filter(|version| *version != 3) {
+        let snapshot = snapshot_of_version(catalog, version);
+        assert_eq!(
+            Catalog::decode(&snapshot, MEDIUM).as_ref(),
+            Ok(catalog),
+            "{version}"
+        );
+    }
+}
+
 /// Existing media must stay readable, so any change of these bytes needs a new version.
 #[test]
 fn the_bytes_of_records_are_those_of_version_2() {
@@ -488,11 +524,9 @@ fn the_bytes_of_records_are_those_of_version_2() {
     bytes.push(4);
     bytes.extend([5; 16]);
     bytes.extend([6, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(Record::encode_all(&records), bytes);
-    assert_eq!(Record::decode_all(&bytes).as_deref(), Ok(records.as_slice()));
+    assert_update(&bytes, &records);
 }
 
-/// Only updates that rename a region use version 3, so that older programs can read all others.
 #[test]
 fn the_bytes_of_a_renaming_are_those_of_version_3() {
     let records = [Record::Renamed {
@@ -502,8 +536,7 @@ fn the_bytes_of_a_renaming_are_those_of_version_3() {
     let mut bytes = vec![3, 0, 1, 0, 0, 0, 9];
     bytes.extend([5; 16]);
     bytes.extend(b"\x03\0one");
-    assert_eq!(Record::encode_all(&records), bytes);
-    assert_eq!(Record::decode_all(&bytes).as_deref(), Ok(records.as_slice()));
+    assert_update(&bytes, &records);
 }
 
 fn members(revision: u64, units: &[(u8, MemberRole)]) -> Members {
@@ -530,24 +563,20 @@ fn directory(revision: u64, units: &[u8]) -> Directory {
 }
 
 #[test]
-fn only_a_unit_with_a_manager_needs_version_8() {
+fn a_unit_names_its_manager_since_version_8() {
     let mut directory = directory(1, &[1]);
     directory.units[0].manager = "m:1".to_owned();
     let records = [Record::DirectorySet { directory }];
     let bytes = Record::encode_all(&records);
-    assert!(bytes.starts_with(&[8, 0]) && bytes.ends_with(b"\x04\x03\0m:1"));
-    assert_eq!(Record::decode_all(&bytes).unwrap(), records);
-
-    let allocatable = Extent { start: 0, len: 0 };
-    let mut catalog = Catalog::new(allocatable);
+    assert!(bytes.ends_with(b"\x04\x03\0m:1"));
+    assert_update(&[&[8], &bytes[1..]].concat(), &records);
+    let mut catalog = Catalog::new(MEDIUM);
     catalog.apply(&records[0]).unwrap();
-    let snapshot = catalog.encode();
-    assert!(snapshot.starts_with(&[8, 0]));
-    assert_eq!(Catalog::decode(&snapshot, allocatable).unwrap(), catalog);
+    assert_snapshots(&catalog, 8);
 }
 
 #[test]
-fn a_zone_and_a_move_need_version_14() {
+fn zones_and_moves_are_kept_since_version_14() {
     let mut directory = directory(1, &[1]);
     directory.units[0].zone = "z".to_owned();
     let mut members = members(1, &[(1, MemberRole::Mirror)]);
@@ -570,15 +599,15 @@ fn a_zone_and_a_move_need_version_14() {
         catalog.apply(&created(1, "one", 3, vec![at(4, 4)])).unwrap();
         catalog.apply(&record).unwrap();
         let records = [record];
-        let (update, snapshot) = (Record::encode_all(&records), catalog.encode());
-        assert!(update.starts_with(&[14, 0]) && update.ends_with(end) && snapshot.starts_with(&[14, 0]));
-        assert_eq!(Record::decode_all(&update).unwrap(), records);
-        assert_eq!(Catalog::decode(&snapshot, MEDIUM).unwrap(), catalog);
+        let update = Record::encode_all(&records);
+        assert!(update.ends_with(end));
+        assert_update(&[&[14], &update[1..]].concat(), &records);
+        assert_snapshots(&catalog, 14);
     }
 }
 
 #[test]
-fn the_spans_of_certificates_need_version_11() {
+fn the_spans_of_certificates_are_kept_since_version_11() {
     let mut identity = identity("a");
     identity.spans.push(outlive_layout::catalog::CertificateSpan {
         serial: vec![1],
@@ -588,17 +617,13 @@ fn the_spans_of_certificates_need_version_11() {
     let records = [Record::IdentitySet { identity }];
     let update = Record::encode_all(&records);
     let span = [1, 1, 1, 4, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0];
-    assert!(update.starts_with(&[11, 0]) && update.ends_with(&span));
-    assert_eq!(Record::decode_all(&update).unwrap(), records);
+    assert!(update.ends_with(&span));
+    assert_update(&[&[11], &update[1..]].concat(), &records);
     let mut catalog = Catalog::new(MEDIUM);
     catalog.apply(&records[0]).unwrap();
-    let snapshot = catalog.encode();
-    assert!(snapshot.starts_with(&[11, 0]));
-    assert_eq!(Catalog::decode(&snapshot, MEDIUM).unwrap(), catalog);
+    assert_snapshots(&catalog, 11);
 }
 
-/// Only what several units know together uses version 4, so that older programs can read all other
-/// catalogs.
 #[test]
 fn the_bytes_of_members_and_units_are_those_of_version_4() {
     let records = [
@@ -620,44 +645,37 @@ fn the_bytes_of_members_and_units_are_those_of_version_4() {
     bytes.extend([11, 7, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]);
     bytes.extend([3; 16]);
     bytes.extend(b"\x0b\0host-3:7782\x06\0host-3\x01");
-    assert_eq!(Record::encode_all(&records), bytes);
-    assert_eq!(Record::decode_all(&bytes).as_deref(), Ok(records.as_slice()));
+    assert_update(&bytes, &records);
 }
 
 #[test]
-fn a_snapshot_has_members_and_units_only_where_there_are_some() {
-    let version = |catalog: &Catalog| {
-        let snapshot = catalog.encode();
-        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(catalog));
-        snapshot[0]
-    };
+fn members_and_units_are_kept_since_version_4() {
     let mut catalog = Catalog::new(MEDIUM);
     let create = created(1, "one", 3, vec![at(4, 4)]);
     apply(&mut catalog, &create).expect("room");
-    assert_eq!(version(&catalog), 2);
+    assert_snapshots(&catalog, 2);
     let mirrored = Record::MembersSet {
         region: id(1),
         members: members(1, &[(1, MemberRole::Mirror), (2, MemberRole::Mirror)]),
     };
     apply(&mut catalog, &mirrored).expect("the region exists");
-    assert_eq!(version(&catalog), 4);
+    assert_snapshots(&catalog, 4);
     apply(&mut catalog, &Record::Deleted { region: id(1) }).expect("it exists");
-    assert_eq!(version(&catalog), 2);
+    assert_snapshots(&catalog, 2);
     let directory = directory(1, &[1, 2, 3]);
     apply(&mut catalog, &Record::DirectorySet { directory }).expect("the first one");
-    assert_eq!(version(&catalog), 4);
+    assert_snapshots(&catalog, 4);
     assert!(catalog.check().is_empty());
 }
 
 #[test]
-fn only_a_catalog_with_a_damaged_copy_has_version_7() {
+fn damaged_copies_are_kept_since_version_7() {
     let set = |damaged| Record::DamageSet {
         region: id(1),
         damaged,
     };
     let bytes = [&[7, 0, 1, 0, 0, 0, 15][..], &[1; 16], &[1]].concat();
-    assert_eq!(Record::encode_all(&[set(true)]), bytes);
-    assert_eq!(Record::decode_all(&bytes), Ok(vec![set(true)]));
+    assert_update(&bytes, &[set(true)]);
 
     let mut catalog = Catalog::new(MEDIUM);
     for (record, version, damaged) in [
@@ -670,14 +688,13 @@ fn only_a_catalog_with_a_damaged_copy_has_version_7() {
         (Record::Deleted { region: id(1) }, 2, 0),
     ] {
         apply(&mut catalog, &record).expect("it breaks no rule");
-        let snapshot = catalog.encode();
-        assert_eq!((snapshot[0], catalog.damaged().len()), (version, damaged));
-        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
+        assert_eq!(catalog.damaged().len(), damaged);
+        assert_snapshots(&catalog, version);
     }
 }
 
 #[test]
-fn only_a_catalog_with_a_backup_that_follows_has_version_10() {
+fn backups_that_follow_are_kept_since_version_10() {
     let set = |target: &str, follows| Record::FollowerListed {
         name: "one".to_owned(),
         place: BackupPlace {
@@ -687,8 +704,7 @@ fn only_a_catalog_with_a_backup_that_follows_has_version_10() {
         follows,
     };
     let bytes = b"\x0a\0\x01\0\0\0\x11\x03\0one\x01\0a\x01\0h\x01";
-    assert_eq!(Record::encode_all(&[set("a", true)]), bytes);
-    assert_eq!(Record::decode_all(bytes), Ok(vec![set("a", true)]));
+    assert_update(bytes, &[set("a", true)]);
 
     let (region, name) = (id(2), "one".to_owned());
     let mut catalog = Catalog::new(MEDIUM);
@@ -702,9 +718,8 @@ fn only_a_catalog_with_a_backup_that_follows_has_version_10() {
     ] {
         apply(&mut catalog, &record).expect("it breaks no rule");
         let targets: String = catalog.followers().of("one").map(|it| &*it.target).collect();
-        let snapshot = catalog.encode();
-        assert_eq!((snapshot[0], &*targets), (version, listed));
-        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
+        assert_eq!(targets, listed);
+        assert_snapshots(&catalog, version);
     }
     for target in 0..20 {
         apply(&mut catalog, &set(&target.to_string(), true)).expect("it breaks no rule");
@@ -716,7 +731,7 @@ fn only_a_catalog_with_a_backup_that_follows_has_version_10() {
 fn followers_of_version_9_get_the_names_of_their_regions() {
     let update = [&[9, 0, 1, 0, 0, 0, 16][..], &[1; 16], &[1, 0, b'a', 1]].concat();
     let records = Record::decode_all(&update).expect("it is valid");
-    assert_eq!(Record::encode_all(&records), update);
+    assert_update(&update, &records);
     let mut catalog = Catalog::new(MEDIUM);
     for (record, listed) in [
         (&records[0], 0),
@@ -726,7 +741,7 @@ fn followers_of_version_9_get_the_names_of_their_regions() {
         apply(&mut catalog, record).expect("it breaks no rule");
         assert_eq!(catalog.followers().of("one").count(), listed);
     }
-    let new = catalog.encode();
+    let new = snapshot_of_version(&catalog, 10);
     let common = new[1..]
         .strip_suffix(b"\x03\0one\x01\0a\0\0")
         .expect("the entry is last");
@@ -735,14 +750,13 @@ fn followers_of_version_9_get_the_names_of_their_regions() {
 }
 
 #[test]
-fn only_a_catalog_with_an_unusual_number_of_copies_has_version_5() {
+fn an_unusual_number_of_copies_is_kept_since_version_5() {
     let set = |rule| Record::CopiesSet { region: id(1), rule };
     let three = CopyRule::new(3, 2).expect("in range");
     let mut bytes = vec![5, 0, 1, 0, 0, 0, 12];
     bytes.extend([1; 16]);
     bytes.extend([3, 2]);
-    assert_eq!(Record::encode_all(&[set(three)]), bytes);
-    assert_eq!(Record::decode_all(&bytes), Ok(vec![set(three)]));
+    assert_update(&bytes, &[set(three)]);
     for bad in [[0, 0], [2, 0], [2, 3], [4, 1]] {
         bytes[23..].copy_from_slice(&bad);
         assert!(Record::decode_all(&bytes).is_err(), "{bad:?}");
@@ -761,9 +775,8 @@ fn only_a_catalog_with_an_unusual_number_of_copies_has_version_5() {
         (Record::Deleted { region: id(1) }, 2, CopyRule::TWO),
     ] {
         apply(&mut catalog, &record).expect("the region exists");
-        let snapshot = catalog.encode();
-        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
-        assert_eq!((snapshot[0], catalog.copy_rule(id(1))), (version, rule));
+        assert_eq!(catalog.copy_rule(id(1)), rule);
+        assert_snapshots(&catalog, version);
     }
 }
 
@@ -826,15 +839,12 @@ fn the_bytes_of_listed_names_are_those_of_version_6() {
     let mut bytes = vec![6, 0, 2, 0, 0, 0, 13];
     bytes.extend([3; 16]);
     bytes.extend(b"\x03\0one\x01\x0e\x07\0\0\0\0\0\0\0");
-    assert_eq!(Record::encode_all(&records), bytes);
-    assert_eq!(Record::decode_all(&bytes).as_deref(), Ok(records.as_slice()));
+    assert_update(&bytes, &records);
     let mut catalog = Catalog::new(MEDIUM);
     for record in &records {
         apply(&mut catalog, record).expect("a name");
     }
-    let snapshot = catalog.encode();
-    assert_eq!(snapshot[0], 6);
-    assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(catalog));
+    assert_snapshots(&catalog, 6);
 }
 
 #[test]
@@ -861,16 +871,14 @@ fn a_list_of_names_stays_complete_only_over_the_next_revision_of_the_same_units(
 fn the_format_level_only_rises_and_has_the_bytes_of_version_12() {
     let raise = |level| Record::FormatRaised { level };
     let bytes = [12, 0, 1, 0, 0, 0, 18, 2, 0, 0, 0];
-    assert_eq!(Record::encode_all(&[raise(2)]), bytes);
-    assert_eq!(Record::decode_all(&bytes), Ok(vec![raise(2)]));
+    assert_update(&bytes, &[raise(2)]);
     let mut catalog = Catalog::new(MEDIUM);
-    assert_eq!((catalog.format_level(), catalog.encode()[0]), (1, 2));
+    assert_eq!(catalog.format_level(), 1);
     for level in [2, 1] {
         apply(&mut catalog, &raise(level)).expect("any level");
     }
-    let snapshot = catalog.encode();
-    assert_eq!((catalog.format_level(), snapshot[0]), (2, 12));
-    assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(catalog));
+    assert_eq!(catalog.format_level(), 2);
+    assert_snapshots(&catalog, 12);
 }
 
 /// An update that gives region 1 a purpose of revision 7 with these fields.
@@ -897,20 +905,15 @@ fn a_purpose_keeps_unknown_fields_and_the_greatest_one_counts() {
     for record in [&created(1, "one", 1, vec![at(0, 2)]), &records[0], &older] {
         catalog.apply(record).expect("valid");
     }
-    let mut catalog = Catalog::decode(&catalog.encode(), MEDIUM).expect("valid");
+    assert_snapshots(&catalog, 13);
     let purpose = catalog.purposes()[&id(1)].clone();
     assert_eq!(
         (purpose.content, &*purpose.parent, purpose.max_backup_age_s),
         (Some(Content::Pair), "p", 300)
     );
     assert!(purpose.is_inactive);
-    assert_eq!(
-        Record::encode_all(&[Record::PurposeSet {
-            region: id(1),
-            purpose
-        }]),
-        bytes
-    );
+    let region = id(1);
+    assert_update(&bytes, &[Record::PurposeSet { region, purpose }]);
     for record in [&Record::Deleted { region: id(1) }, &records[0]] {
         catalog.apply(record).expect("valid");
         assert!(catalog.purposes().is_empty());
@@ -946,8 +949,7 @@ fn the_latest_deletions_are_kept_in_any_order_and_have_the_bytes_of_version_15()
         &2u64.to_le_bytes(),
     ]
     .concat();
-    assert_eq!(Record::encode_all(&[listed(6)]), bytes);
-    assert_eq!(Record::decode_all(&bytes), Ok(vec![listed(6)]));
+    assert_update(&bytes, &[listed(6)]);
     let (mut forwards, mut backwards) = (Catalog::new(MEDIUM), Catalog::new(MEDIUM));
     for number in 0..1100 {
         forwards.apply(&listed(number)).expect("valid");
@@ -956,7 +958,5 @@ fn the_latest_deletions_are_kept_in_any_order_and_have_the_bytes_of_version_15()
     assert_eq!(forwards, backwards);
     let times = forwards.deletions().all().map(|(_, deleted_ms)| deleted_ms);
     assert_eq!((times.len(), times.min()), (1000, Some(33)));
-    let snapshot = forwards.encode();
-    assert_eq!(snapshot[0], 15);
-    assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(forwards));
+    assert_snapshots(&forwards, 15);
 }

@@ -175,15 +175,12 @@ impl Part {
             Ok(self.as_member(opened(&self.attachment, &ticket)))
         };
         // A successor that failed can have begun a generation at this unit alone.
-        let mut generations = generations_after(current).filter(|next| *next > self.record.generation);
-        let next = generations.next();
-        let later = generations.map(|generation| admit(Rights::ReadWrite, generation));
+        let generations = generations_after(current).filter(|next| *next > self.record.generation);
+        let writers = generations.map(|generation| admit(Rights::ReadWrite, generation));
         let reader = admit(Rights::Read, self.record.generation);
-        let mut issued = every(later.chain([reader]).collect()).await;
-        // Last, because a unit of an earlier build keeps only the last ticket of a successor.
-        if let Some(next) = next {
-            issued.push(admit(Rights::ReadWrite, next).await);
-        }
-        issued.into_iter().collect()
+        every(writers.chain([reader]).collect())
+            .await
+            .into_iter()
+            .collect()
     }
 }

@@ -307,8 +307,8 @@ async fn a_snapshot_of_the_catalog_that_does_not_verify_is_taken_back() {
         .await
         .unwrap();
     world.client.create("r", RegionKind::Raw, MIB).await.unwrap();
-    // The first bytes of the snapshot: version 12, first manager.
-    world.media.flip_in(Some(&[12, 0, 1, 0, 0, 0, 0, 0, 0, 0]));
+    // The first bytes of the snapshot: version 15, first manager.
+    world.media.flip_in(Some(&[15, 0, 1, 0, 0, 0, 0, 0, 0, 0]));
     let mut number = 0;
     while world.media.will_flip() {
         toggle(&world, number).await;

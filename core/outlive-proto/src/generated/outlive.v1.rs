@@ -375,7 +375,7 @@ pub struct ErrorDetail {
     #[prost(string, tag = "4")]
     pub missing_right: ::prost::alloc::string::String,
     /// A more exact reason than `code`, for clients that know it. If there is none, it repeats
-    /// `code`. Release 0.1.0 leaves it out then, and has only sentences for some reasons.
+    /// `code`.
     #[prost(enumeration = "ErrorCode", tag = "5")]
     pub finer_code: i32,
 }
@@ -431,7 +431,7 @@ pub struct ScrubState {
     /// Damaged sets that a newer snapshot has replaced. `found` does not include them.
     #[prost(uint64, tag = "16")]
     pub superseded: u64,
-    /// The place of each of `findings`. Empty from units and managers of release 0.1.0.
+    /// The place of each of `findings`.
     #[prost(message, repeated, tag = "17")]
     pub places: ::prost::alloc::vec::Vec<DamagePlace>,
 }
@@ -540,10 +540,9 @@ pub struct StandbyManager {
     /// As `MemberStatus.boot_id`.
     #[prost(string, tag = "11")]
     pub boot_id: ::prost::alloc::string::String,
-    /// It has a list of managers, and expects the active one to probe it. Absent from release 0.1.0.
+    /// It has a list of managers, and expects the active one to probe it.
     #[prost(bool, optional, tag = "30")]
     pub has_list: ::core::option::Option<bool>,
-    /// A unit of release 0.1.0 does not pass it on.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
 }
@@ -1045,12 +1044,10 @@ pub struct Region {
     /// Absent if nothing is declared.
     #[prost(message, optional, tag = "40")]
     pub purpose: ::core::option::Option<RegionPurpose>,
-    /// Only together with `room`: enough mirrors take part for the region to grow. Managers of
-    /// release 0.1.0 never set it, and need all mirrors.
+    /// Only together with `room`: enough mirrors take part for the region to grow.
     #[prost(bool, tag = "41")]
     pub has_mirrors_to_grow: bool,
-    /// Only from DescribeRegion: no living member of a service reports under its name. Managers
-    /// before release 0.3.0 never set it.
+    /// Only from DescribeRegion: no living member of a service reports under its name.
     #[prost(bool, tag = "50")]
     pub is_unattended: bool,
     /// Set if one zone holds most of the members.
@@ -1630,7 +1627,7 @@ pub struct StatusResponse {
     /// For administrators.
     #[prost(message, repeated, tag = "11")]
     pub trust_faults: ::prost::alloc::vec::Vec<TrustFault>,
-    /// Of the manager that answers. A manager of release 0.1.0 reports no builds and no level.
+    /// Of the manager that answers.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
     /// For display. A writer asks Units.FormatLevel.
@@ -1705,7 +1702,7 @@ pub struct EtcdStatus {
     /// The pairs of answering members that do not reach each other, each as "URL and URL".
     #[prost(string, repeated, tag = "4")]
     pub unlinked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// etcd has members that the manager was not told of. Absent from release 0.1.0.
+    /// etcd has members that the manager was not told of.
     #[prost(bool, optional, tag = "5")]
     pub has_unnamed: ::core::option::Option<bool>,
 }
@@ -1767,7 +1764,7 @@ pub struct UnitStatus {
     /// With fewer than three units, only such a flush counts, in whole seconds.
     #[prost(uint64, tag = "23")]
     pub write_ms: u64,
-    /// Absent if the unit is unreachable, or of an earlier release.
+    /// Absent if the unit is unreachable.
     #[prost(message, optional, tag = "24")]
     pub standbys: ::core::option::Option<StandbyManagers>,
     /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
@@ -1913,10 +1910,8 @@ pub struct MemberStatus {
     /// The certificate with which it reports, if that will soon end. The manager sets it.
     #[prost(message, optional, tag = "31")]
     pub ending_access: ::core::option::Option<CertificateEnd>,
-    /// Absent in a report of release 0.1.0.
     #[prost(message, optional, tag = "40")]
     pub build: ::core::option::Option<Build>,
-    /// Absent from members and managers of release 0.1.0, which have only sentences for them.
     #[prost(message, optional, tag = "41")]
     pub conditions: ::core::option::Option<Conditions>,
     /// Milliseconds since this process was last the primary. Absent if it never was, or does not say.
@@ -2052,7 +2047,7 @@ pub struct ClientAccess {
     #[prost(bool, tag = "10")]
     pub is_placed: bool,
     /// The host and port at which clients reach its separate address for Sentinel clients. Empty
-    /// without one, and from members of release 0.2.0.
+    /// without one.
     #[prost(string, tag = "11")]
     pub sentinel: ::prost::alloc::string::String,
 }
@@ -2176,8 +2171,7 @@ pub struct ReportMemberResponse {
     #[prost(uint32, optional, tag = "13")]
     pub backups: ::core::option::Option<u32>,
     /// How much longer than usual the member may wait before it repeats an unchanged report, while it
-    /// watches its orders with `asks` and `wait_ms`. 0: orders are under way, or the manager is of an
-    /// earlier release.
+    /// watches its orders with `asks` and `wait_ms`. 0: orders are under way.
     #[prost(uint64, tag = "14")]
     pub rest_ms: u64,
 }
@@ -7212,7 +7206,7 @@ pub struct Host {
     /// `host:port` of the control listener. Empty for a unit without a manager.
     #[prost(string, tag = "2")]
     pub manager: ::prost::alloc::string::String,
-    /// The unit's id, which stays when its addresses change. Empty from earlier builds.
+    /// The unit's id, which stays when its addresses change.
     #[prost(bytes = "vec", tag = "3")]
     pub id: ::prost::alloc::vec::Vec<u8>,
     /// Rises each time that the host announces new addresses. The highest counts, in any revision.
@@ -8342,10 +8336,9 @@ pub struct AttachRequest {
     #[prost(uint64, optional, tag = "5")]
     pub after: ::core::option::Option<u64>,
     /// The unit keeps the tickets of successors if the previous manager has set this too, and the
-    /// caller checks the rights of their holders. A unit of release 0.1.0 voids them all the same.
+    /// caller checks the rights of their holders.
     #[prost(bool, tag = "6")]
     pub keep_standby_tickets: bool,
-    /// Absent from release 0.1.0.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
 }
@@ -8386,7 +8379,6 @@ pub struct AttachResponse {
     /// The holders of the standby tickets that the unit has kept, each once.
     #[prost(message, repeated, tag = "14")]
     pub ticket_holders: ::prost::alloc::vec::Vec<TicketHolder>,
-    /// Absent from release 0.1.0, like the next field.
     #[prost(message, optional, tag = "20")]
     pub build: ::core::option::Option<Build>,
     /// The level with which the medium is marked.
@@ -8572,7 +8564,7 @@ pub struct RecallRequest {
     pub manager_generation: u64,
     #[prost(bytes = "vec", tag = "2")]
     pub region: ::prost::alloc::vec::Vec<u8>,
-    /// Only read the page. Units of earlier builds void the tickets all the same.
+    /// Only read the page.
     #[prost(bool, tag = "3")]
     pub keep_tickets: bool,
 }
@@ -8631,7 +8623,6 @@ pub struct AdviseLeavingRequest {
     #[prost(string, repeated, tag = "2")]
     pub awaited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// A copy or vote of this unit that is not in sync, in words for people. Empty if all are.
-    /// Managers of earlier builds leave it out.
     #[prost(string, optional, tag = "3")]
     pub lack: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -8686,7 +8677,6 @@ pub struct UnitStateResponse {
     /// Whether clients' RDMA adapters have access to the medium.
     #[prost(message, optional, tag = "15")]
     pub rdma: ::core::option::Option<RdmaState>,
-    /// Absent from a unit of an earlier release.
     #[prost(message, optional, tag = "16")]
     pub standbys: ::core::option::Option<StandbyManagers>,
     /// As in AttachResponse.
@@ -8769,7 +8759,7 @@ pub struct ViewsResponse {
     /// Empty if none does.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub views: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    /// The same for the floor record. Units of earlier releases leave the list out.
+    /// The same for the floor record.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub floors: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
@@ -8791,7 +8781,7 @@ pub struct ManagerStateResponse {
     /// How long ago the last manager attached. Absent if none has since the unit started.
     #[prost(uint64, optional, tag = "3")]
     pub attached_ms: ::core::option::Option<u64>,
-    /// Where a manager reaches the catalog. Empty from an earlier release.
+    /// Where a manager reaches the catalog.
     #[prost(string, tag = "4")]
     pub data_address: ::prost::alloc::string::String,
     /// A manager that cannot serve gives way to one of these.

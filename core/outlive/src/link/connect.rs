@@ -119,7 +119,7 @@ impl Link {
         })
     }
 
-    /// A manager of an earlier release does not send the name.
+    /// A grant lacks the name if the manager no longer lists its region.
     fn name_it(&mut self, name: &str) {
         if self.region.name.is_empty() {
             name.clone_into(&mut self.region.name);

@@ -154,54 +154,8 @@ impl Session {
     /// # Errors
     /// [`Error::Unreachable`]. Not retried, because the next report follows soon.
     pub fn report_member(&self, report: &MemberReport) -> Result<bool> {
-        self.report_member_and_wait(report, Duration::ZERO)
-    }
-
-    /// Like [`report_member`](Self::report_member), but the manager answers only when it has a
-    /// request for the member, or after `wait` (at most ten seconds). The report itself takes
-    /// effect immediately.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn report_member_and_wait(&self, report: &MemberReport, wait: Duration) -> Result<bool> {
-        let mut request = v1::ReportMemberRequest::from(report);
-        request.wait_ms = millis(wait);
-        self.send_report(self.with_host(request))
-            .map(|orders| orders.switchover)
-    }
-
-    /// Like [`report_member`](Self::report_member), with more details: what the member does, the
-    /// state that it has `held` in memory, and `why` it does not serve (in words; empty if nothing
-    /// prevents it). The answer says which states other members hold.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn report_state(
-        &self,
-        report: &MemberReport,
-        state: MemberState,
-        held: Option<HeldState>,
-        why: &str,
-    ) -> Result<MemberOrders> {
-        let mut notes = MemberNotes::default();
-        why.clone_into(&mut notes.why);
-        self.report_notes(report, state, held, &notes)
-    }
-
-    /// Like [`report_state`](Self::report_state), for a member that also obeys the
-    /// [orders](Self::direct) of operators.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn report_notes(
-        &self,
-        report: &MemberReport,
-        state: MemberState,
-        held: Option<HeldState>,
-        notes: &MemberNotes,
-    ) -> Result<MemberOrders> {
-        self.send_report(self.compose_report(report, state, held, notes))
-            .map(MemberOrders::from)
+        let orders = self.send_report(self.with_host(report.into()))?;
+        Ok(orders.switchover)
     }
 
     pub(crate) fn compose_report(

@@ -142,12 +142,11 @@ pub struct MemberView {
         skip_serializing_if = "Option::is_none"
     )]
     pub served_ago: Option<Duration>,
-    /// It says that it has not been the primary since its start. Members of release 0.1.0 do not
-    /// say that.
+    /// It says that it has not been the primary since its start.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_never_served: bool,
     /// The distinct ways in which its connections reach the copies of its region. Empty if it has
-    /// no connection, or if it or the manager is of a build that does not report this.
+    /// no connection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transports: Vec<TransportView>,
     /// How the writes that its program acknowledges are kept. `None` if it is no program, or if it
@@ -211,7 +210,7 @@ impl MemberView {
     }
 
     /// Whether this backup says that a [member](crate::status::RegionMember::unit) of its mirrored
-    /// region does not answer it. Members of earlier releases do not say that.
+    /// region does not answer it.
     #[must_use]
     pub fn misses(&self, unit: &[u8]) -> bool {
         let reached = self.reached.as_ref();
@@ -285,7 +284,6 @@ pub struct SwitchoverView {
 impl From<v1::PairStatus> for PairView {
     fn from(pair: v1::PairStatus) -> Self {
         let all = pair.members.into_iter().chain(pair.others).map(MemberView::from);
-        // Managers of earlier releases list all members together.
         let has_part =
             |member: &MemberView| matches!(member.state, MemberState::Primary | MemberState::Backup);
         let (members, others) = all.partition(has_part);

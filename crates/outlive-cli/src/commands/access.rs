@@ -195,12 +195,8 @@ impl Issue {
         let until = certificate.map_or_else(|_| "-".to_owned(), |it| time(it.expires_unix_ms()));
         let ends = fixed_end::is_in_certificate(&issued.credentials.certificate_pem);
         if self.valid.is_some() && !self.self_renewing && !fixed_end::is_in_all(&issued.identity.serials) {
-            let why = match ends {
-                true => "its other certificates stay valid",
-                false => "the manager is of an earlier release, which may renew this certificate",
-            };
             invocation.output.warn(&format!(
-                "--valid may not end the access of {0}, since {why}: `outlive access revoke {0}` does",
+                "--valid may not end the access of {0}, since its other certificates stay valid: `outlive access revoke {0}` does",
                 self.name
             ));
         }

@@ -186,6 +186,7 @@ fn a_recorded_handshake_opens_nothing() {
     let challenge = challenged(&mut third, &ticket);
     let mirrored = Response {
         proof: challenge.proof,
+        wants_keepalives: false,
     };
     let reply = raw::respond(&mut third, &mirrored).unwrap();
     assert_eq!(reply, Reply::Refused(Refusal::Ticket));

@@ -1,7 +1,7 @@
 //! A heap that cannot be used is refused, and its region's owner goes on.
 
 use outlive::{OpenOptions, RegionSpec};
-use outlive_heap::{Address, refuse_heap};
+use outlive_heap::Address;
 use outlive_testing::Server;
 
 use crate::*;
@@ -51,7 +51,6 @@ fn regions_of_other_owners_are_left_alone() {
             ),
             "{name}"
         );
-        refuse_heap(&session, name).unwrap();
     }
 }
 
@@ -62,7 +61,7 @@ fn a_standby_does_not_build_on_a_foreign_snapshot() {
     let heap = own(&session, &options("a"));
     let standby = open(&session, "b");
     heap.close().unwrap();
-    assert!(refuse_heap(&session, "h").is_err());
+    assert!(session.primary("h", &OpenOptions::default()).is_err());
     let other = session
         .declaring(outlive::layers::Declaration::maintenance())
         .primary("h", &OpenOptions::default())

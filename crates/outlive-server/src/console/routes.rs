@@ -13,7 +13,8 @@ use axum::{Extension, Router};
 use super::gate::Gate;
 use super::page;
 use super::selection::Selection;
-use super::stream::{HEARTBEAT, Keep, Streams};
+use super::stream::{HEARTBEAT, Streams};
+use crate::http::Keep;
 
 /// Carries the code of a link. Another site cannot make a browser send this header.
 const CODE: &str = "outlive-code";

@@ -3,7 +3,7 @@
 //! A stream has no queue. It makes its next event from the newest sample when the connection has
 //! room, so a slow browser skips samples and delays no other.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -19,6 +19,7 @@ use super::gate::Gate;
 use super::sampler::Scene;
 use super::selection::Selection;
 use super::{page, unix_ms};
+use crate::http::Keep;
 use crate::locks::lock;
 
 /// Most concurrent streams.
@@ -77,7 +78,7 @@ impl Streams {
             .viewer(&token)
             .and_then(|viewer| self.place(viewer))
             .map(|place| {
-                keep.set();
+                keep.0.store(true, Ordering::Relaxed);
                 let mut scenes = self.scenes.subscribe();
                 scenes.mark_changed();
                 Watcher {
@@ -161,19 +162,5 @@ impl Refusal {
             Self::Login(why) => json!({"phase": "login", "why": why, "edition": page::edition()}).to_string(),
             Self::Busy => json!({"phase": "busy"}).to_string(),
         }
-    }
-}
-
-/// Marks a connection that must not make room for a new one. Each of its requests carries this.
-#[derive(Clone, Default)]
-pub(super) struct Keep(Arc<AtomicBool>);
-
-impl Keep {
-    fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
     }
 }

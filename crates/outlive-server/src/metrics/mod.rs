@@ -5,7 +5,6 @@
 //! that this process, or the network path to it, is down.
 
 mod copies;
-mod listener;
 #[cfg(feature = "daemon")]
 pub mod proxy;
 mod tables;
@@ -28,12 +27,14 @@ use prometheus_client::collector::Collector;
 
 use crate::locks::lock;
 use crate::node::control::listen_at;
-use crate::{Listener, ServerError};
+use crate::{Listener, ServerError, http};
 #[cfg(feature = "daemon")]
 pub(crate) use copies::catalog as read_catalog;
 use text::{Lost, Report, Standby};
 
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// Most concurrent connections. A further one closes the oldest.
+const MAX_CONNECTIONS: usize = 32;
 /// Timeout for the unit's answer: half of Prometheus's default scrape timeout.
 const UNIT_ANSWER: Duration = Duration::from_secs(5);
 
@@ -97,12 +98,8 @@ pub(crate) fn listen(
     let cannot_listen = ServerError::listen(purpose, address);
     let listener = listen_at(address).map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
-    tokio::spawn(async move {
-        let served = axum::serve(listener::Bounded::new(listener), routes).await;
-        if let Err(error) = served {
-            tracing::error!(%error, "{purpose} are not served any more");
-        }
-    });
+    let answer = move |stream, keep| http::answer(stream, routes.clone(), keep);
+    tokio::spawn(http::accept(listener, MAX_CONNECTIONS, answer));
     Ok(address)
 }
 

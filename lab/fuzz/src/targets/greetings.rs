@@ -25,8 +25,8 @@ fn run(input: &[u8]) {
         assert_eq!(hello.encode(), input[..HELLO_BYTES]);
         assert_eq!(Hello::decode(&input[..HELLO_BYTES - 1]), Ok(None));
     }
-    if let Ok(Some((response, extras))) = Response::decode_with_extras(input) {
-        assert_eq!(response.encode_with(extras), input[..RESPONSE_BYTES]);
+    if let Ok(Some(response)) = Response::decode(input) {
+        assert_eq!(response.encode(), input[..RESPONSE_BYTES]);
         assert!(!transcript(&ticket()).accepts_client(&response.proof));
     }
     if let Ok(Some(head)) = ReplyHead::decode(input) {
@@ -118,7 +118,15 @@ fn seeds() -> Vec<Seed> {
     };
     vec![
         ("hello", hello.encode().to_vec()),
-        ("response", Response { proof: [8; 32] }.encode().to_vec()),
+        (
+            "response",
+            Response {
+                proof: [8; 32],
+                wants_keepalives: false,
+            }
+            .encode()
+            .to_vec(),
+        ),
         ("challenge", challenge.encode()),
         ("welcome", welcome.encode()),
         ("refused", Reply::Refused(Refusal::Protocol("no".into())).encode()),

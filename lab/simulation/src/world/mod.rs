@@ -92,10 +92,6 @@ pub use joins::{JoinPlan, Joins};
 pub use plan::{Fault, Plan, Planned, UnitEnd};
 pub use resets::Medium;
 
-/// The former name of [`Actor`].
-#[deprecated = "use `Actor`"]
-pub type Place = Actor;
-
 use crate::campaign::{Bug, Report, Subject};
 use crate::machine;
 

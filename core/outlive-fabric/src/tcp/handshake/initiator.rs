@@ -8,8 +8,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::TOO_SLOW;
 use super::messages::{
-    Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION,
-    answers_local, caches, reports_arrivals, sealed_parts,
+    Challenge, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION, caches, sealed_parts,
 };
 use crate::lookup::Lookup;
 use crate::proof::{ChannelBinding, Handshake, Nonce, Proof, Transcript, UNBOUND};
@@ -24,10 +23,6 @@ pub(in crate::tcp) struct Established {
     pub(in crate::tcp) wire: Wire,
     pub(in crate::tcp) session: SessionInfo,
     pub(in crate::tcp) max_op_bytes: u32,
-    /// The optional features that the target offers.
-    pub(in crate::tcp) extras: Extras,
-    pub(in crate::tcp) answers_local: bool,
-    pub(in crate::tcp) reports_arrivals: bool,
     pub(in crate::tcp) caches: bool,
     /// The values that both sides keep from the handshake.
     pub(in crate::tcp) handshake: Handshake,
@@ -67,9 +62,6 @@ pub(in crate::tcp) fn connect(
         ticket,
         nonce,
         binding: UNBOUND,
-        extras: Extras::default(),
-        answers_local: false,
-        reports_arrivals: false,
         caches: false,
     };
     attempt.encrypt()?;
@@ -80,8 +72,11 @@ pub(in crate::tcp) fn connect(
         return Err(impostor(address));
     }
     let (proof, adapter_proof) = (transcript.client_proof(), transcript.adapter_proof());
-    let extras = attempt.extras;
-    let response = Response { proof }.encode_with(extras);
+    let response = Response {
+        proof,
+        wants_keepalives: true,
+    }
+    .encode();
     match attempt.exchange(&response, Some(&transcript))? {
         Reply::Welcome {
             session,
@@ -89,9 +84,6 @@ pub(in crate::tcp) fn connect(
         } => Ok(Established {
             session,
             max_op_bytes,
-            extras,
-            answers_local: attempt.answers_local,
-            reports_arrivals: attempt.reports_arrivals,
             caches: attempt.caches,
             handshake,
             adapter_proof,
@@ -110,10 +102,7 @@ struct Attempt<'a> {
     ticket: &'a Ticket,
     nonce: Nonce,
     binding: ChannelBinding,
-    /// The optional features that the target offered in its last message.
-    extras: Extras,
-    answers_local: bool,
-    reports_arrivals: bool,
+    /// Whether the target has said in its last message that it caches.
     caches: bool,
 }
 
@@ -169,8 +158,6 @@ impl Attempt<'_> {
         received.map_err(|error| failed(address, said.err().unwrap_or(error)))?;
         let head = ReplyHead::decode(&bytes).map_err(broken)?;
         let head = head.ok_or_else(|| broken(HelloError::Field))?;
-        (self.extras, self.answers_local) = (Extras::offered(&bytes), answers_local(&bytes));
-        self.reports_arrivals = reports_arrivals(&bytes);
         self.caches = caches(&bytes);
         let mut body = vec![0; head.body_len];
         receive_exactly(&mut self.wire, &mut body, deadline).map_err(|error| failed(address, error))?;

@@ -40,21 +40,11 @@ const RESPONSE_MAGIC: [u8; 8] = *b"OUTLIVE=";
 const REPLY_MAGIC: [u8; 8] = *b"OUTLIVE<";
 const ACCESS_BYTES: usize = size_of::<RawAccess>();
 
-/// Optional features on top of this protocol version. A target offers them in a field that older
-/// initiators ignore. An initiator uses them only if the target has offered them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Extras {
-    /// The target answers [`Op::Pulse`](crate::tcp::frame::Op::Pulse). If the initiator accepts
-    /// this feature, the target also sends it [keepalives](crate::tcp::frame::Answer::AtWork).
-    pub signs_of_life: bool,
-}
-
-const SIGNS_OF_LIFE: u16 = 1;
-/// The target answers requests for [shared memory](crate::local). An initiator need not accept
-/// this, so it is none of the [`Extras`].
-const ANSWERS_LOCAL: u16 = 2;
-/// The target sends [arrival reports](crate::tcp::arrivals) to an initiator that asks for them.
-const REPORTS_ARRIVALS: u16 = 4;
+/// In a response: the initiator wants [keepalives](crate::tcp::frame::Answer::AtWork).
+const KEEPALIVES: u16 = 1;
+/// Every target offers signs of life, shared memory and arrival reports. Initiators of release
+/// 0.4.0 use them only if these bits say so.
+const OFFERED: u16 = 7;
 /// The target's adapter reaches a [cache](crate::verbs::CacheMemory) of its medium.
 const CACHES: u16 = 8;
 
@@ -62,39 +52,6 @@ const CACHES: u16 = 8;
 pub(super) fn caches(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
     let raw: &RawReply = zerocopy::transmute_ref!(head);
     raw.extras.get() & CACHES != 0
-}
-
-/// Whether the target says in this head that it answers requests for shared memory.
-pub(super) fn answers_local(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
-    let raw: &RawReply = zerocopy::transmute_ref!(head);
-    raw.extras.get() & ANSWERS_LOCAL != 0
-}
-
-/// Whether the target says in this head that it can report arrivals.
-pub(super) fn reports_arrivals(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
-    let raw: &RawReply = zerocopy::transmute_ref!(head);
-    raw.extras.get() & REPORTS_ARRIVALS != 0
-}
-
-impl Extras {
-    /// All features that this code supports.
-    pub const ALL: Self = Self { signs_of_life: true };
-
-    /// The features that the target offers in this head.
-    pub fn offered(head: &[u8; REPLY_HEAD_BYTES]) -> Self {
-        let raw: &RawReply = zerocopy::transmute_ref!(head);
-        Self::of(raw.extras.get())
-    }
-
-    fn of(bits: u16) -> Self {
-        Self {
-            signs_of_life: bits & SIGNS_OF_LIFE != 0,
-        }
-    }
-
-    fn bits(self) -> u16 {
-        if self.signs_of_life { SIGNS_OF_LIFE } else { 0 }
-    }
 }
 
 /// The first message of an initiator.
@@ -124,6 +81,8 @@ pub struct Challenge {
 pub struct Response {
     /// The proof.
     pub proof: Proof,
+    /// Whether the target is to send keepalives while it is busy.
+    pub wants_keepalives: bool,
 }
 
 /// The head of a target's message, whose body is not decoded yet.
@@ -280,15 +239,10 @@ impl Hello {
 impl Response {
     /// The message's bytes.
     pub fn encode(&self) -> [u8; RESPONSE_BYTES] {
-        self.encode_with(Extras::default())
-    }
-
-    /// The message's bytes, with the offered features that the initiator accepts.
-    pub fn encode_with(&self, extras: Extras) -> [u8; RESPONSE_BYTES] {
         let raw = RawResponse {
             magic: RESPONSE_MAGIC,
             version: VERSION.into(),
-            flags: extras.bits().into(),
+            flags: if self.wants_keepalives { KEEPALIVES } else { 0 }.into(),
             len: RESPONSE_LEN.into(),
             reserved: [0; 16],
             proof: self.proof,
@@ -301,24 +255,18 @@ impl Response {
     /// # Errors
     /// [`HelloError`]: refuse and close.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, HelloError> {
-        Ok(Self::decode_with_extras(bytes)?.map(|(response, _)| response))
-    }
-
-    /// As [`decode`](Self::decode), with the features that the initiator accepts.
-    ///
-    /// # Errors
-    /// As there.
-    pub fn decode_with_extras(bytes: &[u8]) -> Result<Option<(Self, Extras)>, HelloError> {
         check_magic(bytes, RESPONSE_MAGIC)?;
         let Ok((raw, _)) = RawResponse::ref_from_prefix(bytes) else {
             return Ok(None);
         };
         check_version(raw.version)?;
-        let extras = Extras::of(raw.flags.get());
-        if raw.flags.get() != extras.bits() || raw.len.get() != RESPONSE_LEN || raw.reserved != [0; 16] {
+        if raw.flags.get() & !KEEPALIVES != 0 || raw.len.get() != RESPONSE_LEN || raw.reserved != [0; 16] {
             return Err(HelloError::Field);
         }
-        Ok(Some((Self { proof: raw.proof }, extras)))
+        Ok(Some(Self {
+            proof: raw.proof,
+            wants_keepalives: raw.flags.get() == KEEPALIVES,
+        }))
     }
 }
 
@@ -337,7 +285,7 @@ impl Reply {
             body_len: 0.into(),
             incarnation: 0.into(),
             max_op_bytes: 0.into(),
-            extras: (Extras::ALL.bits() | ANSWERS_LOCAL | REPORTS_ARRIVALS | more).into(),
+            extras: (OFFERED | more).into(),
             reserved: [0; 26],
             connection: 0.into(),
             nonce: [0; 32],
@@ -571,11 +519,8 @@ mod tests {
             let bytes = hello.encode();
             prop_assert_eq!(Hello::decode(&bytes), Ok(Some(hello)));
             prop_assert_eq!(Hello::decode(&bytes[..HELLO_BYTES - 1]), Ok(None));
-            let response = Response { proof: nonce };
+            let response = Response { proof: nonce, wants_keepalives: nonce[0] % 2 == 1 };
             let bytes = response.encode();
-            prop_assert_eq!(Response::decode_with_extras(&bytes), Ok(Some((response, Extras::default()))));
-            let bytes = response.encode_with(Extras::ALL);
-            prop_assert_eq!(Response::decode_with_extras(&bytes), Ok(Some((response, Extras::ALL))));
             prop_assert_eq!(Response::decode(&bytes), Ok(Some(response)));
             prop_assert_eq!(Response::decode(&bytes[..RESPONSE_BYTES - 1]), Ok(None));
         }

@@ -119,11 +119,11 @@ impl<'a> Responder<'a> {
         Ok(challenged)
     }
 
-    /// Receives the initiator's proof. Returns whether the initiator supports keepalives.
+    /// Receives the initiator's proof. Returns whether the initiator wants keepalives.
     pub(in crate::tcp) fn await_proof(&mut self, challenged: &Challenged) -> Result<bool, Unproven> {
-        let (response, extras) = self.receive::<_, RESPONSE_BYTES>(Response::decode_with_extras)?;
+        let response = self.receive::<_, RESPONSE_BYTES>(Response::decode)?;
         if self.transcript(challenged).accepts_client(&response.proof) {
-            return Ok(extras.signs_of_life);
+            return Ok(response.wants_keepalives);
         }
         self.admission
             .failed(challenged.ticket.id, self.connection.as_ref());

@@ -1,19 +1,30 @@
 //! Encoding of a whole catalog.
 
 use super::{
-    COPIES_VERSION, DAMAGE_VERSION, DELETIONS_VERSION, FOLLOWERS_VERSION, HOSTS_VERSION, LEVEL_VERSION,
-    NAMES_VERSION, NEWEST_VERSION, PLACEMENT_VERSION, PLACES_VERSION, PURPOSE_VERSION, RENAMING_VERSION,
-    SPANS_VERSION, VERSION, ZONES_VERSION, access, deletion, encode_access, encode_extents, encode_identity,
-    extents, identity, kind, place, region, target, versioned,
+    VERSION, access, deletion, encode_access, encode_extents, encode_identity, extents, identity, kind,
+    place, region, target, versioned,
 };
-use crate::catalog::state::FIRST_FORMAT_LEVEL;
 use crate::catalog::{
-    Catalog, CatalogError, CopyRule, Deletions, Directory, Extent, Followers, MAX_NAME_BYTES,
-    MAX_OWNER_BYTES, Members, NameList, Owner, Purpose, Record, RegionEntry,
+    Catalog, CatalogError, CopyRule, Deletions, Directory, Extent, MAX_NAME_BYTES, MAX_OWNER_BYTES, Members,
+    NameList, Owner, Purpose, Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder, NewerRelease};
 use crate::metadata::MAX_IDENTITY_BYTES;
 use crate::{RegionId, Set};
+
+/// Only updates had this version.
+const RENAMING_VERSION: u16 = 3;
+// The versions that have added a part to the snapshot.
+const PLACEMENT_VERSION: u16 = 4;
+const COPIES_VERSION: u16 = 5;
+const NAMES_VERSION: u16 = 6;
+const DAMAGE_VERSION: u16 = 7;
+/// It lists followers by their region, and later versions by its name.
+const FOLLOWERS_VERSION: u16 = 9;
+const PLACES_VERSION: u16 = 10;
+const LEVEL_VERSION: u16 = 12;
+const PURPOSE_VERSION: u16 = 13;
+const DELETIONS_VERSION: u16 = 15;
 
 /// Length of the shortest region entry in a snapshot, in bytes.
 const LEAST_ENTRY: usize = 16 + 2 + 1 + 8 + 4 + 8 + 4 + 8 + 8 + 1 + 4 + 4;
@@ -28,33 +39,7 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let has_move = self.mirrored().any(|(_, members)| members.moving.is_some());
-        let version = if self.deletions().all().len() > 0 {
-            DELETIONS_VERSION
-        } else if has_move || self.directory().is_some_and(Directory::has_zones) {
-            ZONES_VERSION
-        } else if !self.purposes().is_empty() {
-            PURPOSE_VERSION
-        } else if self.format_level() > FIRST_FORMAT_LEVEL {
-            LEVEL_VERSION
-        } else if self.identities().any(|it| !it.spans.is_empty()) {
-            SPANS_VERSION
-        } else if *self.followers() != Followers::default() {
-            PLACES_VERSION
-        } else if self.directory().is_some_and(|it| it.managers().next().is_some()) {
-            HOSTS_VERSION
-        } else if !self.damaged().is_empty() {
-            DAMAGE_VERSION
-        } else if *self.name_list() != NameList::default() {
-            NAMES_VERSION
-        } else if self.copy_rules().len() > 0 {
-            COPIES_VERSION
-        } else if self.directory().is_some() || self.mirrored().len() > 0 {
-            PLACEMENT_VERSION
-        } else {
-            VERSION
-        };
-        to.u16(version)
+        to.u16(VERSION)
             .u64(self.manager_generation())
             .count(self.regions().len());
         for entry in self.regions() {
@@ -76,51 +61,35 @@ impl Catalog {
         for identity in self.identities() {
             encode_identity(&mut to, identity);
         }
-        if version >= PLACEMENT_VERSION {
-            to.count(self.mirrored().len());
-            for (region, members) in self.mirrored() {
-                to.bytes(&region.0);
-                members.encode(&mut to);
-            }
-            self.directory().cloned().unwrap_or_default().encode(&mut to);
+        to.count(self.mirrored().len());
+        for (region, members) in self.mirrored() {
+            to.bytes(&region.0);
+            members.encode(&mut to);
         }
-        if version >= COPIES_VERSION {
-            to.count(self.copy_rules().len());
-            for (region, rule) in self.copy_rules() {
-                to.bytes(&region.0);
-                rule.encode(&mut to);
-            }
+        self.directory().cloned().unwrap_or_default().encode(&mut to);
+        to.count(self.copy_rules().len());
+        for (region, rule) in self.copy_rules() {
+            to.bytes(&region.0);
+            rule.encode(&mut to);
         }
-        if version >= NAMES_VERSION {
-            self.name_list().encode(&mut to);
+        self.name_list().encode(&mut to);
+        to.count(self.damaged().len());
+        for region in self.damaged() {
+            to.bytes(&region.0);
         }
-        if version >= DAMAGE_VERSION {
-            to.count(self.damaged().len());
-            for region in self.damaged() {
-                to.bytes(&region.0);
-            }
+        to.count(self.followers().all().count());
+        for (name, place) in self.followers().all() {
+            to.text(name).text(&place.target).text(&place.host);
         }
-        if version >= PLACES_VERSION {
-            to.count(self.followers().all().count());
-            for (name, place) in self.followers().all() {
-                to.text(name).text(&place.target).text(&place.host);
-            }
+        to.u32(self.format_level());
+        to.count(self.purposes().len());
+        for (region, purpose) in self.purposes() {
+            to.bytes(&region.0);
+            purpose.encode(&mut to);
         }
-        if version >= LEVEL_VERSION {
-            to.u32(self.format_level());
-        }
-        if version >= PURPOSE_VERSION {
-            to.count(self.purposes().len());
-            for (region, purpose) in self.purposes() {
-                to.bytes(&region.0);
-                purpose.encode(&mut to);
-            }
-        }
-        if version >= DELETIONS_VERSION {
-            to.count(self.deletions().all().len());
-            for (region, deleted_ms) in self.deletions().all() {
-                to.bytes(&region.0).u64(deleted_ms);
-            }
+        to.count(self.deletions().all().len());
+        for (region, deleted_ms) in self.deletions().all() {
+            to.bytes(&region.0).u64(deleted_ms);
         }
         to.finish()
     }
@@ -129,7 +98,7 @@ impl Catalog {
     pub fn newer_version<'a>(sets: impl IntoIterator<Item = &'a Set>) -> Option<NewerRelease> {
         sets.into_iter()
             .filter_map(|set| Decoder::new(&set.payload).u16("version").ok())
-            .find(|version| *version > NEWEST_VERSION)
+            .find(|version| *version > VERSION)
             .map(NewerRelease)
     }
 

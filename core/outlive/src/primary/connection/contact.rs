@@ -19,8 +19,7 @@ impl Primary {
     }
 
     /// Internal to Outlive. A time after which each mirror that a commit waits for has heard this
-    /// primary, and had not fenced it. `None` over RDMA to a medium in memory, and with units of
-    /// releases before 0.3.0.
+    /// primary, and had not fenced it. `None` over RDMA to a medium in memory.
     #[doc(hidden)]
     pub fn last_contact(&self) -> Option<Instant> {
         self.shared.lock().contact.as_ref().and_then(Contact::last)

@@ -97,15 +97,6 @@ impl Primary {
         self.save_with(parts, &SaveOptions::default())
     }
 
-    /// Like [`save`](Self::save), with the time `unix_ms` instead of the present time. A copy keeps
-    /// the times of its original this way.
-    ///
-    /// # Errors
-    /// As for [`save`](Self::save).
-    pub fn save_dated(&self, bytes: impl Into<Bytes>, unix_ms: u64) -> Result<Commit> {
-        self.save_with([bytes.into()], &SaveOptions::default().dated(unix_ms))
-    }
-
     /// Like [`save_parts`](Self::save_parts), with options.
     ///
     /// # Errors

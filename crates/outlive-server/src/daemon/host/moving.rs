@@ -35,11 +35,6 @@ impl Membership {
             if answer.unit == self.host.unit {
                 return Err(SiteError::Elsewhere(answer.address));
             }
-            // An earlier build drops the ids, and its list would then lack this host.
-            if !answer.list.is_superseded() && answer.list.hosts.iter().all(|host| host.id.is_empty()) {
-                let Host { unit, manager, .. } = before;
-                return Err(SiteError::Renamed { manager, unit });
-            }
             known.offer(answer.list);
         }
         let list = known.list();
