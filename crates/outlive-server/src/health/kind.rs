@@ -277,7 +277,7 @@ impl Kind {
                 "Start it again. Only to retire it")
                 .run("outlive takeover NAME"),
             Self::BackupOld => row("backup_old", "OLD BACKUP", Warning, "OutliveBackupOld",
-                "Read its log, or run it again. Only to retire it")
+                "Read its log, or run it again with the same options. Only to retire it")
                 .run("outlive backup forget NAME").at(Time(BACKUP_OLD)),
             Self::WentBack => row("went_back", "WENT BACK", Warning, "OutliveProblem",
                 "Restore that time, or accept the loss with one run of that backup with --accept-loss"),
