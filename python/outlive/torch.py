@@ -377,7 +377,7 @@ class Run(Closing):
         self._ended: outlive.Error | None = None
         self._is_fenced = False
         joined = _join(self.session, name, group, self._parts, (step, abandon_pins, named))
-        # Tests, also those of earlier releases, replace `_join` and give only ranks and a job.
+        # Tests replace `_join`, and give only ranks and a job.
         attendance = Attendance(*joined)
         region = _steps.region_of(name, attendance.rank)
         history = History(self.session, region, attendance.job, copies)

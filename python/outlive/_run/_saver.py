@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import outlive
 from outlive import _exit, _steps
-from outlive._state import _numbers
+from outlive._state import _collector, _numbers
 from outlive._state._staging import Staging
 
 if TYPE_CHECKING:
@@ -101,6 +101,7 @@ class Saver:
             # The count is in the tokens, and a save may have failed on one rank only.
             self.ranks, self._head_start, self._saves = ranks, None, 0
 
+    @_collector.paused()
     def save(
         self, parts: _parts.Parts, step: int, *, pin: bool, back_to: outlive.Set | None
     ) -> None:
