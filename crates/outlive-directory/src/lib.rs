@@ -4,7 +4,6 @@
 //! [`Owned`] writes this format, a [`Follower`] applies it to another folder, and an [`Unpacker`]
 //! does so from a backup. This crate neither mounts nor starts programs. On systems other than
 //! Linux it is empty.
-#![cfg(target_os = "linux")]
 
 mod admission;
 mod backlog;

@@ -1,5 +1,4 @@
 //! A long reply takes its own size in memory, on its whole way from the store to the socket.
-#![cfg(target_os = "linux")]
 
 use std::fs;
 use std::io::{Read, Write, copy, sink};

@@ -122,7 +122,6 @@ mod deploy;
 #[doc(hidden)]
 pub mod frozen;
 mod guard;
-#[cfg(target_os = "linux")]
 mod keeper;
 mod lead;
 mod lease;
@@ -141,7 +140,6 @@ pub mod replies;
 pub mod request;
 pub mod role;
 pub mod service;
-#[cfg(target_os = "linux")]
 mod sigterm;
 #[cfg(test)]
 mod simulation;
@@ -153,7 +151,6 @@ pub mod typed;
 pub use config::{ConfigError, CrashLoop, FlowBounds, PairConfig, ReplyBounds};
 #[doc(hidden)]
 pub use deploy::trial::Trials;
-#[cfg(target_os = "linux")]
 pub use keeper::start_keeper;
 pub use lead::{Journalled, Led, Turn};
 pub use member::{Member, StartError};

@@ -33,7 +33,6 @@
 //!
 //! An executable that uses [`program`] or [`enter`] calls [`run_stage_if_asked`] first in `main`.
 //! On systems other than Linux this crate is empty.
-#![cfg(target_os = "linux")]
 
 mod cgroup;
 mod enclosure;

@@ -17,8 +17,6 @@
 //! The plan is a function of a seed. The timing of real processes is not: running a failing seed
 //! again may show the failure again, but is not a replay.
 
-#![cfg(target_os = "linux")]
-
 mod alone;
 mod clients;
 mod disk;

@@ -1,7 +1,5 @@
 //! Tests of the command lines that need no running system.
 
-#![cfg(target_os = "linux")]
-
 use std::process::Command;
 
 #[test]

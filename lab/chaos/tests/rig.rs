@@ -2,8 +2,6 @@
 //!
 //! They assert only that a limit makes work take at least its time, which no load can break.
 
-#![cfg(target_os = "linux")]
-
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;

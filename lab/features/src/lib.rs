@@ -2,7 +2,6 @@
 //! `Cargo.toml`. Programs use `outlive`.
 
 // Cargo warns of a dependency that no code names.
-#[cfg(target_os = "linux")]
 use fuser as _;
 use {
     mlua as _, object_store as _, outlive_loops as _, outlive_pair as _, outlive_server as _, proptest as _,

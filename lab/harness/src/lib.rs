@@ -15,7 +15,6 @@
 pub mod built;
 mod disk_speed;
 mod event;
-#[cfg(target_os = "linux")]
 mod machines;
 mod medium;
 mod process;
@@ -27,7 +26,6 @@ mod spinner;
 
 pub use disk_speed::DiskSpeed;
 pub use event::{Event, TakeoverFigures};
-#[cfg(target_os = "linux")]
 pub use machines::{HostEvent, Machines};
 pub use medium::find_mark;
 pub use process::{ChildProcess, bound_to_this_thread};

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use outlive_harness::{ChildProcess, bound_to_this_thread};
+use outlive_procfs::{Io, Status};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::error::{PeerError, Result};
@@ -92,10 +93,7 @@ impl Server {
 
     /// The bytes that the server has written to files so far.
     pub(crate) fn written(&self) -> Result<u64> {
-        let counts = std::fs::read_to_string(format!("/proc/{}/io", self.process.id()))?;
-        let bytes = counts.lines().find_map(|line| line.strip_prefix("wchar: "));
-        let bytes = bytes.unwrap_or_default().parse();
-        Ok(bytes.map_err(std::io::Error::other)?)
+        Ok(outlive_procfs::read::<Io>(self.process.id(), "io")?.wchar)
     }
 
     /// An absolute path as the server sees it, with its own mounts.
@@ -104,21 +102,19 @@ impl Server {
     }
 
     pub(crate) fn resident_bytes(&self) -> Result<u64> {
-        self.memory("VmRSS:")
+        self.memory(|status| status.vmrss)
     }
 
     /// The peak of its resident memory since the last call, without that of its children.
     pub(crate) fn take_peak_bytes(&self) -> Result<u64> {
-        let bytes = self.memory("VmHWM:")?;
+        let bytes = self.memory(|status| status.vmhwm)?;
         std::fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5")?;
         Ok(bytes)
     }
 
-    fn memory(&self, field: &str) -> Result<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
-        let kib = status.split_whitespace().skip_while(|word| *word != field).nth(1);
+    fn memory(&self, kib: fn(Status) -> Option<u64>) -> Result<u64> {
         let ended = || std::io::Error::other(format!("{} has ended", self.name));
-        Ok(kib.and_then(|kib| kib.parse::<u64>().ok()).ok_or_else(ended)? << 10)
+        Ok(kib(outlive_procfs::read(self.process.id(), "status")?).ok_or_else(ended)? << 10)
     }
 
     pub(crate) fn has_thread(&self, name: &str) -> bool {

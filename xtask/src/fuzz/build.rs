@@ -14,9 +14,6 @@ const INSTRUMENTATION: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=
 
 /// The requirement for fuzzing that is missing here, and how to install it.
 pub(super) fn missing() -> Option<String> {
-    if !cfg!(target_os = "linux") {
-        return Some("libFuzzer is run on Linux only".to_owned());
-    }
     let compiler = std::env::var("CXX").unwrap_or_else(|_| "c++".to_owned());
     let mut probe = Command::new(&compiler);
     probe

@@ -166,17 +166,11 @@ impl Connection {
 }
 
 /// Moves this thread into a network namespace.
-#[cfg(target_os = "linux")]
 fn enter(network: &File) -> io::Result<()> {
     use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
     use std::os::fd::AsFd;
 
     move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network)).map_err(Into::into)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn enter(_network: &File) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

@@ -14,16 +14,13 @@ pub(crate) fn await_gone(processes: &BTreeSet<u32>) {
 
 /// The first thread of a process can be a zombie while the others still hold its files and ports.
 fn is_alive(process: u32) -> bool {
-    stat(process).is_some_and(|stat| stat.threads > 1 || !matches!(stat.state, 'Z' | 'X'))
+    stat(process).is_some_and(|stat| stat.num_threads > 1 || !matches!(stat.state, 'Z' | 'X'))
 }
 
 /// The running child processes of a process.
 pub(crate) fn children(parent: u32) -> BTreeSet<u32> {
-    let processes = std::fs::read_dir("/proc")
-        .unwrap()
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    processes
-        .filter(|process| stat(*process).is_some_and(|stat| stat.parent == parent))
+    outlive_procfs::processes()
+        .filter(|process| stat(*process).is_some_and(|stat| stat.ppid == parent.cast_signed()))
         .collect()
 }
 
@@ -39,19 +36,6 @@ pub(crate) fn below(ancestor: u32) -> BTreeSet<u32> {
     below
 }
 
-struct Stat {
-    state: char,
-    parent: u32,
-    threads: u32,
-}
-
-fn stat(process: u32) -> Option<Stat> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name, in parentheses, may contain spaces.
-    let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace();
-    Some(Stat {
-        state: fields.next()?.chars().next()?,
-        parent: fields.next()?.parse().ok()?,
-        threads: fields.nth(15)?.parse().ok()?,
-    })
+fn stat(process: u32) -> Option<outlive_procfs::Stat> {
+    outlive_procfs::read(process, "stat").ok()
 }

@@ -503,11 +503,8 @@ pub(crate) fn assert_idle(process: u32, look: Duration) {
 
 /// CPU time that a process has used, in ticks.
 fn cpu_ticks(process: u32) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("the process is there");
-    // The name, in parentheses, may contain spaces.
-    let (_, fields) = stat.rsplit_once(") ").expect("a name");
-    let ticks = fields.split_whitespace().skip(11).take(2);
-    ticks.map(|field| field.parse::<u64>().expect("a number")).sum()
+    let stat: outlive_procfs::Stat = outlive_procfs::read(process, "stat").expect("the process is there");
+    stat.utime + stat.stime
 }
 
 /// The arguments that start a server on this medium and on free ports.

@@ -1,7 +1,6 @@
 //! Outlive's services on three hosts with a real systemd, Docker and Podman.
 //!
 //! `cargo verify --all systemd gate` prepares the hosts' Debian, and names it in `OUTLIVE_DEBIAN`.
-#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod boots;

@@ -21,7 +21,6 @@ pub(super) fn register(shared: &Arc<Shared>) -> io::Result<()> {
     let mut members = lock(&MEMBERS);
     members.retain(|(_, member)| member.strong_count() > 0);
     members.push((process::id(), Arc::downgrade(shared)));
-    #[cfg(target_os = "linux")]
     crate::sigterm::before_default(Member::leave_all)?;
     Ok(())
 }

@@ -215,15 +215,7 @@ fn may_poll() -> bool {
 }
 
 /// The clock of leases. It goes on while the host is suspended.
-#[cfg(target_os = "linux")]
 pub(super) fn lease_clock() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     Duration::try_from(time).expect("the host has started before now")
-}
-
-/// The clock of leases.
-#[cfg(not(target_os = "linux"))]
-pub(super) fn lease_clock() -> Duration {
-    static START: OnceLock<Instant> = OnceLock::new();
-    START.get_or_init(Instant::now).elapsed()
 }

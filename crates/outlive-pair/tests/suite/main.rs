@@ -14,7 +14,6 @@ mod loading;
 mod medium_missing;
 mod order_book;
 mod restart;
-#[cfg(target_os = "linux")]
 mod role_changes_leak_nothing;
 mod roles;
 mod sessions;

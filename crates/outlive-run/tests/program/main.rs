@@ -1,7 +1,6 @@
 //! Programs in their namespaces, with a supervisor that tests can kill, and the relay.
 //!
 //! Programs need `/dev/fuse` and namespaces. Where the machine lacks them, a test says SKIPPED.
-#![cfg(target_os = "linux")]
 
 mod ends;
 mod enters;
