@@ -1,12 +1,13 @@
 #!/bin/bash
 # Writes what the example `box_office` of `outlive-pair` stores with a release.
 #
-#     make-hall.sh EXAMPLE ARCHIVE
+#     make-hall.sh LASTING EXAMPLE ARCHIVE
 #
-# `outlive` and the built EXAMPLE must be that release's. The archive holds no keys.
+# `outlive` and the built EXAMPLE must be that release's. LASTING is the same example with a century as
+# its KEYS_KEPT_FOR, so that a test still finds its keys. The archive holds no private keys.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
-example=$(realpath "$1") archive=$(realpath "$2")
+lasting=$(realpath "$1") example=$(realpath "$2") archive=$(realpath "$3")
 work=$(mktemp -d)
 cd "$work"
 export OUTLIVE_CONTEXT=$work/context.json
@@ -16,7 +17,7 @@ export OUTLIVE_CONTEXT=$work/context.json
 address=127.255.70.1:8001
 start() {
     # Nothing listens at the webhook's address, so all events stay.
-    "$example" $address 127.255.70.1:8000 &
+    "$1" $address 127.255.70.1:8000 &
     curl -fsS --retry 30 --retry-all-errors --retry-delay 1 $address/primary
 }
 order() {
@@ -29,13 +30,13 @@ century=3155760000000
 
 serve unit --control 127.0.0.1:0 --data 127.0.0.1:0
 outlive region create hall --size 4MiB
-start
+start "$lasting"
 hold 1 $century
 hold 2 $century
 order 'pay 1' '{"Pay":{"seat":1,"customer":"ann"}}'
 # That saves a snapshot.
 outlive stop hall
-start
+start "$example"
 hold 3 $century
 # Its timer falls due while nobody runs.
 hold 4 5000
