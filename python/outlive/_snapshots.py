@@ -146,9 +146,9 @@ def _has_snapshot(service: Service, snapshot: bytes) -> bool:
 
 def _located(error: BaseException) -> str:
     """Name an exception and its line in `restore`, without the data that its text may hold."""
-    frames = ((Path(it.filename), it.lineno) for it in traceback.extract_tb(error.__traceback__))
-    package = Path(__file__).parent
-    places = (f" in {file.name}, line {line}" for file, line in frames if package not in file.parents)
+    frames = traceback.extract_tb(error.__traceback__)
+    theirs = (it for it in frames if Path(__file__).parent not in Path(it.filename).parents)
+    places = (f" in {Path(it.filename).name}, line {it.lineno}" for it in theirs)
     return type(error).__name__ + next(places, "")
 
 

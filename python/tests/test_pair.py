@@ -378,5 +378,6 @@ def test_a_new_version_converts_the_state_and_keeps_keys_and_timers(caplog):
         assert 'the timer "hourly" is tried again later' in caplog.text
         pair.kill()
         assert pair.call(Cents.add, 0, 1) == 701
-        with pytest.raises(outlive.Closed, match="ValueError: the data is version 2 of `Till`, and"):
+        refusal = "ValueError: the data is version 2 of `Till`, and this program knows 1"
+        with pytest.raises(outlive.Closed, match=refusal):
             pair.deploy(Till)

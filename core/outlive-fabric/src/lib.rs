@@ -75,8 +75,8 @@ pub fn connect(
     connect_watched(address, ticket, options, false).map(|(endpoint, _)| endpoint)
 }
 
-/// As [`connect`], and also returns the route. With `shares_memory` and without RDMA, the connection
-/// [shares memory](local) with a target on this host.
+/// As [`connect`], and also returns the route. With `shares_memory` and without RDMA, the
+/// connection [shares memory](local) with a target on this host.
 ///
 /// # Errors
 /// As for [`connect`].

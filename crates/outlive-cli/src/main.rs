@@ -68,7 +68,8 @@ use crate::usage::Unparsed;
 #[global_allocator]
 static ALLOCATOR: outlive_kv::Allocator = outlive_kv::Allocator::new();
 
-/// What `kv` and its proxy keep of freed buffers. New pages for each long reply would halve their rate.
+/// What `kv` and its proxy keep of freed buffers. New pages for each long reply would halve their
+/// rate.
 const KEPT_BUFFER_BYTES: i32 = 32 << 20;
 
 /// The release's number, and in an optimised build also the commit.

@@ -116,8 +116,8 @@ pub(crate) fn serve(
     must_wait: MustWait,
     on_loss: OnLoss,
 ) -> io::Result<Mounted> {
-    // Each thread of a mount allocates 16 MiB of zeros, and uses little of them. Unless such a block
-    // is mapped, glibc clears all of its pages, and keeps them after the mount has ended.
+    // Each thread of a mount allocates 16 MiB of zeros, and uses little of them. Unless such a
+    // block is mapped, glibc clears all of its pages, and keeps them after the mount has ended.
     outlive::layers::pages::keep_freed(8 << 20);
     let (recorder, options, lease) = directory.parts();
     recorder.journal.before_failing(Arc::downgrade(&on_loss));

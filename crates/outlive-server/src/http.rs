@@ -1,5 +1,5 @@
-//! Serves HTTP for the console and the metrics. Connections are bounded, and an idle one cannot keep
-//! others out.
+//! Serves HTTP for the console and the metrics. Connections are bounded, and an idle one cannot
+//! keep others out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,8 +27,8 @@ const BUFFER_BYTES: usize = 64 << 10;
 #[derive(Clone, Default)]
 pub(crate) struct Keep(pub(crate) Arc<AtomicBool>);
 
-/// Gives each connection to `connect`, until the process ends. Beyond `most` of them, a new one closes
-/// the oldest that is not kept.
+/// Gives each connection to `connect`, until the process ends. Beyond `most` of them, a new one
+/// closes the oldest that is not kept.
 pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
     mut listener: TcpListener,
     most: usize,

@@ -27,8 +27,8 @@ use crate::step::{Failure, IMPOSSIBLE, captured, cargo, existing, root};
 /// and cgroups of its own, and is removed at any end. It cannot show AppArmor, SELinux, cloud
 /// volumes, a service mesh, or loss of power.
 ///
-/// Exit codes: 0 nothing was lost, even if a target was missed, 1 a write was lost or a step failed,
-/// 2 wrong usage, 3 this machine cannot run the cluster.
+/// Exit codes: 0 nothing was lost, even if a target was missed, 1 a write was lost or a step
+/// failed, 2 wrong usage, 3 this machine cannot run the cluster.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// The `outlive` to test; default: a release build of this checkout

@@ -460,7 +460,8 @@ fn the_owner_of_a_generation_is_kept_with_its_identity() {
     assert_eq!(restored.region(id(1)).expect("kept").owner, Some(owner));
 }
 
-/// Checks that an update of any version has these records, and that they are written in the same way.
+/// Checks that an update of any version has these records, and that they are written in the same
+/// way.
 fn assert_update(bytes: &[u8], records: &[Record]) {
     assert_eq!(Record::decode_all(bytes).as_deref(), Ok(records));
     assert_eq!(Record::encode_all(records), [&[15], &bytes[1..]].concat());

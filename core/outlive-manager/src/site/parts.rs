@@ -152,8 +152,9 @@ impl KnownRegion {
         self.units.iter().filter(may_hold).count() >= self.majority()
     }
 
-    /// The greatest wins among regions of one name. A deletion takes most parts of a mirrored region,
-    /// so one that has them is alive. An old disk can bring back the whole of a single copy.
+    /// The greatest wins among regions of one name. A deletion takes most parts of a mirrored
+    /// region, so one that has them is alive. An old disk can bring back the whole of a single
+    /// copy.
     pub(crate) fn claim_to_name(&self) -> (bool, bool, u64) {
         let is_alive = self.members.is_some() && self.is_held_by_majority();
         (is_alive, self.may_be_held_by_majority(), self.created_ms)

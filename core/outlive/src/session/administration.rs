@@ -1,5 +1,5 @@
-//! The calls of administrators: units and the mirrors on them, promotions, the end of an upgrade, and
-//! links to the console.
+//! The calls of administrators: units and the mirrors on them, promotions, the end of an upgrade,
+//! and links to the console.
 
 use std::time::Duration;
 

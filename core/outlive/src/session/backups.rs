@@ -23,7 +23,8 @@ impl Session {
     /// [`WHOLE_SITE`].
     ///
     /// # Errors
-    /// [`Error::NoSuchRegion`](crate::Error::NoSuchRegion), [`Error::NoAccess`](crate::Error::NoAccess).
+    /// [`Error::NoSuchRegion`](crate::Error::NoSuchRegion),
+    /// [`Error::NoAccess`](crate::Error::NoAccess).
     pub fn expect_backups(&self, name: &str, max_age: Duration) -> Result<()> {
         if !max_age.is_zero() && name != WHOLE_SITE {
             self.describe(name)?;
@@ -39,7 +40,8 @@ impl Session {
     /// Whether the manager remembers a stored backup in the place that a report names.
     ///
     /// # Errors
-    /// [`Error::NoSuchRegion`](crate::Error::NoSuchRegion), [`Error::Unreachable`](crate::Error::Unreachable).
+    /// [`Error::NoSuchRegion`](crate::Error::NoSuchRegion),
+    /// [`Error::Unreachable`](crate::Error::Unreachable).
     #[doc(hidden)]
     pub fn has_held_backup(&self, place: ArchiveReport) -> Result<bool> {
         let question = v1::ArchiveStatus {

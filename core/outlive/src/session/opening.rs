@@ -1,5 +1,5 @@
-//! Opens regions for writing or reading, and waits until one has no live owner. Before it is opened for
-//! writing, a region's content is checked.
+//! Opens regions for writing or reading, and waits until one has no live owner. Before it is opened
+//! for writing, a region's content is checked.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
