@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import gc
 import json
 import os
 import tempfile
@@ -94,6 +95,8 @@ def states(
             with times.of("the stall with lend=True"):
                 lends.save(step)
             lends.settle()
+            # A save pauses the collector, whose work must not fall to the next act.
+            gc.collect()
             with times.of("a clone of each tensor"):
                 clones = {name: tensor.clone() for name, tensor in model.state_dict().items()}
             del clones
