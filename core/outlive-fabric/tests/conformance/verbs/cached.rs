@@ -228,7 +228,7 @@ fn a_refused_cache_is_an_error_where_rdma_is_required() {
 }
 
 #[test]
-fn an_initiator_of_an_earlier_release_gets_no_cache() {
+fn an_initiator_that_names_no_address_for_requests_gets_no_cache() {
     let Some((target, verbs)) = served() else { return };
     let mut stream = TcpStream::connect(verbs.listener.local_addr()).expect("it listens");
     raw::greet(&mut stream, &target.issue(Rights::ReadWrite)).expect("admitted");
@@ -237,7 +237,7 @@ fn an_initiator_of_an_earlier_release_gets_no_cache() {
     }
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).expect("answered");
-    assert!(String::from_utf8_lossy(&answer).contains("0.3.0 or later"));
+    assert!(String::from_utf8_lossy(&answer).contains("needs an address for requests"));
 }
 
 #[test]
