@@ -28,7 +28,7 @@ pub(crate) enum Order {
 /// One process's membership. Dropping it waits briefly for the last report.
 pub(crate) struct Seat {
     pub(crate) board: Arc<Board>,
-    /// `None` under a manager that knows no heaps, and would miss each job that has finished.
+    /// `None` for a [rank's heap](Self::unreported).
     reporter: Option<Reporter>,
 }
 
@@ -66,17 +66,6 @@ impl Seat {
     /// Begins to report what the `board` says, under the label with which the region is opened.
     pub(crate) fn take(board: Arc<Board>, rescue: &Rescue, is_service: bool) -> Result<Self> {
         board.notes().is_service |= is_service;
-        if rescue
-            .session
-            .ask_members(&rescue.name, &board.membership.id())?
-            .backups
-            .is_none()
-        {
-            return Ok(Self {
-                board,
-                reporter: None,
-            });
-        }
         let profile = Profile::new(&rescue.name, &rescue.open.owner, MemberKind::Heap);
         let reported = Reported {
             board: Arc::clone(&board),
@@ -104,10 +93,6 @@ impl Seat {
         if let Some(reporter) = &self.reporter {
             reporter.leave(Some(why));
         }
-    }
-
-    pub(crate) fn may_take_over(&self, suspected_for: Duration) -> bool {
-        self.reporter.is_none() || self.board.membership.may_take_over(suspected_for)
     }
 }
 

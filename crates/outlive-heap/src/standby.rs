@@ -225,11 +225,7 @@ impl Standby {
     fn may_take_over(&mut self) -> bool {
         let (membership, heap) = (&self.board.membership, &self.follower.rescue.name);
         let suspected_for = self.suspected.get_or_insert_with(Instant::now).elapsed();
-        let may = self
-            .seat
-            .as_ref()
-            .is_some_and(|seat| seat.may_take_over(suspected_for));
-        let may = may || !self.has_met_owner && membership.is_paused();
+        let may = membership.may_take_over(suspected_for) || !self.has_met_owner && membership.is_paused();
         let was_held_back = std::mem::replace(&mut self.is_held_back, !may && membership.is_paused());
         if self.is_held_back && !was_held_back {
             tracing::warn!("heap {heap} needs an owner, and is paused until `outlive resume {heap}`");
