@@ -177,13 +177,20 @@ fn a_switchover_to_a_program_that_fails_at_once_is_an_error() {
     assert_eq!(*count(&mut own(&session, &options("next"))), 2);
 }
 
+/// Opens the heap once the manager knows its owner. A process that finds the heap vacant counts as
+/// a standby only when it reads again, which these do not before their switchover.
+fn stand_by(session: &Session, options: &Options) -> Standby {
+    eventually(|| session.describe("h").unwrap().owner_alive);
+    Heap::open(session, "h", options).unwrap()
+}
+
 /// Switches over to a successor that does its `work` and is killed. Returns the former owner.
 fn deploy_badly(server: &Server, newer: &Options, work: impl FnOnce(&mut Heap)) -> Heap {
     let (session, process) = (server.session(), server.process());
     let mut heap = own(&session, &options("old"));
     *count(&mut heap) = 1;
     commit(&mut heap);
-    let standby = Heap::open(&process.session(), "h", newer).unwrap();
+    let standby = stand_by(&process.session(), newer);
     eventually(|| heap.status().unwrap().standbys == Some(1));
     let operator = thread::spawn(move || session.switchover("h", PATIENCE));
     let mut successor = standby.own().unwrap();
@@ -254,7 +261,7 @@ fn a_switchover_ends_before_a_migration_is_stored_and_another_one_takes_it_back(
     (newer.layout, newer.migrates_from) = (1, vec![0]);
     let session = server.session();
     let switch = |from: &mut Heap, to: &Options, work: fn(&mut Heap)| {
-        let standby = Heap::open(&session, "h", to).unwrap();
+        let standby = stand_by(&session, to);
         eventually(|| from.status().unwrap().standbys == Some(1));
         thread::scope(|scope| {
             let operator = scope.spawn(|| session.switchover("h", PATIENCE));
@@ -283,7 +290,7 @@ fn a_failed_switchover_names_the_cause_of_its_own_candidate() {
     (newer.layout, newer.migrates_from) = (1, vec![0]);
     let _heap = own(&session, &options("old"));
     let attempt = |end: &dyn Fn(Heap)| {
-        let standby = Heap::open(&session, "h", &newer).unwrap();
+        let standby = stand_by(&session, &newer);
         eventually(|| session.status().unwrap().pairs[0].members.len() == 2);
         thread::scope(|scope| {
             let operator = scope.spawn(|| session.switchover("h", PATIENCE));
