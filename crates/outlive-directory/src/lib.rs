@@ -2,8 +2,7 @@
 //!
 //! A region holds a directory as a [snapshot](SnapshotPart) and the [changes](Change) after it.
 //! [`Owned`] writes this format, a [`Follower`] applies it to another folder, and an [`Unpacker`]
-//! does so from a backup. This crate neither mounts nor starts programs. On systems other than
-//! Linux it is empty.
+//! does so from a backup. This crate neither mounts nor starts programs.
 
 mod admission;
 mod backlog;

@@ -172,16 +172,19 @@ impl Frame {
 
     /// `None` unless the whole frame has arrived.
     pub(crate) fn peek(bytes: &[u8]) -> Option<Self> {
-        Self::header(bytes).filter(|_| Self::lacking_bytes(bytes) == 0)
+        Self::header(bytes).filter(|frame| frame.lacks(bytes) == 0)
     }
 
     /// How much of the first frame has not arrived, once its header has.
     pub(crate) fn lacking_bytes(bytes: &[u8]) -> usize {
-        Self::header(bytes).map_or(0, |frame| {
-            let body_bytes = frame.reply_bytes.saturating_add(frame.notes_bytes.into());
-            let body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
-            body_bytes.saturating_sub(bytes.len() - Self::HEADER_BYTES)
-        })
+        Self::header(bytes).map_or(0, |frame| frame.lacks(bytes))
+    }
+
+    /// How many bytes of this frame are missing from `bytes`, which begin with its header.
+    fn lacks(&self, bytes: &[u8]) -> usize {
+        let body_bytes = self.reply_bytes.saturating_add(self.notes_bytes.into());
+        let body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
+        body_bytes.saturating_sub(bytes.len() - Self::HEADER_BYTES)
     }
 
     fn header(mut bytes: &[u8]) -> Option<Self> {

@@ -32,7 +32,6 @@
 //! - [`relay`] forwards clients to the host that runs the program.
 //!
 //! An executable that uses [`program`] or [`enter`] calls [`run_stage_if_asked`] first in `main`.
-//! On systems other than Linux this crate is empty.
 
 mod cgroup;
 mod enclosure;

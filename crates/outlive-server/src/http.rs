@@ -25,7 +25,18 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 /// Marks a connection that must not make room for a new one. Each of its requests carries this.
 #[derive(Clone, Default)]
-pub(crate) struct Keep(pub(crate) Arc<AtomicBool>);
+pub(crate) struct Keep(Arc<AtomicBool>);
+
+impl Keep {
+    #[cfg(feature = "console")]
+    pub(crate) fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 /// Gives each connection to `connect`, until the process ends. Beyond `most` of them, a new one
 /// closes the oldest that is not kept.
@@ -40,7 +51,7 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
         let (stream, _) = axum::serve::Listener::accept(&mut listener).await;
         open.retain(|(_, task)| !task.is_finished());
         if open.len() >= most {
-            let oldest = open.iter().position(|(keep, _)| !keep.0.load(Ordering::Relaxed));
+            let oldest = open.iter().position(|(keep, _)| !keep.is_set());
             open.remove(oldest.unwrap_or(0)).1.abort();
         }
         // Both fail only for a connection that has ended already.

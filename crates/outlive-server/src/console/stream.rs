@@ -3,7 +3,6 @@
 //! A stream has no queue. It makes its next event from the newest sample when the connection has
 //! room, so a slow browser skips samples and delays no other.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -78,7 +77,7 @@ impl Streams {
             .viewer(&token)
             .and_then(|viewer| self.place(viewer))
             .map(|place| {
-                keep.0.store(true, Ordering::Relaxed);
+                keep.set();
                 let mut scenes = self.scenes.subscribe();
                 scenes.mark_changed();
                 Watcher {

@@ -3,8 +3,9 @@
 #
 #     make-hall.sh LASTING EXAMPLE ARCHIVE
 #
-# `outlive` and the built EXAMPLE must be that release's. LASTING is the same example with a century as
-# its KEYS_KEPT_FOR, so that a test still finds its keys. The archive holds no private keys.
+# `outlive` and the built EXAMPLE must be that release's. LASTING is the same example with a
+# century as its KEYS_KEPT_FOR, so that a test still finds its keys.
+# The archive holds no private keys.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 lasting=$(realpath "$1") example=$(realpath "$2") archive=$(realpath "$3")
