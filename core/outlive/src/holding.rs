@@ -29,8 +29,8 @@ pub struct MemberOrders {
     pub rehome: bool,
     /// The newest state that another member holds, and that member's address.
     pub newest: Option<(HeldState, String)>,
-    /// How long the manager has been collecting reports. `None`: the manager does not say, and does
-    /// not report other members' states either.
+    /// How long the manager has been collecting reports. `None` if it has refused to tell this
+    /// member about the others.
     pub listening: Option<Duration>,
     /// The unit's identity in hexadecimal digits; empty if it is not known.
     pub unit: String,
@@ -40,8 +40,8 @@ pub struct MemberOrders {
     pub takeover_delay: Duration,
     /// The member should end.
     pub stop: bool,
-    /// How many other members follow as backups. `None` if the manager does not say.
-    pub backups: Option<u32>,
+    /// How many other members follow as backups.
+    pub backups: u32,
     pause: u64,
 }
 
@@ -172,7 +172,7 @@ impl From<v1::ReportMemberResponse> for MemberOrders {
             stay_back: answer.stay_back,
             takeover_delay: Duration::from_millis(answer.takeover_delay_ms),
             stop: answer.stop,
-            backups: answer.backups,
+            backups: answer.backups.unwrap_or_default(),
             pause: answer.pause,
         }
     }

@@ -436,7 +436,8 @@ impl From<v1::Region> for RegionView {
     fn from(region: v1::Region) -> Self {
         Self {
             kind: RegionKind::from_proto(region.kind()),
-            copies: region.copies.max(if region.members.is_empty() { 1 } else { 2 }),
+            // Both are 0 for a region on one unit.
+            copies: region.copies.max(1),
             min_copies: region.min_copies.max(1),
             single_copy: region.single_copy.map(SingleCopy::from),
             zone_risk: region

@@ -229,8 +229,8 @@ impl Member for Reported {
 
     fn obey(&mut self, orders: &MemberOrders) {
         let mut notes = self.board.notes();
-        notes.standbys = orders.backups.map(|count| (count, Instant::now()));
-        notes.is_service |= orders.backups.is_some_and(|count| count > 0);
+        notes.standbys = Some((orders.backups, Instant::now()));
+        notes.is_service |= orders.backups > 0;
         if orders.stop {
             notes.order = Some(Order::Stop);
         } else if orders.switchover && notes.order != Some(Order::Stop) {

@@ -142,8 +142,6 @@ impl Part {
     /// new ones reach them.
     pub(crate) async fn note_successor(&self) -> Result<(), ControlError> {
         let (attachment, region) = (&self.attachment, self.record.id);
-        // A unit of an earlier build voids them.
-        self.unit.regions.notify_recall(region);
         let page = attachment.checked(attachment.unit.page(region).await)?;
         self.record_owner_on(&page).await
     }

@@ -150,7 +150,7 @@ pub struct MemberView {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transports: Vec<TransportView>,
     /// How the writes that its program acknowledges are kept. `None` if it is no program, or if it
-    /// or the manager is of a build that does not report this.
+    /// or the manager is of release 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
     /// How long the packets of its program have waited.
@@ -283,15 +283,11 @@ pub struct SwitchoverView {
 
 impl From<v1::PairStatus> for PairView {
     fn from(pair: v1::PairStatus) -> Self {
-        let all = pair.members.into_iter().chain(pair.others).map(MemberView::from);
-        let has_part =
-            |member: &MemberView| matches!(member.state, MemberState::Primary | MemberState::Backup);
-        let (members, others) = all.partition(has_part);
         Self {
             name: pair.name,
-            members,
+            members: pair.members.into_iter().map(MemberView::from).collect(),
             last_takeover: pair.last_takeover.map(TakeoverView::from),
-            others,
+            others: pair.others.into_iter().map(MemberView::from).collect(),
             is_paused: pair.paused,
             is_stopped: pair.stopped,
         }

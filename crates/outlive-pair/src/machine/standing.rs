@@ -85,7 +85,7 @@ pub enum Found {
 pub struct Others {
     /// Another member has a newer state than this one.
     pub are_newer: bool,
-    /// How long the manager has received reports. `None`: no manager reports that.
+    /// How long the manager has received reports. `None`: it refuses to tell this member.
     pub heard_for_ms: Option<u64>,
 }
 
@@ -411,11 +411,11 @@ mod tests {
         assert_eq!(judge(None, false, &early), Verdict::Wait);
         assert_eq!(judge(None, true, &early), Verdict::Write);
         assert_eq!(judge(None, false, &missing(Found::Nothing)), Verdict::Write);
-        let silent = Missing {
+        let refused = Missing {
             others: Others::default(),
             ..missing(Found::Nothing)
         };
-        assert_eq!(judge(None, false, &silent), Verdict::Write, "an older manager");
+        assert_eq!(judge(None, false, &refused), Verdict::Write);
         let remembered = Missing {
             is_expected: true,
             ..missing(Found::Nothing)

@@ -121,7 +121,6 @@ pub(crate) fn runs_here(name: &str) -> bool {
 fn find_in(folder: &Path, name: &str) -> Vec<Registered> {
     let has_name = |file: &Path| {
         let stem = file.file_stem().and_then(|stem| stem.to_str());
-        // Earlier releases add no number.
         stem.and_then(|stem| stem.split(NUMBER).next()) == Some(&escaped(name))
     };
     let found = all_in(folder).filter(|(file, found)| has_name(file) && found.process.runs());

@@ -4,7 +4,7 @@
 use crate::{CallError, Service};
 
 use super::super::standing::{Found, Holds, Missing, Verdict, judge};
-use super::{Clock, Effect, Entrance, Fed, Handover, Journal, Node, RETRY_MS, Role, serve};
+use super::{Clock, Effect, Entrance, Fed, Journal, Node, RETRY_MS, Role, serve};
 
 /// Wait after a handover before this member takes the region back. Long enough for a backup that
 /// polls every few milliseconds, even on a loaded machine.
@@ -174,9 +174,7 @@ impl<S: Service> Node<S> {
         }
         // The next owner may serve before this member reads any of its sets.
         self.part.replaced();
-        // A successor of release 0.1.0 gives the region up for as long, to read a final snapshot.
-        let is_saved = self.leading.handover == Handover::Saved;
-        self.yielding_until_ms = now.mono_ms + if is_saved { 2 * HAND_OVER_MS } else { HAND_OVER_MS };
+        self.yielding_until_ms = now.mono_ms + HAND_OVER_MS;
         let mut effects = vec![Effect::Abandon];
         effects.extend(self.follow());
         effects
