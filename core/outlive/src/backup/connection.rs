@@ -145,6 +145,13 @@ impl Connection {
         std::iter::once(self.incarnation).chain(view_check.flat_map(ViewCheck::incarnations))
     }
 
+    pub(super) fn await_units(&mut self) {
+        let reachable = self.region.members.iter().filter(|it| it.reachable).count();
+        if let Some(view_check) = self.link.as_mut().and_then(|link| link.view_check.as_mut()) {
+            view_check.await_members(reachable);
+        }
+    }
+
     /// The incarnation whose end gives the primary time to connect again; 0 for a region with
     /// copies on several units, whose primary stays connected to the others.
     pub(super) fn incarnation_of_primary(&self) -> u64 {

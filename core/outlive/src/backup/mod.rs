@@ -300,6 +300,13 @@ impl Backup {
         self.connection.incarnations()
     }
 
+    /// Waits for up to a quarter of a second until [`incarnations`](Self::incarnations) has all
+    /// units that the manager reaches. A backup opens as soon as a majority has answered.
+    #[doc(hidden)]
+    pub fn await_units(&mut self) {
+        self.connection.await_units();
+    }
+
     /// Whether the unit's medium keeps nothing beyond the unit's own process; see
     /// [`Primary::is_volatile`](crate::Primary::is_volatile).
     pub fn is_volatile(&self) -> bool {

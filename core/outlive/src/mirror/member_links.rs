@@ -9,7 +9,7 @@ use outlive_layout::UnitId;
 use outlive_layout::bugs::is_made;
 
 use super::arrival::{Arrival, MemberEvent, dial_all};
-use super::timeouts::{LATE, LONG_SILENCE};
+use super::timeouts::{LATE, LONG_SILENCE, SILENCE};
 use crate::link::FirstReads;
 use crate::status::{RegionId, RegionMember};
 use crate::{Result, Session};
@@ -52,12 +52,28 @@ impl MemberLinks {
     /// of its own. A new connection replaces the one that a restarted host has forgotten.
     pub(super) fn take_late(&mut self, read: Option<UnitId>) {
         while let Ok(news) = self.late.try_recv() {
-            if let MemberEvent::Dialled(Ok(arrival)) = news
-                && Some(arrival.unit) != read
-            {
-                self.members.retain(|known| known.unit != arrival.unit);
-                self.members.push(arrival);
-            }
+            self.take(news, read);
+        }
+    }
+
+    /// The same, and waits for up to [`SILENCE`] until there are `count` members.
+    pub(super) fn await_late(&mut self, read: UnitId, count: usize) {
+        let deadline = Instant::now() + SILENCE;
+        while self.members.len() < count
+            && let Ok(news) = self
+                .late
+                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+        {
+            self.take(news, Some(read));
+        }
+    }
+
+    fn take(&mut self, news: MemberEvent, read: Option<UnitId>) {
+        if let MemberEvent::Dialled(Ok(arrival)) = news
+            && Some(arrival.unit) != read
+        {
+            self.members.retain(|known| known.unit != arrival.unit);
+            self.members.push(arrival);
         }
     }
 

@@ -88,6 +88,11 @@ impl ViewCheck {
         self.others.members.iter().map(Arrival::unique_incarnation)
     }
 
+    /// Waits briefly until the reader is connected to `count` members, with the one that it reads.
+    pub(crate) fn await_members(&mut self, count: usize) {
+        self.others.await_late(self.unit, count.saturating_sub(1));
+    }
+
     /// The times of the last heartbeats that the other members have shown, by the owner's clock.
     pub(crate) fn heartbeats_ns(&self) -> impl Iterator<Item = u64> {
         self.others

@@ -131,6 +131,9 @@ impl Tail {
             // `is_same_unit` was wrong. The next read decides again.
             return Ok(None);
         }
+        if !is_same_unit {
+            region.await_units();
+        }
         let has_former_unit = region.incarnations().any(|it| it == position.incarnation);
         self.has_former_unit = has_former_unit;
         self.doubts.extend((!is_same_unit).then_some(Doubt::Restart));

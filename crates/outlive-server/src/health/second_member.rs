@@ -14,7 +14,7 @@ pub(super) fn remedy(pair: &PairView) -> Option<(&'static str, String)> {
         let advice = "Start the missing member on its host, with any further options that it had";
         return Some((advice, again(member)?));
     }
-    let advice = "Start a second member, with any further options that the primary has";
+    let advice = "Start a second member on a free port, with any further options that the primary has";
     Some((advice, beside(pair.members.first()?)?))
 }
 

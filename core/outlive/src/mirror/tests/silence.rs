@@ -176,7 +176,7 @@ pub(super) fn reader_of_all(units: &[Unit]) -> Link {
     let begun = Instant::now();
     while view_check.incarnations().count() < 2 {
         assert!(begun.elapsed() < LONG, "a member never answers");
-        view_check.check_others();
+        view_check.await_members(3);
     }
     reader
 }
