@@ -75,30 +75,20 @@ pub(crate) struct Growing<T>(*const T);
 impl<T: Copy + Default> Growing<T> {
     /// Accepts the options of a later release if they use no new field, as clone3(2) does.
     pub(crate) fn read(&self) -> Result<T> {
-        self.read_grown(size_of::<T>())
-    }
-
-    /// For options that had `least` bytes in their first release. Missing fields are zero.
-    pub(crate) fn read_grown(&self, least: usize) -> Result<T> {
         if self.0.is_null() {
             return Ok(T::default());
         }
         // SAFETY: options of every release begin with a `size_t`.
         let size = unsafe { self.0.cast::<usize>().read() };
-        if size != least && !(size_of::<T>()..=MAX_OPTIONS_BYTES).contains(&size) {
+        if !(size_of::<T>()..=MAX_OPTIONS_BYTES).contains(&size) {
             return Err(Failure::new(
                 USAGE,
-                "set `options.struct_size` to `sizeof options`",
+                "set `options.struct_size` to `sizeof options`, and compile with this library's header",
             ));
         }
-        let (mut known, common) = (T::default(), size.min(size_of::<T>()));
-        // SAFETY: the caller has `size` bytes there. They begin with whole fields of a `T`, which
-        // has no padding.
-        let bytes = unsafe {
-            self.0.cast::<u8>().copy_to((&raw mut known).cast(), common);
-            array(self.0.cast::<u8>(), size)?
-        };
-        if bytes[common..].iter().any(|byte| *byte != 0) {
+        // SAFETY: the caller has `size` bytes there. They begin with a `T`, which has no padding.
+        let (known, bytes) = unsafe { (self.0.read(), array(self.0.cast::<u8>(), size)?) };
+        if bytes[size_of::<T>()..].iter().any(|byte| *byte != 0) {
             return Err(Failure::new(USAGE, "these options need a newer liboutlive"));
         }
         Ok(known)

@@ -81,11 +81,11 @@ extern "C" fn outlive_group_join_heap(
     code_of(|| {
         let places = (group.required("group"), heap.required("heap"));
         let mut peers = peers.convert()?;
-        let prepared = heaps::Options::read(&heap_options).and_then(|heap_options| {
+        let prepared = heap_options.read().and_then(|heap_options| {
             Ok((
                 (places.0?, places.1?),
                 options.read()?.convert(session, name.name()?)?,
-                heap_options,
+                heap_options.convert()?,
             ))
         });
         let (places, (group, options), heap_options) =

@@ -95,7 +95,7 @@ extern "C" fn outlive_heap_open(
 ) -> c_int {
     code_of(|| {
         let heap = heap.required("heap")?;
-        let options = Options::read(&options)?;
+        let options = options.read()?.convert()?;
         let standby = outlive_heap::Heap::open(handle::value(session)?, name.name()?, &options)?;
         *heap = handle::new(Heap {
             role: Mutex::new(Role::Standby(standby.into())),
@@ -314,14 +314,7 @@ impl From<outlive_heap::Heap> for Heap {
 }
 
 impl Options {
-    /// The fields from this offset on may be missing.
-    const FIRST_BYTES: usize = std::mem::offset_of!(Self, max_size);
-
-    pub(crate) fn read(options: &Growing<Self>) -> Result<outlive_heap::Options> {
-        options.read_grown(Self::FIRST_BYTES)?.convert()
-    }
-
-    fn convert(&self) -> Result<outlive_heap::Options> {
+    pub(crate) fn convert(&self) -> Result<outlive_heap::Options> {
         if self.flags & !(CHECKS | NO_KEEPER | NO_GUARD) != 0 {
             return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
         }

@@ -274,7 +274,6 @@ fn pointers_stay_valid_while_a_heap_grows_up_to_its_limit() {
         "{full}"
     );
     assert_eq!(bench.run("./program 40 unlimited"), "40 fits");
-    assert_eq!(bench.run("./program 45 shorter"), "45 fits");
 }
 
 #[test]

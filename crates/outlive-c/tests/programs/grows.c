@@ -12,9 +12,6 @@ struct node {
 
 int main(int argc, char **argv) {
     outlive_heap_options options = {.struct_size = sizeof options, .size = 1 << 20, .max_size = 3 << 20};
-    /* Fields beyond struct_size are not read. */
-    if (argc > 2 && !strcmp(argv[2], "shorter"))
-        options.struct_size = offsetof(outlive_heap_options, max_size);
     if (argc > 2 && !strcmp(argv[2], "unlimited")) options.max_size = 0;
     outlive_session *session;
     outlive_heap *heap;

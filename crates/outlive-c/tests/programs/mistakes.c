@@ -69,6 +69,9 @@ static void heaps(void) {
     outlive_heap *heap;
     outlive_primary *primary;
     EXPECT(OUTLIVE_EXISTS, outlive_heap_open(session, "r", &options, &heap));
+    /* A program whose header lacks max_size may rely on a heap that does not grow. */
+    outlive_heap_options shorter = {.struct_size = offsetof(outlive_heap_options, max_size), .size = 1 << 20};
+    EXPECT(OUTLIVE_USAGE, outlive_heap_open(session, "h", &shorter, &heap));
     EXPECT(0, outlive_heap_open(session, "h", &options, &heap));
     EXPECT(OUTLIVE_USAGE, outlive_heap_commit(heap, NULL));
     EXPECT(0, outlive_heap_own(heap, OUTLIVE_FOREVER));
