@@ -26,6 +26,8 @@ struct State {
     incarnation: BTreeMap<u8, u64>,
     /// All incarnations so far, on any medium.
     incarnations: BTreeSet<u64>,
+    /// Those of them whose medium has been replaced.
+    replaced: BTreeSet<u64>,
     manager_generation: u64,
     /// By region and unit.
     regions: BTreeMap<([u8; 16], u8), Owned>,
@@ -68,6 +70,7 @@ impl Judge {
             let mut state = self.state();
             let (incarnations, told) = (std::mem::take(&mut state.incarnations), state.told);
             *state = State {
+                replaced: incarnations.clone(),
                 incarnations,
                 told,
                 ..copy.state().clone()
@@ -107,8 +110,10 @@ impl Judge {
 
     /// Records that a ticket was accepted. If it allows writing, the actor now owns the region. A
     /// ticket alone does not decide this, since several successors may hold one.
-    pub(super) fn let_in(&self, unit: u8, ticket: &Ticket, to: Actor) {
-        if ticket.terms.rights.allows_write() {
+    pub(super) fn let_in(&self, unit: u8, incarnation: u64, ticket: &Ticket, to: Actor) {
+        // The medium can be replaced while the unit's answer travels.
+        let is_void = self.state().replaced.contains(&incarnation);
+        if ticket.terms.rights.allows_write() && !is_void {
             self.granted(unit, ticket.terms.region, ticket.terms.generation, to);
         }
     }

@@ -268,7 +268,9 @@ impl Interpose<SimEndpoint> for Watched {
         self.await_unit(inner)?;
         machine::uninterrupted(|| {
             inner.redeem(ticket)?;
-            self.networks.judge.let_in(self.unit, ticket, self.of);
+            self.networks
+                .judge
+                .let_in(self.unit, inner.session().incarnation, ticket, self.of);
             Ok::<_, FabricError>(())
         })?;
         self.own = writable(inner.session());

@@ -356,7 +356,8 @@ impl Networks {
             if self.has_hosts {
                 endpoint.set_timeout(options.op_timeout);
             }
-            self.judge.let_in(number, ticket, from);
+            self.judge
+                .let_in(number, endpoint.session().incarnation, ticket, from);
             self.state().links.push((from, unit, endpoint.connection()));
             Ok(endpoint)
         })?;
