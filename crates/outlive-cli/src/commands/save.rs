@@ -44,7 +44,7 @@ pub(crate) struct Save {
     /// Let input from a pipe replace what the region holds, although it may be incomplete
     #[arg(long, env = "OUTLIVE_TRUST_PIPE", value_parser = clap::builder::FalseyValueParser::new())]
     trust_pipe: bool,
-    /// Save only if the region's newest set has this sequence; with 0, only if the region is empty
+    /// Save only if the newest set with data has this sequence; with 0, only if the region is empty
     #[arg(long, value_name = "SEQUENCE")]
     if_sequence: Option<u64>,
     #[command(flatten)]

@@ -192,11 +192,16 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
             "transport",
         ],
         views::members(pair).map(|member| {
+            // Zeros would suggest that a member which has given the region up has nothing.
+            let place = |number: u64| match member.generation {
+                0 => "-".to_owned(),
+                _ => number.to_string(),
+            };
             [
                 member.address.clone(),
                 member.state.to_string(),
-                member.generation.to_string(),
-                member.sequence.to_string(),
+                place(member.generation),
+                place(member.sequence),
                 state(member),
                 format!("{} ago", views::age_text(member.silent)),
                 member.process_id.to_string(),
@@ -270,6 +275,25 @@ mod tests {
             text.lines().last(),
             Some("protection: only synced writes are safe")
         );
+    }
+
+    #[test]
+    fn a_member_that_reports_no_generation_shows_none() {
+        let member = |address: &str, generation, sequence| v1::MemberStatus {
+            address: address.to_owned(),
+            state: v1::MemberState::Stopped.into(),
+            generation,
+            sequence,
+            ..Default::default()
+        };
+        let stopped = PairView::from(v1::PairStatus {
+            others: vec![member("a:1", 0, 0), member("b:1", 6, 70)],
+            ..Default::default()
+        });
+        let text = pair(&stopped, &v1::StatusResponse::default().into());
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
+        assert!(text.contains("a:1 stopped - - "), "{text}");
+        assert!(text.contains("b:1 stopped 6 70 "), "{text}");
     }
 
     #[test]
