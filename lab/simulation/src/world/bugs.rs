@@ -206,7 +206,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "upkeep-keeps-lock",
         what: "a region stays locked while the manager waits for a silent unit",
-        seed: 173,
+        seed: 175,
     },
     Bug {
         name: "successor-has-one-ticket",
@@ -216,7 +216,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "names-only-on-their-units",
         what: "a new manager does not know the names on a unit that is unreachable",
-        seed: 63,
+        seed: 65,
     },
     Bug {
         name: "resync-spreads-damage",
@@ -236,7 +236,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "cut-off-owner-probes",
         what: "an owner without a majority looks alive on the mirror that it reaches",
-        seed: 46,
+        seed: 58,
     },
     Bug {
         name: "race-is-split",
