@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use outlive_layout::UnitId;
 
 use super::{Opened, ScrubFinding, ScrubProgress, ScrubReport, Scrubber};
+use crate::link::Link;
 use crate::mirror::Copies;
 use crate::status::{CopyDamage, RegionMember};
 use crate::{Error, Result};
@@ -14,6 +15,8 @@ use crate::{Error, Result};
 const REPAIR_BEGINS: Duration = Duration::from_secs(60);
 /// The repair verifies the region again, at no less than this many bytes a second.
 const REPAIR_RATE: u64 = 16 << 20;
+/// Most passes over a mirror that shows damage in another place each time.
+const PASSES: usize = 3;
 /// How often the manager is asked whether the repair is done.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -71,12 +74,7 @@ impl Scrubber {
                 all.note_stale(host);
                 continue;
             }
-            let mut first = Some(copy.link);
-            let scrubbed = self.scrub(&name, progress, &mut |scrubber| match first.take() {
-                Some(link) => Ok(link),
-                None => scrubber.open_mirror(&name, unit, &host),
-            });
-            match scrubbed {
+            match self.one_mirror(&name, (unit, &host), copy.link, progress) {
                 Ok(report) => {
                     let damage = report.findings.iter().find(|finding| finding.damaged);
                     // The owner may have overwritten what could not be repaired. It must say so.
@@ -110,8 +108,34 @@ impl Scrubber {
         }
     }
 
+    /// R7: a mirror that is left out or resynced meanwhile only seems to be damaged. So damage
+    /// counts only if the next pass, which begins while the mirror is in sync, finds it too.
+    fn one_mirror(
+        &mut self,
+        name: &str,
+        (unit, host): (UnitId, &str),
+        link: Link,
+        progress: &mut ScrubProgress<'_>,
+    ) -> Result<ScrubReport> {
+        let mut first = Some(link);
+        let mut open = |scrubber: &mut Self| match first.take() {
+            Some(link) => Ok(link),
+            None => scrubber.open_mirror(name, unit, host),
+        };
+        let damage = |report: &ScrubReport| report.findings.iter().find(|it| it.damaged).map(|it| it.offset);
+        let mut report = self.scrub(name, progress, &mut open)?;
+        for _ in 1..PASSES {
+            let Some(suspected) = damage(&report) else { break };
+            report = self.scrub(name, progress, &mut open)?;
+            if damage(&report) == Some(suspected) {
+                break;
+            }
+        }
+        Ok(report)
+    }
+
     /// Connects again to one mirror, if that is still in sync.
-    fn open_mirror(&mut self, name: &str, unit: UnitId, host: &str) -> Result<crate::link::Link> {
+    fn open_mirror(&mut self, name: &str, unit: UnitId, host: &str) -> Result<Link> {
         let mirrors = match self.open(name)? {
             Opened::Mirrors(copies) => copies.mirrors,
             Opened::Only(_) => Vec::new(),

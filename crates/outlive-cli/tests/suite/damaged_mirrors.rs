@@ -5,13 +5,15 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::reading::Follow;
 use outlive::{
-    BackupOptions, Context, Error, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions,
+    BackupOptions, Context, Error, LoadOptions, OpenOptions, Primary, ScrubOptions, Scrubber, Session, Set,
+    TakeoverOptions,
 };
 use outlive_layout::MetadataPage;
 use outlive_layout::set::SET_HEADER_BYTES;
@@ -158,6 +160,28 @@ fn began_with_both(owner: &Primary) -> bool {
 fn texts(sets: impl IntoIterator<Item = Set>) -> Vec<String> {
     let texts = sets.into_iter().map(|set| String::from_utf8(set.bytes).unwrap());
     texts.collect()
+}
+
+/// So it looks to a scrub if the owner leaves the mirror out, and resyncs it meanwhile.
+#[test]
+fn a_scrub_reports_no_damage_that_is_gone_at_its_second_look() {
+    let mirrored = Mirrored::new();
+    let state = noise(1, 512 << 10);
+    let primary = mirrored.open(&OpenOptions::default());
+    primary.save(state.clone()).unwrap().wait().unwrap();
+    let mut rotten = vec![mirrored.rot(0, &state[..64]), mirrored.rot(1, &state[..64])];
+    let mut read = 0;
+    let mut mend = |bytes| {
+        read += bytes;
+        // The first look reads a damaged payload twice.
+        if read >= 2 * state.len() as u64 {
+            rotten.drain(..).for_each(|it| flip(&it.medium, it.offset));
+        }
+        ControlFlow::Continue(())
+    };
+    let mut scrubber = Scrubber::new(&mirrored.session, ScrubOptions { rate: None });
+    let report = scrubber.region("orders", &mut mend).unwrap();
+    assert_eq!((report.hosts.len(), report.findings), (2, vec![]));
 }
 
 #[test]
