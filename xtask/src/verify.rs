@@ -181,6 +181,7 @@ fn quick(tested: Tested, summary: &mut Summary) -> Result<(), Failure> {
     python_lints()?;
     console::lint()?;
     lint_and_build(&Scope::Workspace)?;
+    step::run("the libraries without servers", weight::compile)?;
     step::run("examples in the documentation", || {
         let mut examples = Scope::Workspace.cargo(&["test", "--doc", "--quiet", "--exclude=outlive-python"]);
         if tested == Tested::ByCargo {

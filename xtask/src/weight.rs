@@ -1,8 +1,8 @@
-//! Limits the number of crates that the client library builds.
+//! Checks the client library as a program builds it: without the features of servers and tests.
 
 use std::collections::BTreeSet;
 
-use crate::step::{Failure, captured, cargo};
+use crate::step::{Failure, captured, cargo, shown};
 
 /// Before you add a dependency, check whether a client needs it. If only a server does, put it
 /// behind a feature.
@@ -39,6 +39,20 @@ pub(crate) fn check() -> Result<(), Failure> {
         check: "weight of the client library",
         count: 1,
     })
+}
+
+/// Fails unless the libraries compile with their own features. Every other build shares those of
+/// the whole workspace.
+pub(crate) fn compile() -> Result<(), Failure> {
+    let libraries = [
+        "outlive",
+        "outlive-pair",
+        "outlive-heap",
+        "outlive-c",
+        "outlive-python",
+    ];
+    let packages = libraries.map(|name| format!("--package={name}"));
+    shown(cargo(&["check", "--locked", "--quiet"]).args(packages))
 }
 
 /// Each crate once, by name and version.

@@ -64,7 +64,6 @@ mod authority;
 #[cfg(feature = "server")]
 mod certificate;
 mod client;
-#[cfg(feature = "server")]
 mod credentials;
 mod der;
 pub mod durable;
