@@ -47,7 +47,7 @@ const _: () = {
 
 /// How often an owner repeats an unchanged report about its mirrors.
 pub const MIRROR_REPORT: Duration = Duration::from_secs(3);
-/// After this time a manager misses that report. Early builds repeat it only every 10 s.
+/// After this time a manager misses that report.
 pub const MIRROR_REPORT_OVERDUE: Duration = MIRROR_REPORT.saturating_mul(5);
 
 /// How often a member of a pair, a program or a heap reports to the manager.

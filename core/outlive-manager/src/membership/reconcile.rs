@@ -9,7 +9,7 @@ use std::sync::Arc;
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{AccessRight, Record, UnitEntry};
 use outlive_layout::view::View;
-use outlive_layout::{MemberRole, UnitId};
+use outlive_layout::{MemberRole, RegionKind, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
 
@@ -52,6 +52,8 @@ enum Work {
     Grow,
     /// It is no member any more.
     Remove,
+    /// It only votes, but an old disk has brought back the mirror that it once had.
+    Empty,
 }
 
 impl Membership {
@@ -240,6 +242,11 @@ impl Membership {
                     false => Ok(()),
                 }
             }
+            // The next round makes a witness's part, as on a new medium. Until that votes, no other
+            // member may be missing.
+            (Some(Work::Empty), Some(part), Some(region)) if self.reports.has_all_in_sync(&region) => {
+                part.delete().await
+            }
             _ => Ok(()),
         }
     }
@@ -326,6 +333,8 @@ fn work(unit: &ManagedUnit, id: RegionId, region: Option<&KnownRegion>) -> Optio
                 Some(Work::Update)
             } else if role == MemberRole::Mirror && part.size < region.size {
                 Some(Work::Grow)
+            } else if role == MemberRole::Witness && part.kind != RegionKind::Raw {
+                Some(Work::Empty)
             } else {
                 None
             }

@@ -83,6 +83,13 @@ impl Reports {
         members.any(|(id, role)| *role == MemberRole::Mirror && is_in_sync(&reports, *id))
     }
 
+    /// Whether all mirrors are in reach, and certainly have everything.
+    pub(crate) fn has_all_in_sync(&self, region: &KnownRegion) -> bool {
+        let reports = self.valid(region);
+        let mut mirrors = region.mirrors();
+        mirrors.all(|unit| unit.in_reach().is_some() && is_in_sync(&reports, unit.id()))
+    }
+
     /// Keeps a report. Returns whether it says something new about the members.
     pub(crate) fn note(&self, region: &KnownRegion, request: &TendRequest) -> bool {
         self.outages.log(region, &request.members);

@@ -195,8 +195,7 @@ impl Surveys {
         shown.iter().filter_map(Shown::view).filter(agrees).count() == count
     }
 
-    /// Asks all units concurrently. Leaves out those that are unreachable, and those of earlier
-    /// builds.
+    /// Asks all units concurrently. Leaves out those that are unreachable.
     async fn read_views(&self, regions: &[&KnownRegion]) -> HashMap<RegionId, Vec<Shown>> {
         let all = self.units.all();
         let answers = every(all.iter().map(|unit| ask_unit(unit, regions)).collect()).await;

@@ -203,3 +203,42 @@ fn a_reader_prefers_the_near_mirror_and_returns_to_it_after_its_resync() {
     let _near = site.unit(0);
     eventually(|| !reads_from(1) && reads_from(0) && site.is_whole("orders"));
 }
+
+#[test]
+fn a_witness_gives_up_the_mirror_that_an_old_disk_brings_back() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let world = &site.world;
+    world.ok(&["region", "create", "orders", "--size", "4MiB", "--copies", "2"]);
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+    site.await_whole("orders");
+    let (from, to) = (site.host_of("orders", false), site.host_of("orders", true));
+    let medium = world.path(&format!("{from}.media"));
+    let incarnations = || Vec::from_iter(session.status().unwrap().units.iter().map(|it| it.incarnation));
+    let free = || {
+        let units = session.status().unwrap().units;
+        units.iter().map(|unit| unit.free_bytes).sum::<u64>()
+    };
+    let free_before = free();
+
+    units.remove(from).kill();
+    let old_disk = std::fs::read(&medium).unwrap();
+    eventually(|| !site.is_whole("orders"));
+    units.insert(from, site.unit(from));
+    site.await_whole("orders");
+    let [from_ip, to_ip] = [from, to].map(|host| site.hosts[host].ip().to_string());
+    world.ok(&["region", "move", "orders", "--from", &from_ip, "--to", &to_ip]);
+    let before = incarnations();
+    units.remove(from).kill();
+    std::fs::write(&medium, old_disk).unwrap();
+    units.insert(from, site.unit(from));
+
+    eventually(|| incarnations().iter().any(|it| *it != 0 && !before.contains(it)));
+    eventually(|| free() == free_before);
+    world.ok(&["status", "--wait", "60s"]);
+    assert_eq!(site.host_of("orders", true), from);
+    // The witness votes again.
+    units.remove(to).kill();
+    primary.append(b"paid").unwrap().wait().unwrap();
+}
