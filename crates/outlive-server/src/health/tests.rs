@@ -363,9 +363,10 @@ fn a_pair_whose_region_was_left_out_is_unknown() {
 fn a_pair_without_a_backup_names_the_member_that_has_failed() {
     for state in [v1::MemberState::Starting, v1::MemberState::Stopped] {
         let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
-        let standby = &mut status.pairs[0].members[1];
+        let mut standby = status.pairs[0].members.remove(1);
         standby.set_state(state);
         standby.why = "No space left on device".to_owned();
+        status.pairs[0].others.push(standby);
         let problem = problems(&status.into()).remove(0);
         assert_eq!(problem.kind, Kind::NoBackup);
         assert!(problem.text.contains("; b:1 ") && problem.text.ends_with("No space left on device"));
