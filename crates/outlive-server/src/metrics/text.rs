@@ -545,6 +545,7 @@ mod tests {
             units: vec![unit("a", ""), unit("b", "no answer"), unit("c", "")],
             regions: vec![Region {
                 name: "orders".to_owned(),
+                copies: 2,
                 members: vec![
                     member(MemberRole::Mirror, true),
                     member(MemberRole::Mirror, false),
