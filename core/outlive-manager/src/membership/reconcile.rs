@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{AccessRight, Record, UnitEntry};
-use outlive_layout::view::View;
+use outlive_layout::view::{View, WITNESS_BYTES};
 use outlive_layout::{MemberRole, RegionKind, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
@@ -52,8 +52,9 @@ enum Work {
     Grow,
     /// It is no member any more.
     Remove,
-    /// It only votes, but an old disk has brought back the mirror that it once had.
-    Empty,
+    /// It has this role, but an old disk has brought back its part from before a move. That part is
+    /// deleted, and the next round makes the right one, as on a new medium.
+    Discard(MemberRole),
 }
 
 impl Membership {
@@ -242,13 +243,21 @@ impl Membership {
                     false => Ok(()),
                 }
             }
-            // The next round makes a witness's part, as on a new medium. Until that votes, no other
-            // member may be missing.
-            (Some(Work::Empty), Some(part), Some(region)) if self.reports.has_all_in_sync(&region) => {
+            (Some(Work::Discard(role)), Some(part), Some(region)) if self.can_discard(role, &region) => {
                 part.delete().await
             }
             _ => Ok(()),
         }
+    }
+
+    /// A region that most members lack counts as deleted, so all must have their parts. A witness
+    /// keeps its old mirror while that might be needed.
+    fn can_discard(&self, role: MemberRole, region: &KnownRegion) -> bool {
+        let has_part = |unit: &Arc<ManagedUnit>| {
+            unit.in_reach().is_some() && unit.catalog.identified(region.id).is_some()
+        };
+        region.units.iter().all(has_part)
+            && (role == MemberRole::Mirror || self.reports.has_all_in_sync(region))
     }
 
     /// Gives a part the newest name, access lists, rule and members.
@@ -326,15 +335,18 @@ fn work(unit: &ManagedUnit, id: RegionId, region: Option<&KnownRegion>) -> Optio
         (Some(_), None) => Some(Work::Remove),
         (Some((part, members)), Some(role)) => {
             let revision = members.map_or(0, |members| members.revision);
+            let only_votes = (part.kind, part.size) == (RegionKind::Raw, WITNESS_BYTES);
             if revision == 0 && region.is_being_mirrored() {
                 // See `first_view`.
                 None
+            } else if role == MemberRole::Mirror && only_votes {
+                Some(Work::Discard(role))
             } else if revision < newest.revision {
                 Some(Work::Update)
             } else if role == MemberRole::Mirror && part.size < region.size {
                 Some(Work::Grow)
-            } else if role == MemberRole::Witness && part.kind != RegionKind::Raw {
-                Some(Work::Empty)
+            } else if role == MemberRole::Witness && !only_votes {
+                Some(Work::Discard(role))
             } else {
                 None
             }

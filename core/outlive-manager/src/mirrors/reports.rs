@@ -83,11 +83,10 @@ impl Reports {
         members.any(|(id, role)| *role == MemberRole::Mirror && is_in_sync(&reports, *id))
     }
 
-    /// Whether all mirrors are in reach, and certainly have everything.
+    /// Whether all mirrors certainly have everything.
     pub(crate) fn has_all_in_sync(&self, region: &KnownRegion) -> bool {
         let reports = self.valid(region);
-        let mut mirrors = region.mirrors();
-        mirrors.all(|unit| unit.in_reach().is_some() && is_in_sync(&reports, unit.id()))
+        region.mirrors().all(|unit| is_in_sync(&reports, unit.id()))
     }
 
     /// Keeps a report. Returns whether it says something new about the members.

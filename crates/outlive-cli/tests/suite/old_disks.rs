@@ -1,8 +1,9 @@
-//! One unit of three returns with an older copy of its medium, while no owner runs.
+//! One unit of three returns with an older copy of its medium.
 
 use std::fs;
 use std::io::Write;
 
+use outlive::{Context, OpenOptions, Session};
 use rustix::process::Signal;
 
 use crate::support::Process;
@@ -239,4 +240,50 @@ fn growth_does_not_read_the_state_again_from_mirrors_that_stayed_in_sync() {
         let read = bytes_read() - before;
         assert!(read < STATE_BYTES as u64, "{read}");
     }
+}
+
+#[test]
+fn a_witness_gives_up_the_mirror_that_an_old_disk_brings_back() {
+    goes_back_to_before_a_move(false);
+}
+
+#[test]
+fn a_mirror_is_made_again_if_an_old_disk_brings_back_a_witness() {
+    goes_back_to_before_a_move(true);
+}
+
+/// A mirror and the witness change places, and one of them returns with its disk from before.
+fn goes_back_to_before_a_move(was_witness: bool) {
+    let mut hosts = Hosts::start();
+    let context = Context::load(&hosts.site.world.path("context.json")).unwrap();
+    let session = Session::connect(&context).unwrap();
+    let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+    hosts.site.await_whole("orders");
+    let (from, to) = (hosts.old, hosts.site.host_of("orders", true));
+    hosts.old = if was_witness { to } else { from };
+    let units = || session.status().unwrap().units;
+    let incarnations = || Vec::from_iter(units().iter().map(|unit| unit.incarnation));
+    let free = || units().iter().map(|unit| unit.free_bytes).sum::<u64>();
+    let free_before = free();
+
+    let copy = hosts.copy();
+    let [from, to] = [from, to].map(|host| hosts.site.address(host));
+    let command = ["region", "move", "orders", "--from", &from, "--to", &to];
+    hosts.site.world.ok(&command);
+    primary.save("moved").unwrap().wait().unwrap();
+    let before = incarnations();
+    hosts.units[hosts.old] = None;
+    fs::write(hosts.medium(), copy).unwrap();
+    hosts.start_unit(hosts.old);
+
+    eventually(|| incarnations().iter().any(|it| *it != 0 && !before.contains(it)));
+    eventually(|| free() == free_before);
+    hosts.site.world.ok(&["status", "--wait", "60s"]);
+    // The member counts again in its new role.
+    hosts.units[hosts.good] = None;
+    primary.append("paid").unwrap().wait().unwrap();
+    primary.close().unwrap();
+    assert_eq!(hosts.load(), "moved");
+    hosts.save("next");
+    assert_eq!(hosts.load(), "next");
 }
