@@ -9,6 +9,7 @@ use outlive::writing::RegionKind;
 use outlive::{Backup, BackupOptions, BriefUse, Error, Level, OpenOptions, Primary, Session};
 use outlive_proto::owner_labels::COPY_OWNER;
 
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
@@ -127,7 +128,14 @@ impl OpenArgs {
     /// Connects, and [checks](Self::check) the region, unless [`open`](Self::open) can do that
     /// without connections of a reader.
     pub(crate) fn connect(&self, invocation: &Invocation, name: &str) -> Result<BriefUse, Failure> {
-        let target = invocation.session_for(name)?;
+        let target = invocation
+            .session_for(name)
+            .map_err(|failure| match failure.exit {
+                Exit::NoSuchRegion => failure.and(
+                    "`outlive region ls` lists those that you may use, and `outlive region create` adds one",
+                ),
+                _ => failure,
+            })?;
         if !self.checks_as_owner(&target) {
             self.check(&target.session, &target.region)?;
         }

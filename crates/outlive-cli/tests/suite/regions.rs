@@ -26,6 +26,7 @@ fn a_region_is_made_shown_and_deleted_with_consent() {
     world.ok(&["region", "rm", "orders", "--yes"]);
     world.fails(&["region", "show", "orders"], 3, "orders");
     world.fails(&["save", "scratch"], 2, "scratch");
+    world.fails(&["save", "absent"], 3, "`outlive region create`");
 }
 
 #[test]
