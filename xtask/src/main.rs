@@ -13,6 +13,7 @@ mod driver;
 mod flips;
 mod fuzz;
 mod kube;
+mod libraries;
 mod links;
 mod manual;
 mod models;
@@ -31,7 +32,6 @@ mod upgrade;
 mod verify;
 mod vm;
 mod walks;
-mod weight;
 
 use std::process::ExitCode;
 

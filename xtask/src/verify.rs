@@ -12,7 +12,7 @@ use crate::step::{self, Failure, cargo, root, shown};
 use crate::test_runner::{self, Summary};
 use crate::tiers::{self, Tier};
 use crate::{
-    book, chart, claims, console, dependencies, links, manual, python, release, sources, vm, walks, weight,
+    book, chart, claims, console, dependencies, libraries, links, manual, python, release, sources, vm, walks,
 };
 
 /// Checks that can be run by name.
@@ -181,7 +181,7 @@ fn quick(tested: Tested, summary: &mut Summary) -> Result<(), Failure> {
     python_lints()?;
     console::lint()?;
     lint_and_build(&Scope::Workspace)?;
-    step::run("the libraries without servers", weight::compile)?;
+    step::run("the libraries without servers", libraries::compile)?;
     step::run("examples in the documentation", || {
         let mut examples = Scope::Workspace.cargo(&["test", "--doc", "--quiet", "--exclude=outlive-python"]);
         if tested == Tested::ByCargo {
@@ -282,7 +282,7 @@ pub(crate) fn dependencies() -> Result<(), Failure> {
     })?;
     step::run("features of the builds", packages::check_features)?;
     step::run("deliberate bugs in a release", release::check)?;
-    step::run("weight of the client library", weight::check)
+    step::run("weight of the client library", libraries::weigh)
 }
 
 /// Checks the Helm chart, if Helm is installed.

@@ -162,7 +162,7 @@ fn texts(sets: impl IntoIterator<Item = Set>) -> Vec<String> {
     texts.collect()
 }
 
-/// So it looks to a scrub if the owner leaves the mirror out, and resyncs it meanwhile.
+/// A mirror that the owner resyncs during a scrub can look damaged until the resync has ended.
 #[test]
 fn a_scrub_reports_no_damage_that_is_gone_at_its_second_look() {
     let mirrored = Mirrored::new();

@@ -1,4 +1,4 @@
-//! Checks the client library as a program builds it: without the features of servers and tests.
+//! Checks the libraries as a program builds them: without the features of servers and tests.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::step::{Failure, captured, cargo, shown};
 const MOST_CRATES: usize = 90;
 
 /// Fails if `outlive` with its default features builds more crates than this.
-pub(crate) fn check() -> Result<(), Failure> {
+pub(crate) fn weigh() -> Result<(), Failure> {
     let tree = [
         "tree",
         "--package",
