@@ -244,6 +244,9 @@ impl Membership {
                 }
             }
             (Some(Work::Discard(role)), Some(part), Some(region)) if self.can_discard(role, &region) => {
+                let lock = self.units.regions.lock_region(id, LockFor::Change).await;
+                unit.live.discard(id);
+                drop(lock);
                 part.delete().await
             }
             _ => Ok(()),

@@ -297,12 +297,15 @@ impl ReachedRegion {
 }
 
 impl Part {
-    /// What a unit has of a region now; `None` if it has nothing.
+    /// What a unit has of a region now; `None` if it has nothing, or is about to delete it.
     pub(crate) fn of(
         unit: &Arc<ManagedUnit>,
         attachment: &Arc<Attachment>,
         region: &KnownRegion,
     ) -> Option<Self> {
+        if unit.live.is_discarded(region.id) {
+            return None;
+        }
         Some(Self {
             unit: Arc::clone(unit),
             attachment: Arc::clone(attachment),

@@ -27,6 +27,8 @@ struct Entry {
     programmed: u64,
     /// Manager generation under which the owner was last seen or granted access.
     owner_seen: u64,
+    /// The part is being deleted, although its unit stays a member.
+    is_discarded: bool,
 }
 
 /// A write ticket that was issued, but whose connection has not been seen yet.
@@ -56,7 +58,7 @@ impl Live {
         for entry in regions.values_mut() {
             entry.connections.clear();
             entry.ticket = None;
-            (entry.programmed, entry.owner_seen) = (0, 0);
+            (entry.programmed, entry.owner_seen, entry.is_discarded) = (0, 0, false);
         }
         // An owner that is connected needs no time to reconnect, and gets none when its connection
         // is lost.
@@ -179,6 +181,18 @@ impl Live {
     /// it must be programmed again.
     pub(crate) fn set_programmed(&self, region: RegionId, manager_generation: u64) {
         lock(&self.regions).entry(region).or_default().programmed = manager_generation;
+    }
+
+    /// Keeps a part out of all grants until it is deleted, or the manager attaches again. A grant
+    /// would program its space anew. The caller holds the region's lock.
+    pub(crate) fn discard(&self, region: RegionId) {
+        lock(&self.regions).entry(region).or_default().is_discarded = true;
+    }
+
+    /// See [`discard`](Self::discard).
+    pub(crate) fn is_discarded(&self, region: RegionId) -> bool {
+        let regions = lock(&self.regions);
+        regions.get(&region).is_some_and(|entry| entry.is_discarded)
     }
 
     /// Forgets a deleted region.

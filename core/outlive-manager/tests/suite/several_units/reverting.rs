@@ -196,3 +196,37 @@ async fn a_new_owner_gets_its_mirror_only_to_resync_it() {
         site.id(A)
     );
 }
+
+/// A grant would program the part's space again, and the part that replaces it would stay closed.
+#[tokio::test(flavor = "multi_thread")]
+async fn grants_leave_out_the_part_of_an_earlier_role_while_it_is_deleted() {
+    let mut site = Site::new().await;
+    let region = site.create("r").await.unwrap();
+    let as_witness = copy(&mut site, C).await;
+    let mut owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
+    let all = [A, B, C].map(|place| (place, CopyState::InSync));
+    site.set_copies_in_use("r", 3, 0, &all).await;
+    let places = async || site.places(&site.client.show("r").await.unwrap());
+    site.until("the witness leaves", async || places().await == [A, B])
+        .await;
+    site.tend("r", 1, &all[..2]).await.unwrap();
+    let mut view = views(&region, &mut owner[A])[0].clone().unwrap();
+    view.generation = 1;
+    view.members.pop();
+    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
+    for member in &mut owner[..2] {
+        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
+    }
+    site.until("it joins as a mirror", async || places().await == [A, B, C])
+        .await;
+    site.agreed().await;
+
+    site.close(C).await;
+    std::fs::write(site.medium(C), as_witness).unwrap();
+    site.miss_next_withdrawal(C);
+    site.reopen(C).await;
+    site.missed_withdrawal(C).await;
+    assert_eq!(site.tend("r", 1, &all[..2]).await.unwrap().members.len(), 0);
+    let reader = open_reader(&site.client, "r").await.unwrap();
+    assert_eq!(granted(&site, &reader), [A, B]);
+}
