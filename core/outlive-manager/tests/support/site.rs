@@ -262,7 +262,13 @@ impl<const ETCD: bool> Site<ETCD> {
             .filter(|(_, unit)| unit.unit.is_some())
         {
             self.until("the manager reaches the unit", async || {
-                self.status(place).await.member.unwrap().away.is_empty()
+                let status = match typed(self.client.clone().status(StatusRequest {}).await) {
+                    // A manager that began with an older catalog may still look for earlier units.
+                    Err(error) if error.code == ErrorCode::UnitUnreachable => return false,
+                    status => status.unwrap(),
+                };
+                let mut members = status.units.iter().flat_map(|unit| &unit.member);
+                members.any(|member| member.address == address_of(place) && member.away.is_empty())
             })
             .await;
         }

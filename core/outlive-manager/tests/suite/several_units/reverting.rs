@@ -118,7 +118,10 @@ async fn a_deletion_outlasts_all_other_members_of_its_region() {
     let listed = site.client.list().await;
     assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.id)), [&again.id]);
     site.agreed().await;
-    assert_eq!(site.catalog(A).await.unwrap().regions().len(), 1);
+    site.until("the deleted regions are gone from the old disk", async || {
+        site.catalog(A).await.unwrap().regions().len() == 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
