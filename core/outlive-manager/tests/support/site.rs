@@ -262,13 +262,11 @@ impl<const ETCD: bool> Site<ETCD> {
             .filter(|(_, unit)| unit.unit.is_some())
         {
             self.until("the manager reaches the unit", async || {
-                let status = match typed(self.client.clone().status(StatusRequest {}).await) {
+                match self.try_status(place).await {
                     // A manager that began with an older catalog may still look for earlier units.
-                    Err(error) if error.code == ErrorCode::UnitUnreachable => return false,
-                    status => status.unwrap(),
-                };
-                let mut members = status.units.iter().flat_map(|unit| &unit.member);
-                members.any(|member| member.address == address_of(place) && member.away.is_empty())
+                    Err(error) if error.code == ErrorCode::UnitUnreachable => false,
+                    status => status.unwrap().member.unwrap().away.is_empty(),
+                }
             })
             .await;
         }
@@ -507,15 +505,19 @@ impl<const ETCD: bool> Site<ETCD> {
 
     /// What the manager says of the unit with this address.
     pub async fn status(&self, place: usize) -> UnitStatus {
+        self.try_status(place).await.unwrap()
+    }
+
+    async fn try_status(&self, place: usize) -> Result<UnitStatus, ControlError> {
         let status = self.client.clone().status(StatusRequest {}).await;
-        let units = typed(status).unwrap().units.into_iter();
+        let units = typed(status)?.units.into_iter();
         let is_there = |unit: &UnitStatus| {
             unit.member
                 .as_ref()
                 .is_some_and(|member| member.address == address_of(place))
         };
         let mut units = units.filter(is_there);
-        units.next().expect("the manager knows the unit")
+        Ok(units.next().expect("the manager knows the unit"))
     }
 
     /// The free bytes of each unit that the manager reaches, by address.

@@ -87,12 +87,7 @@ async fn the_views_count_and_not_what_a_dead_owner_has_said() {
         .await
         .unwrap();
     // The owner goes on without B, and dies before its next report.
-    let mut view = views(&region, &mut owner[0])[0].clone().unwrap();
-    (view.generation, view.members[B].in_sync) = (1, false);
-    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
-    for member in &mut owner {
-        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
-    }
+    change_view(&region, &mut owner, |view| view.members[B].in_sync = false);
     site.until("the owner is seen", async || {
         states(&site).await == [InSync, Mending, InSync]
     })
@@ -158,13 +153,7 @@ async fn a_witness_joins_again_as_a_mirror_only_when_no_view_names_it() {
     site.agreed().await;
     assert_eq!(places().await, [A, B]);
 
-    let mut view = views(&region, &mut owner[A])[0].clone().unwrap();
-    view.generation = 1;
-    view.members.pop();
-    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
-    for member in &mut owner[..2] {
-        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
-    }
+    change_view(&region, &mut owner[..2], |view| view.members.truncate(2));
     site.until("it joins", async || places().await == [A, B, C]).await;
     assert_eq!(
         site.client.show("r").await.unwrap().members[C].role(),

@@ -61,6 +61,17 @@ fn views(region: &Region, data: &mut Data) -> [Option<View>; 2] {
     VIEW_OFFSETS.map(|offset| View::decode(id, &data.read(offset, VIEW_BYTES as u64).unwrap()))
 }
 
+/// Writes a changed view to these members, as the region's first owner does.
+fn change_view(region: &Region, members: &mut [Data], change: impl FnOnce(&mut View)) {
+    let mut view = views(region, &mut members[0])[0].clone().unwrap();
+    view.generation = 1;
+    change(&mut view);
+    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
+    for member in members {
+        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
+    }
+}
+
 /// The places of the members that granted access.
 fn granted(site: &Site, opened: &Opened) -> Vec<usize> {
     let place = |member: &Opened| (A..=D).find(|place| site.id(*place) == member.unit).unwrap();

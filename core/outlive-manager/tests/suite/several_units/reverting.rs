@@ -213,13 +213,7 @@ async fn grants_leave_out_the_part_of_an_earlier_role_while_it_is_deleted() {
     site.until("the witness leaves", async || places().await == [A, B])
         .await;
     site.tend("r", 1, &all[..2]).await.unwrap();
-    let mut view = views(&region, &mut owner[A])[0].clone().unwrap();
-    view.generation = 1;
-    view.members.pop();
-    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
-    for member in &mut owner[..2] {
-        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
-    }
+    change_view(&region, &mut owner[..2], |view| view.members.truncate(2));
     site.until("it joins as a mirror", async || places().await == [A, B, C])
         .await;
     site.agreed().await;
