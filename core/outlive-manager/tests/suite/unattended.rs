@@ -2,7 +2,8 @@
 
 use outlive_proto::v1::{DescribeRegionRequest, ErrorCode};
 
-use crate::support::site::{A, Site, mirrored, open, open_reader};
+use crate::support::site::calls::{mirrored, open, open_reader};
+use crate::support::site::{A, Site};
 use crate::support::{Calls, Data, Watch, create, typed};
 
 const MANAGER: &str = "system/manager";

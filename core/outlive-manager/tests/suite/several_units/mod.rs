@@ -11,7 +11,8 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::*;
 
-use crate::support::site::{A, B, C, D, mirrored, open_reader};
+use crate::support::site::calls::{mirrored, open_reader};
+use crate::support::site::{A, B, C, D};
 use crate::support::{Calls, Client, Data, Watch, create};
 
 mod copies;

@@ -187,7 +187,7 @@ async fn a_new_owner_gets_its_mirror_only_to_resync_it() {
 
     revert(&mut site, A, &copy).await;
     site.attached().await;
-    let reading = crate::support::site::open_reader(&site.client, "r").await;
+    let reading = open_reader(&site.client, "r").await;
     assert_eq!(granted(&site, &reading.unwrap()), [B, C]);
     assert_eq!(
         granted(&site, &site.take_over("r", 1, "q").await.unwrap()),
