@@ -39,6 +39,7 @@ pub mod enter;
 mod fork;
 mod identity;
 mod launch;
+mod machine;
 mod mount;
 mod owned;
 pub mod program;

@@ -381,7 +381,9 @@ impl Supervisor<'_> {
         // Somebody may have removed it.
         make_directory(&self.options.program)?;
         self.seal()?;
-        let held = match self.open()? {
+        let opened = self.open()?;
+        self.gather_volumes()?;
+        let held = match opened {
             Some(primary) => self.begin(primary)?,
             None if self.orders.stop_within(Duration::ZERO).is_some() => return Ok(None),
             None => match self.stand_by()? {

@@ -27,6 +27,11 @@ impl Shell {
             .map_err(|error| format!("it did not start: {error}"))
     }
 
+    /// The id of its process, until that has ended.
+    pub(super) fn id(&self) -> Option<u32> {
+        self.0.as_ref().map(Child::id)
+    }
+
     /// How it has ended. Does not wait.
     pub(super) fn ended(&mut self) -> Option<Result<ExitStatus, String>> {
         let status = self.0.as_mut()?.try_wait().transpose()?;

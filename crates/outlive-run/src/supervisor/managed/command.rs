@@ -36,7 +36,16 @@ impl Patience<'_> {
 }
 
 /// Returns the command's output. An error names the command, and has its last lines.
-pub(super) fn call(mut command: Command, patience: Patience<'_>) -> Result<String, String> {
+pub(super) fn call(command: Command, patience: Patience<'_>) -> Result<String, String> {
+    call_announced(command, patience, &|_| {})
+}
+
+/// The same, and passes the id of the command's process to `on_start`.
+pub(super) fn call_announced(
+    mut command: Command,
+    patience: Patience<'_>,
+    on_start: &dyn Fn(u32),
+) -> Result<String, String> {
     let arguments = command.get_args().map(|it| format!(" {}", it.display()));
     let line = format!(
         "{}{}",
@@ -54,7 +63,7 @@ pub(super) fn call(mut command: Command, patience: Patience<'_>) -> Result<Strin
     if command.get_current_dir().is_none() {
         command.current_dir("/");
     }
-    let shell = Shell::start(&mut command);
+    let shell = Shell::start(&mut command).inspect(|it| it.id().into_iter().for_each(on_start));
     let Err(how) = shell.and_then(|shell| shell.wait(patience.limit, patience.is_wanted)) else {
         return text_of(output).map_err(failed);
     };

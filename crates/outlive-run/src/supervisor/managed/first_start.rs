@@ -3,10 +3,8 @@
 //! Whatever can be known beforehand is refused before the service is stopped. If the start fails
 //! later, everything returns to its place, and the service runs again as it did.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use outlive_directory::{RunError, has_program_files, is_kept, local_copy, lock, regions_for};
 
@@ -14,12 +12,10 @@ use super::command::Patience;
 use super::engine::Engine;
 use super::links::{self, Links};
 use super::record::Record;
+use super::service::on_demand;
 use super::volumes::Storage;
 use super::{Look, Managed, Service, conditions};
 use crate::supervisor::{Supervisor, SupervisorError};
-
-/// Moving a volume to another disk takes as long as it does.
-const UNLIMITED: Patience<'_> = Patience::of(Duration::MAX);
 
 /// What a first start is to do.
 #[derive(Default)]
@@ -38,7 +34,7 @@ struct Move {
 /// If the files are in use or incomplete, or cannot be moved.
 pub fn put_back(directory: &Path) -> Result<bool, SupervisorError> {
     let was_sealed = local_copy::unseal(directory)?;
-    let returned = Links::new(directory, directory, UNLIMITED).return_all();
+    let returned = Links::new(directory, directory).return_all();
     let had_links = returned.map_err(|error| RunError::at(directory, error))?;
     conditions::set(directory, Engine::Docker, &[], true, Patience::QUESTION)
         .map_err(SupervisorError::Managed)?;
@@ -70,11 +66,17 @@ impl Supervisor<'_> {
                     "the service was stopped, and its files move to {moved}.outlive"
                 ));
             }
-            Ok::<_, SupervisorError>(())
-        })?;
-        let remarks = service.take(&due, &self.files(), false, UNLIMITED);
-        remarks
-            .map_err(SupervisorError::Managed)?
+            let planned = Links::new(directory, directory).plan(&due, true);
+            Ok::<_, SupervisorError>(planned.map_err(|error| RunError::at(directory, error))?)
+        })
+    }
+
+    /// Moves the volumes of a first start to the local files. A host that is to fill the region
+    /// opens that first, so that no other host fills it without them.
+    pub(in crate::supervisor) fn gather_volumes(&self) -> Result<(), SupervisorError> {
+        let gathered = Links::new(&self.options.program.directory, &self.files()).gather();
+        gathered
+            .map_err(|error| SupervisorError::Managed(error.to_string()))?
             .into_iter()
             .for_each(|text| self.remark(text));
         Ok(())
@@ -214,10 +216,10 @@ impl Service {
                 ));
             }
         }
-        let places = self.places(&intent.setups, intent.compose.as_ref());
+        let further = on_demand(intent.compose.as_ref(), false, patience);
+        let mut places = self.places(&intent.setups, intent.compose.as_ref());
+        places.volumes.extend(&further);
         let mut due = places.due();
-        let on_demand = self.due_on_demand(intent.compose.as_ref(), false, patience);
-        due = Vec::from_iter(BTreeSet::from_iter(due.into_iter().chain(on_demand)));
         due.retain(|(_, source)| links::has_files(source));
         for volume in &places.volumes {
             if let (Some(name), Storage::Engine(Some(source))) = (&volume.name, &volume.storage)

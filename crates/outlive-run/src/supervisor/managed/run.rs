@@ -307,9 +307,16 @@ impl Shared {
         let (mut record, volumes) = service.describe(&look, &earlier, patience)?;
         service.retire(&look, &mut record, patience);
         let is_same = record.parts.keys().eq(earlier.parts.keys());
+        // A host that reads this record must know that the volumes in it have not arrived.
+        if !volumes.to_move.is_empty() {
+            service.announce(&volumes.to_move)?;
+        }
         service.publish(record, &earlier, &self.recorder)?;
         *lock(&self.warning) = volumes.warning.or_else(|| look.unit.as_ref()?.warning());
-        Ok((if is_same { look } else { self.look()? }, volumes.has_due))
+        Ok((
+            if is_same { look } else { self.look()? },
+            !volumes.to_move.is_empty(),
+        ))
     }
 
     fn is_wanted(&self) -> bool {

@@ -1,15 +1,17 @@
 //! A managed service on this host, whether or not it runs.
 
 mod intent;
+mod moving;
 mod recording;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use outlive_directory::{History, lock};
 
+pub(super) use self::moving::on_demand;
 pub(in crate::supervisor) use self::recording::Recorder;
 use super::cgroups::{self, Member};
 use super::command::Patience;
@@ -40,6 +42,8 @@ pub(in crate::supervisor) struct Service {
     writers: Mutex<HashSet<u32>>,
     /// A volume's folder that was set aside, as the last look has found it.
     aside: Mutex<Option<PathBuf>>,
+    /// The process that copies a volume into the mount, or zero.
+    copier: AtomicU32,
     /// What ran before this process moved the files, until the service has come up again.
     pub(super) before: Mutex<Option<Record>>,
 }
@@ -76,6 +80,7 @@ impl Service {
             conditioned: Mutex::default(),
             writers: Mutex::default(),
             aside: Mutex::default(),
+            copier: AtomicU32::default(),
             before: Mutex::default(),
         };
         service.check();
@@ -194,7 +199,7 @@ impl Service {
         lock(&self.managed).clone_from(&managed);
         let look = managed.look(&self.record(), patience)?;
         lock(&self.known).clone_from(&look);
-        let aside = Links::new(&self.directory, &self.directory, patience).aside();
+        let aside = Links::new(&self.directory, &self.directory).aside();
         *lock(&self.aside) = aside;
         // A backup host keeps the conditions that it has, until it knows the service's companions.
         let is_complete = look.unit.is_none() || !self.record().key.is_empty();

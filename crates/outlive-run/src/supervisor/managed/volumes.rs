@@ -45,7 +45,7 @@ pub(super) enum Place {
     /// At this path in the directory.
     Kept(PathBuf),
     /// The folder `source` is to move into the directory, and the volume is then at `path` there.
-    Due {
+    ToMove {
         key: String,
         source: Option<PathBuf>,
         path: PathBuf,
@@ -56,6 +56,14 @@ pub(super) enum Place {
 }
 
 impl Volume {
+    /// The engine's own folder for it, if that exists.
+    pub(super) fn folder(&self) -> Option<PathBuf> {
+        match &self.storage {
+            Storage::Engine(folder) => folder.clone(),
+            _ => None,
+        }
+    }
+
     /// Whether an engine has made this name up, for an anonymous volume.
     pub(super) fn is_made_up(name: &str) -> bool {
         name.len() == ID_DIGITS && name.bytes().all(|it| it.is_ascii_hexdigit())
@@ -65,7 +73,7 @@ impl Volume {
 impl Place {
     /// Stands for it on any host, unless it is not in the directory.
     pub(super) fn text(&self) -> Option<String> {
-        let (Self::Kept(path) | Self::Due { path, .. }) = self else {
+        let (Self::Kept(path) | Self::ToMove { path, .. }) = self else {
             return None;
         };
         let text = PathBuf::from_iter(path.components())
@@ -100,7 +108,7 @@ impl Places<'_> {
                 let anonymous = || format!("{}{ANONYMOUS}{}", volume.holder, escaped(&volume.destination));
                 let key = volume.name.clone().unwrap_or_else(anonymous);
                 let (path, source) = (links::path_of(&key), source.clone());
-                Place::Due { key, source, path }
+                Place::ToMove { key, source, path }
             }
             Storage::Path(path) => self.of_path(path),
             Storage::Memory => Place::Expendable,
@@ -112,7 +120,7 @@ impl Places<'_> {
     pub(super) fn due(&self) -> Vec<(String, PathBuf)> {
         let mut due = Vec::<(String, PathBuf)>::new();
         for volume in &self.volumes {
-            if let Place::Due {
+            if let Place::ToMove {
                 key,
                 source: Some(source),
                 ..
@@ -123,6 +131,14 @@ impl Places<'_> {
             }
         }
         due
+    }
+
+    /// Whether a container writes to the volume of this key, and is to keep it.
+    pub(super) fn keeps(&self, key: &str) -> bool {
+        let kept = self.volumes.iter().filter(|it| !self.is_accepted(it));
+        kept.map(|it| self.of(it)).any(|place| {
+            matches!(place, Place::Kept(path) | Place::ToMove { path, .. } if path.starts_with(links::path_of(key)))
+        })
     }
 
     /// Fails if a volume would be lost with this host, or if nothing would be kept.
@@ -189,7 +205,7 @@ impl Places<'_> {
             });
         own.min().map_or(Place::Lost, |(outer, relative)| {
             let key = format!("+{}", escaped(relative));
-            Place::Due {
+            Place::ToMove {
                 path: links::path_of(&key).join(path.strip_prefix(outer).unwrap_or(path)),
                 source: Some(outer.clone()),
                 key,

@@ -120,7 +120,8 @@ impl Supervisor<'_> {
     fn lack_after(&self, history: &History) -> Option<String> {
         let service = self.service.as_ref()?;
         service.follow(history);
-        Some(format!("it cannot take over: {}", service.lack()?))
+        let lack = service.awaited_volume(&self.files()).or_else(|| service.lack())?;
+        Some(format!("it cannot take over: {lack}"))
     }
 
     /// Returns the backup with the result, unless this host is told to stop.

@@ -208,7 +208,7 @@ impl Supervisor<'_> {
             let recorder: Recorder = Arc::new(held.directory.service_recorder());
             must_wait = Box::new(move |thread| {
                 service.note_writer(thread, &recorder);
-                must_wait(thread)
+                !service.is_copier(thread) && must_wait(thread)
             });
         }
         let has_lost_pages = Arc::new(AtomicBool::default());
@@ -513,11 +513,12 @@ impl<'a> Watch<'a> {
         let unchecked = health.filter(|health| !health.is_ready() || self.below.is_pending());
         let failure = unchecked.map(|health| health.failure().unwrap_or("it is being checked"));
         let is_starting = |it: &Run| !it.has_started() || self.below.is_pending();
-        let starting = self
-            .managed
-            .as_ref()
-            .is_some_and(is_starting)
-            .then_some("its manager is starting it");
+        let starting = self.managed.as_ref().is_some_and(is_starting).then(|| {
+            match self.host.service.as_ref().is_some_and(|it| it.is_copying()) {
+                true => "a volume is being copied into the directory",
+                false => "its manager is starting it",
+            }
+        });
         self.unready = writer.or(starting.or(failure).map(str::to_owned));
         if self.unready.is_none() && (health.is_some() || self.managed.is_some()) {
             (self.host.tell)(Notice::Ready);

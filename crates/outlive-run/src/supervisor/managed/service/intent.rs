@@ -1,15 +1,13 @@
 //! Decides what a start would do on this host, and makes the service ready for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 
-use super::Service;
+use super::{Service, on_demand};
 use crate::supervisor::managed::command::Patience;
 use crate::supervisor::managed::engine::Engine;
-use crate::supervisor::managed::links::Links;
 use crate::supervisor::managed::project::{Compose, Options};
 use crate::supervisor::managed::record::{Digests, Record, Setup};
-use crate::supervisor::managed::volumes::{Places, Storage};
+use crate::supervisor::managed::volumes::{Places, Storage, Volume};
 use crate::supervisor::managed::{Look, Managed, containers, hostnames};
 
 /// What a start would run.
@@ -114,12 +112,18 @@ impl Service {
         patience: Patience<'_>,
     ) -> Result<(Record, Vec<String>), String> {
         let (mut look, mut record, engine) = (self.look(patience)?, self.record(), self.managed().engine()?);
+        if let Some(awaited) = self.awaited_volume(&self.directory) {
+            return Err(awaited);
+        }
         let intent = self.intend(&look, &record, patience)?;
         let compose = intent.compose.as_ref();
         // An engine may create a container only if its paths exist.
         let known = [self.setups(&look, &record, patience)?, intent.setups.clone()].concat();
-        let take = |due: Vec<_>, are_seeds| self.take(&due, &self.directory, are_seeds, patience);
-        let mut remarks = take(self.places(&known, compose).due(), false)?;
+        let existing = on_demand(compose, false, patience);
+        let mut places = self.places(&known, compose);
+        places.volumes.extend(&existing);
+        let existed = Vec::from_iter(places.volumes.iter().map(|it| it.storage.clone()));
+        let mut remarks = self.move_in(&places, &[], patience)?;
         if let Some(compose) = compose.filter(|_| !intent.counts.is_empty()) {
             // The last owner's own containers stay as they are, even if its files have changed.
             let may_replace = record.is_others() || record.parts.is_empty() || self.accepts_changes();
@@ -149,54 +153,20 @@ impl Service {
         }
         record.parts = parts;
         let setups = self.setups(&self.look(patience)?, &record, patience)?;
+        let mut places = self.places(&setups, compose);
         // A volume that the engine has just made has only files of its image.
-        remarks.extend(take(self.places(&setups, compose).due(), true)?);
-        remarks.extend(take(self.due_on_demand(compose, true, patience), false)?);
+        let is_new =
+            |it: &&Volume| matches!(it.storage, Storage::Engine(_)) && !existed.contains(&it.storage);
+        let seeds = places
+            .volumes
+            .iter()
+            .copied()
+            .filter(is_new)
+            .filter_map(Volume::folder);
+        let (seeds, further) = (Vec::from_iter(seeds), on_demand(compose, true, patience));
+        places.volumes.extend(&further);
+        remarks.extend(self.move_in(&places, &seeds, patience)?);
         Ok((record, remarks))
-    }
-
-    /// The named volumes that a project's other services would use, as under `docker compose run`.
-    /// There are none if the files of those services are incomplete, so that they cannot run.
-    pub(in crate::supervisor::managed) fn due_on_demand(
-        &self,
-        compose: Option<&Compose>,
-        creates: bool,
-        patience: Patience<'_>,
-    ) -> Vec<(String, PathBuf)> {
-        let volumes = compose
-            .and_then(|it| it.named_volumes(creates, patience).ok())
-            .unwrap_or_default();
-        let mut places = self.places(&[], None);
-        places.volumes.extend(
-            volumes
-                .iter()
-                .filter(|it| matches!(it.storage, Storage::Engine(_))),
-        );
-        places.due()
-    }
-
-    /// Moves these volumes to the directory's `files`. Returns what a person should be told.
-    pub(in crate::supervisor::managed) fn take(
-        &self,
-        due: &[(String, PathBuf)],
-        files: &Path,
-        are_seeds: bool,
-        patience: Patience<'_>,
-    ) -> Result<Vec<String>, String> {
-        let (directory, mut remarks) = (&*self.directory, Vec::new());
-        for (key, source) in due {
-            let (shown, home) = (source.display(), directory.display());
-            let taken = Links::new(directory, files, patience).take(key, source, are_seeds);
-            let aside = taken.map_err(|error| format!("{shown} cannot move into {home}: {error}"))?;
-            remarks.push(match aside {
-                None => format!("{shown} is kept in {home}, and leads there"),
-                Some(aside) => format!(
-                    "{shown} leads into {home}, and its other files were set aside in {}",
-                    aside.display()
-                ),
-            });
-        }
-        Ok(remarks)
     }
 
     /// Those of the containers that run, or that the record names. An empty record names all.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -22,8 +23,8 @@ pub(in crate::supervisor) type Recorder = Arc<dyn Fn(Value) -> io::Result<()> + 
 
 /// What a look has shown of the service's volumes.
 pub(in crate::supervisor::managed) struct Volumes {
-    /// One is not in the directory yet, and can move there.
-    pub(in crate::supervisor::managed) has_due: bool,
+    /// The keys and folders of those that are not in the directory yet, and can move there.
+    pub(in crate::supervisor::managed) to_move: Vec<(String, PathBuf)>,
     /// Names those that cannot.
     pub(in crate::supervisor::managed) warning: Option<String>,
 }
@@ -155,7 +156,7 @@ impl Service {
 impl Volumes {
     fn of(places: &Places<'_>, look: &Look) -> Self {
         Self {
-            has_due: !places.due().is_empty(),
+            to_move: places.due(),
             warning: places.refuse_loss().err().filter(|_| !look.containers.is_empty()),
         }
     }
