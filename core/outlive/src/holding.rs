@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_proto::v1;
 
+use crate::membership::{Restart, Restarted};
 use crate::status::{
     ClientAccess, Condition, GateWaits, HeldState, LedgerView, MemberKind, Protection, hexadecimal,
 };
@@ -40,6 +41,8 @@ pub struct MemberOrders {
     pub takeover_delay: Duration,
     /// The member should end.
     pub stop: bool,
+    /// The owner should restart its program, or send it a signal.
+    pub restart: Option<Restart>,
     /// How many other members follow as backups.
     pub backups: u32,
     pause: u64,
@@ -90,6 +93,7 @@ pub struct MemberNotes {
     pub(crate) protection: Option<Protection>,
     pub(crate) gate: GateWaits,
     pub(crate) ledger: Option<LedgerView>,
+    pub(crate) restarted: Option<Restarted>,
     stays_back: bool,
     pause: u64,
 }
@@ -131,6 +135,10 @@ impl MemberNotes {
         member.set_protection(self.protection.map(Protection::to_proto).unwrap_or_default());
         member.gate = self.gate.to_proto();
         member.ledger = self.ledger.as_ref().map(LedgerView::to_proto);
+        member.restarted = self.restarted.as_ref().map(|it| v1::Restarted {
+            id: it.id,
+            failure: in_brief(&it.failure),
+        });
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }
@@ -172,6 +180,9 @@ impl From<v1::ReportMemberResponse> for MemberOrders {
             stay_back: answer.stay_back,
             takeover_delay: Duration::from_millis(answer.takeover_delay_ms),
             stop: answer.stop,
+            restart: answer
+                .restart
+                .map(|v1::RestartOrder { id, signal }| Restart { id, signal }),
             backups: answer.backups.unwrap_or_default(),
             pause: answer.pause,
         }

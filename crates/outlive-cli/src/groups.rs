@@ -18,6 +18,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
             "pause",
             "resume",
             "activate",
+            "restart",
             "stop",
             "rehome",
             "kv-copy",

@@ -10,7 +10,7 @@ use outlive_proto::v1::{
     InviteRequest, IssueIdentityRequest, ListDataPortsRequest, ListIdentitiesRequest, ListRegionsRequest,
     MirrorRegionRequest, MoveMemberRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest,
     RedeemRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest,
-    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest,
+    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest, RestartRequest,
     RestoreIdentityRequest, RestorePurposeRequest, RestoreTrustRequest, RevokeIdentityRequest, Role,
     ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
     WatchRegionRequest, WhoAmIRequest,
@@ -391,6 +391,14 @@ impl Call for DirectRequest {
 impl Call for RehomeRequest {
     const ACT: Act = Act::Switchover;
     const OUTLIVES_REGION: bool = true;
+
+    fn want(&self) -> Want<'_> {
+        Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for RestartRequest {
+    const ACT: Act = Act::Switchover;
 
     fn want(&self) -> Want<'_> {
         Want::HandOver(&self.pair)

@@ -527,6 +527,25 @@ impl Pairs for Service {
         .await
     }
 
+    async fn restart(
+        &self,
+        request: Request<v1::RestartRequest>,
+    ) -> Result<Response<v1::RestartResponse>, Status> {
+        self.wait(request, |shared, caller, request| async move {
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
+            let timeout = Duration::from_millis(request.timeout_ms);
+            let restart = shared
+                .pairs
+                .restart(&request.pair, request.signal.clone(), timeout);
+            let want = request.want();
+            let done = shared.units.while_allowed(&caller, &want, restart).await?;
+            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
+            shared.units.audit.record(&entry);
+            Ok(done)
+        })
+        .await
+    }
+
     async fn rehome(&self, request: Request<RehomeRequest>) -> Result<Response<RehomeResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
             let _share = shared.units.share(&shared.long_polls, &caller)?;

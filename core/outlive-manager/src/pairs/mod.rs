@@ -28,6 +28,7 @@ pub(crate) mod lines;
 mod member;
 mod orders;
 mod rest;
+mod restart;
 mod succession;
 
 /// Concurrent long polls of one member: the one that waits, one that a lost connection left behind,
@@ -123,6 +124,7 @@ impl Pairs {
             if answer.switchover
                 || answer.rehome
                 || answer.stop
+                || answer.restart.is_some()
                 || tokio::time::timeout_at(until, notified).await.is_err()
             {
                 return Ok(answer);
@@ -464,6 +466,9 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     crate::label::check_within(limits::MISSING_BYTES, "a member's warning", &status.warning)?;
     crate::label::check_within(limits::BOOT_ID_BYTES, "a member's boot id", &status.boot_id)?;
     crate::label::check_within(limits::HOST_NAME_BYTES, "a member's host name", &status.host_name)?;
+    if let Some(restarted) = &status.restarted {
+        crate::label::check_within(limits::MISSING_BYTES, "why a restart failed", &restarted.failure)?;
+    }
     if let Some(build) = &status.build {
         crate::label::check_within(limits::VERSION_BYTES, "a member's version", &build.version)?;
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
     Condition, DirectResponse, ErrorCode, MemberKind, MemberState, MemberStatus, PairOrder, RehomeResponse,
-    ReportMemberResponse, Role, SwitchoverResponse,
+    ReportMemberResponse, RestartOrder, Role, SwitchoverResponse,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -38,6 +38,8 @@ pub(super) enum Asking {
     },
     /// That this member writes its state to the region that the unit has now.
     Rehome(Vec<u8>),
+    /// That this member restarts its program.
+    Restart { by: Vec<u8>, order: RestartOrder },
     /// That all members end.
     Stop,
 }
@@ -62,10 +64,10 @@ impl Manner {
 }
 
 /// Withdraws a request when it is dropped, however the call ends.
-struct Asked<'a> {
+pub(super) struct Asked<'a> {
     pairs: &'a Pairs,
     name: &'a str,
-    asking: Asking,
+    pub(super) asking: Asking,
     changed: Arc<Notify>,
 }
 
@@ -192,8 +194,7 @@ impl Pairs {
         order: PairOrder,
         timeout: Duration,
     ) -> Result<DirectResponse, ControlError> {
-        // A manager that has just begun has not heard of all members yet.
-        tokio::time::sleep_until(self.since + limits::MEMBERS_REPORT).await;
+        self.await_first_reports().await;
         let (_asked, obeyed) = match order {
             PairOrder::Unspecified => {
                 return Err(invalid("the request has no order that this manager knows"));
@@ -240,6 +241,11 @@ impl Pairs {
         Ok(DirectResponse { obeyed, silent })
     }
 
+    /// A manager that has just begun has not heard of all members yet.
+    pub(crate) async fn await_first_reports(&self) {
+        tokio::time::sleep_until(self.since + limits::MEMBERS_REPORT).await;
+    }
+
     /// Begins or ends a pause, if the order says so. Returns the addresses of the living members.
     fn set_pause(&self, name: &str, order: PairOrder) -> Result<Vec<String>, ControlError> {
         let mut pairs = self.lock();
@@ -253,7 +259,7 @@ impl Pairs {
     }
 
     /// Begins the request that `choose` makes of the pair as it is.
-    fn ask<'a, T>(
+    pub(super) fn ask<'a, T>(
         &'a self,
         name: &'a str,
         choose: impl FnOnce(&Pair) -> Result<(Asking, T), ControlError>,
@@ -262,12 +268,20 @@ impl Pairs {
         forget_ended(&mut pairs);
         let pair = pairs.get_mut(name).ok_or_else(|| unknown(name))?;
         let choice = choose(pair);
-        // A stop does not wait for a switchover, whose new primary may never get ready.
-        let is_stop = matches!(choice, Ok((Asking::Stop, _)));
-        let yields = |asked: &Asking| is_stop && matches!(asked, Asking::HandOver { .. });
+        // After a switchover or a restart, the program may never get ready.
+        let yields = |asked: &Asking| {
+            matches!(
+                (asked, &choice),
+                (
+                    Asking::HandOver { .. } | Asking::Restart { .. },
+                    Ok((Asking::Stop, _))
+                ) | (Asking::Restart { .. }, Ok((Asking::HandOver { .. }, _)))
+            )
+        };
         if let Some(asked) = pair.asked.as_ref().filter(|asked| !yields(asked)) {
             let what = match asked {
                 Asking::HandOver { .. } => "a switchover of",
+                Asking::Restart { .. } => "a restart of",
                 Asking::Rehome(_) | Asking::Stop => "another request to",
             };
             return Err(invalid(format!(
@@ -290,7 +304,7 @@ impl Pairs {
     }
 
     /// Waits until `decide` has a result for the pair, which may be gone. `None` after `timeout`.
-    async fn until<T>(
+    pub(super) async fn until<T>(
         &self,
         name: &str,
         timeout: Duration,
@@ -338,6 +352,10 @@ impl Pair {
                 orders.switchover = is_meant && (to.is_none() || others.all(knows));
             }
             Some(Asking::Rehome(id)) => orders.rehome = *id == me.status.id && !me.status.missing.is_empty(),
+            Some(Asking::Restart { by, order }) => {
+                let is_done = me.status.restarted.as_ref().is_some_and(|it| it.id == order.id);
+                orders.restart = (*by == me.status.id && !is_done).then(|| order.clone());
+            }
             // Otherwise a backup would take over.
             Some(Asking::Stop) => {
                 orders.stop = !me.is(Role::Primary) || others.all(|other| other.is(Role::Primary))
@@ -385,7 +403,7 @@ impl Pair {
             .filter(move |old| !has_successor(old))
     }
 
-    fn member(&self, id: &[u8]) -> Option<&Member> {
+    pub(super) fn member(&self, id: &[u8]) -> Option<&Member> {
         self.members.iter().find(|member| member.status.id == id)
     }
 
@@ -411,11 +429,16 @@ impl Pair {
             && meant().all(|it| it.state() != MemberState::Backup)
     }
 
+    /// The member that owns the region, also if its program is not ready.
+    pub(super) fn owner(&self) -> Option<&Member> {
+        let unready = self.members.iter().filter(|member| member.is_unready_owner());
+        let owners = self.in_state(MemberState::Primary).chain(unready);
+        owners.max_by_key(|member| member.status.generation)
+    }
+
     /// The request for a switchover, and the primary.
     fn hand_over(&self, name: &str, to: &str) -> Result<(Asking, MemberStatus), ControlError> {
-        let unready = self.members.iter().filter(|member| member.is_unready_owner());
-        let primaries = self.in_state(MemberState::Primary).chain(unready);
-        let Some(primary) = primaries.max_by_key(|member| member.status.generation) else {
+        let Some(primary) = self.owner() else {
             let advice = if self.is_paused() {
                 "; it is paused, and a backup takes over after `outlive resume`"
             } else {
@@ -544,7 +567,15 @@ fn addresses<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
     members.map(|member| member.status.address.clone()).collect()
 }
 
-fn micros(time: Duration) -> u64 {
+/// Random, because a member remembers the id of an order across managers.
+pub(super) fn order_id() -> Result<u64, ControlError> {
+    getrandom::u64().map(|id| id.max(1)).map_err(|error| {
+        let message = format!("the operating system has no randomness for an order: {error}");
+        ControlError::new(ErrorCode::Limit, message)
+    })
+}
+
+pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -552,10 +583,10 @@ fn unknown(name: &str) -> ControlError {
     no_pair(format!("no member of a pair {name:?} reports"))
 }
 
-fn no_pair(message: String) -> ControlError {
+pub(super) fn no_pair(message: String) -> ControlError {
     ControlError::new(ErrorCode::NoSuchPair, message)
 }
 
-fn timed_out(message: String) -> ControlError {
+pub(super) fn timed_out(message: String) -> ControlError {
     ControlError::new(ErrorCode::TimedOut, message)
 }

@@ -1933,6 +1933,18 @@ pub struct MemberStatus {
     /// From the primary of a typed state that has timers or consumers.
     #[prost(message, optional, tag = "72")]
     pub ledger: ::core::option::Option<Ledger>,
+    /// The outcome of its last RestartOrder, or the default before the first. Absent if it does not
+    /// know that order.
+    #[prost(message, optional, tag = "80")]
+    pub restarted: ::core::option::Option<Restarted>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Restarted {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Empty if the program is ready again, or the signal was sent.
+    #[prost(string, tag = "2")]
+    pub failure: ::prost::alloc::string::String,
 }
 /// The timers and consumers of a typed state, for display. Each list has at most 16 entries, and
 /// each text at most 200 bytes.
@@ -2174,6 +2186,18 @@ pub struct ReportMemberResponse {
     /// watches its orders with `asks` and `wait_ms`. 0: orders are under way.
     #[prost(uint64, tag = "14")]
     pub rest_ms: u64,
+    /// Repeated until MemberStatus.restarted has its id, or the operator's call has ended.
+    #[prost(message, optional, tag = "15")]
+    pub restart: ::core::option::Option<RestartOrder>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartOrder {
+    /// Random, and never 0.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// See RestartRequest.signal.
+    #[prost(string, optional, tag = "2")]
+    pub signal: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverRequest {
@@ -6789,6 +6813,27 @@ pub struct DirectResponse {
     #[prost(string, repeated, tag = "2")]
     pub silent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartRequest {
+    #[prost(string, tag = "1")]
+    pub pair: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub timeout_ms: u64,
+    /// The name of a signal to send instead, without "SIG".
+    #[prost(string, optional, tag = "3")]
+    pub signal: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartResponse {
+    /// Address of the member that got the order.
+    #[prost(string, tag = "1")]
+    pub member: ::prost::alloc::string::String,
+    /// Empty if it has succeeded.
+    #[prost(string, tag = "2")]
+    pub failure: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub took_us: u64,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum PairOrder {
@@ -6954,6 +6999,29 @@ pub mod pairs_client {
             req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Pairs", "Direct"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes the owner of a program's region restart the program, or send it a signal. Returns when
+        /// that is done or has failed, or fails after `timeout_ms` (at most 300,000).
+        pub async fn restart(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestartRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestartResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/outlive.v1.Pairs/Restart");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Pairs", "Restart"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6985,6 +7053,12 @@ pub mod pairs_server {
             &self,
             request: tonic::Request<super::DirectRequest>,
         ) -> std::result::Result<tonic::Response<super::DirectResponse>, tonic::Status>;
+        /// Makes the owner of a program's region restart the program, or send it a signal. Returns when
+        /// that is done or has failed, or fails after `timeout_ms` (at most 300,000).
+        async fn restart(
+            &self,
+            request: tonic::Request<super::RestartRequest>,
+        ) -> std::result::Result<tonic::Response<super::RestartResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct PairsServer<T> {
@@ -7133,6 +7207,49 @@ pub mod pairs_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DirectSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Pairs/Restart" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestartSvc<T: Pairs>(pub Arc<T>);
+                    impl<T: Pairs> tonic::server::UnaryService<super::RestartRequest>
+                    for RestartSvc<T> {
+                        type Response = super::RestartResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestartRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pairs>::restart(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestartSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -53,11 +53,13 @@ mod handle;
 mod permission;
 mod reporter;
 mod rest;
+mod restart;
 mod standing;
 
 pub use handle::Membership;
 pub use outlive_proto::{boot_id, is_same_boot};
 pub use reporter::Reporter;
+pub use restart::{Restart, Restarted};
 pub use standing::{Member, Profile, Standing};
 
 pub use crate::holding::{MemberNotes, MemberOrders};

@@ -176,6 +176,7 @@ impl Reporting {
         notes.conditions = standing.conditions;
         (notes.protection, notes.gate) = (standing.protection, standing.gate);
         notes.ledger = standing.ledger;
+        notes.restarted = standing.restarted;
         notes.kind = self.profile.kind;
         notes.clients.clone_from(&self.profile.clients);
         notes

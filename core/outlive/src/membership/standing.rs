@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
-use crate::membership::MemberOrders;
+use crate::membership::{MemberOrders, Restarted};
 use crate::status::{
     ClientAccess, Condition, GateWaits, HeldState, LedgerView, MemberKind, MemberState, Protection,
 };
@@ -80,6 +80,8 @@ pub struct Standing {
     pub gate: GateWaits,
     /// The timers and consumers of its typed state.
     pub ledger: Option<LedgerView>,
+    /// The outcome of its last restart. With `None`, the manager refuses to order one.
+    pub restarted: Option<Restarted>,
 }
 
 impl Standing {
@@ -100,6 +102,7 @@ impl Standing {
             protection: None,
             gate: GateWaits::default(),
             ledger: None,
+            restarted: None,
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::holding::{MemberNotes, MemberOrders, RehomeView};
 use crate::status::{HeldState, MemberReport, MemberState, SwitchoverView};
 
 /// How much longer than its own timeout a request to a pair may take before the call gives up.
-const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
+pub(super) const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
 
 /// Differs between the containers of a machine, unless they share its addresses.
 static NETWORK: LazyLock<u64> =
@@ -263,6 +263,6 @@ impl Session {
     }
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -35,6 +35,7 @@ pub(crate) mod region;
 pub(crate) mod rehome;
 mod remove;
 mod resize;
+pub(crate) mod restart;
 pub(crate) mod restore;
 pub(crate) mod run;
 mod run_managed;

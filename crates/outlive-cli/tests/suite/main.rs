@@ -72,6 +72,7 @@ mod recovered_sites;
 mod regions;
 mod released;
 mod restart;
+mod restarted_programs;
 mod run;
 mod scrub;
 mod service_enable;
