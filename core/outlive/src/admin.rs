@@ -15,4 +15,4 @@ pub use crate::access::{AccessRight, IdentityView, IssueOptions, IssuedIdentity}
 pub use crate::catalog::CatalogView;
 pub use crate::holding::RehomeView;
 pub use crate::scrub::{ScrubFinding, ScrubOptions, ScrubProgress, ScrubReport, ScrubbedSet, Scrubber};
-pub use crate::session::{Directed, PairOrder, Promotion, RestartView, UnitSpec};
+pub use crate::session::{Directed, PairOrder, Promotion, RestartView, StartOutcome, UnitSpec};

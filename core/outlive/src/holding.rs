@@ -152,7 +152,7 @@ pub(crate) fn stall(ago: Duration) -> Option<String> {
 }
 
 /// Shortens `text` to one line within the manager's limit.
-fn in_brief(text: &str) -> String {
+pub(crate) fn in_brief(text: &str) -> String {
     within(1024, text)
 }
 

@@ -32,7 +32,7 @@ pub use self::brief::BriefUse;
 pub(crate) use self::grants::label;
 pub(crate) use self::opening::content;
 pub use self::pairs::{Directed, PairOrder};
-pub use self::programs::RestartView;
+pub use self::programs::{RestartView, StartOutcome};
 pub(crate) use self::reach::{Reach, Reaches};
 
 /// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.

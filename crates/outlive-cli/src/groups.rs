@@ -20,6 +20,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
             "activate",
             "restart",
             "stop",
+            "start",
             "rehome",
             "kv-copy",
         ],

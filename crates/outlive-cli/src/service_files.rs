@@ -42,6 +42,8 @@ const HARDENED: [(&str, &str); 31] = [
 ];
 /// Runs any program, which may need whatever the others do without.
 const ANY_PROGRAM: &str = "outlive-run@.service";
+/// Calls systemctl, which needs root.
+const STARTER: &str = "outlive-start@.service";
 const MEMBER: &str = "outlive-kv@.service";
 const PROXY: &str = "outlive-proxy@.service";
 const ACCOUNTS: &str = include_str!("../../../packaging/sysusers/outlive.conf");
@@ -79,7 +81,7 @@ fn check(name: &str, text: &str) {
     assert_eq!(settings["Type"], "notify", "{name}");
     assert_eq!(settings["Restart"], "on-failure", "{name}");
     let line = check_command(name, &settings);
-    if name == ANY_PROGRAM {
+    if [ANY_PROGRAM, STARTER].contains(&name) {
         return;
     }
     for (key, value) in HARDENED {
@@ -156,6 +158,7 @@ fn the_service_files_are_hardened_and_start_what_there_is() {
         "outlive-proxy@.service",
         "outlive-run@.service",
         "outlive-serve.service",
+        "outlive-start@.service",
         "outlive-unit.service",
     ];
     assert_eq!(names, expected);

@@ -5,15 +5,15 @@ use outlive_audit::Act;
 use outlive_layout::catalog::WHOLE_SITE;
 use outlive_proto::v1::{
     AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ArchiveStatus,
-    ChangeAccessRequest, CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest,
-    DescribeSiteRequest, DirectRequest, DrainUnitRequest, FinishUpgradeRequest, FormatLevelRequest,
-    InviteRequest, IssueIdentityRequest, ListDataPortsRequest, ListIdentitiesRequest, ListRegionsRequest,
-    MirrorRegionRequest, MoveMemberRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest,
-    RedeemRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest,
-    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest, RestartRequest,
-    RestoreIdentityRequest, RestorePurposeRequest, RestoreTrustRequest, RevokeIdentityRequest, Role,
-    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
-    WatchRegionRequest, WhoAmIRequest,
+    AwaitStartRequest, ChangeAccessRequest, CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest,
+    DescribeRegionRequest, DescribeSiteRequest, DirectRequest, DrainUnitRequest, FinishUpgradeRequest,
+    FormatLevelRequest, InviteRequest, IssueIdentityRequest, ListDataPortsRequest, ListIdentitiesRequest,
+    ListRegionsRequest, MirrorRegionRequest, MoveMemberRequest, OpenCatalogRequest, OpenRegionRequest,
+    ReconnectRegionRequest, RedeemRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest,
+    RenewCertificateRequest, ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest,
+    ResizeRegionRequest, RestartRequest, RestoreIdentityRequest, RestorePurposeRequest, RestoreTrustRequest,
+    RevokeIdentityRequest, Role, ScrubRegionRequest, StartRequest, StatusRequest, SwitchoverRequest,
+    TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -402,6 +402,24 @@ impl Call for RestartRequest {
 
     fn want(&self) -> Want<'_> {
         Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for StartRequest {
+    const ACT: Act = Act::Switchover;
+
+    fn want(&self) -> Want<'_> {
+        Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for AwaitStartRequest {
+    const ACT: Act = Act::Inspect;
+
+    /// The operation itself requires the owner's right before it records the caller or tells it of
+    /// an order. A refusal would fill the audit log while the region is deleted or being restored.
+    fn want(&self) -> Want<'_> {
+        Want::Answer
     }
 }
 

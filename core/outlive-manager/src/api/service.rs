@@ -35,6 +35,7 @@ use crate::api::act_audit;
 use crate::api::failure_audit::CallAudit;
 use crate::api::state::ManagerState;
 use crate::label;
+use crate::pairs::starters::ASK_AGAIN;
 use crate::site::certificates::ms_between;
 use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
@@ -542,6 +543,39 @@ impl Pairs for Service {
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
             shared.units.audit.record(&entry);
             Ok(done)
+        })
+        .await
+    }
+
+    async fn start(&self, request: Request<v1::StartRequest>) -> Result<Response<v1::StartResponse>, Status> {
+        self.wait(request, |shared, caller, request| async move {
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
+            let timeout = Duration::from_millis(request.timeout_ms);
+            let start = shared.pairs.starters.start(&request.pair, timeout);
+            let want = request.want();
+            let hosts = shared.units.while_allowed(&caller, &want, start).await?;
+            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
+            shared.units.audit.record(&entry);
+            Ok(v1::StartResponse { hosts })
+        })
+        .await
+    }
+
+    async fn await_start(
+        &self,
+        request: Request<v1::AwaitStartRequest>,
+    ) -> Result<Response<v1::AwaitStartResponse>, Status> {
+        self.wait(request, |shared, caller, request| async move {
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
+            let order = shared.pairs.starters.await_order(&request);
+            let want = Want::Own(&request.pair);
+            match shared.units.while_allowed(&caller, &want, order).await {
+                Err(error) if matches!(error.code, v1::ErrorCode::NoSuchRegion | v1::ErrorCode::NoAccess) => {
+                    tokio::time::sleep(ASK_AGAIN).await;
+                    Ok(v1::AwaitStartResponse::default())
+                }
+                id => Ok(v1::AwaitStartResponse { id: id? }),
+            }
         })
         .await
     }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use self::lines::{Line, Lines};
 use self::member::Member;
 use self::orders::Asking;
+use self::starters::Starters;
 use crate::error::invalid;
 use crate::limits;
 use crate::locks::lock;
@@ -29,6 +30,7 @@ mod member;
 mod orders;
 mod rest;
 mod restart;
+pub(crate) mod starters;
 mod succession;
 
 /// Concurrent long polls of one member: the one that waits, one that a lost connection left behind,
@@ -47,6 +49,8 @@ pub(crate) struct Pairs {
     left: Mutex<VecDeque<Vec<u8>>>,
     /// The connections over which members report.
     pub(crate) lines: Lines,
+    /// The hosts that wait for the order to start a program.
+    pub(crate) starters: Starters,
     /// When this manager began to accept reports.
     since: Instant,
 }
@@ -57,6 +61,7 @@ impl Default for Pairs {
             pairs: Mutex::default(),
             left: Mutex::default(),
             lines: Lines::default(),
+            starters: Starters::default(),
             since: Instant::now(),
         }
     }

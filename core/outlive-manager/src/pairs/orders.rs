@@ -18,7 +18,7 @@ use super::{Member, Pair, Pairs, age, forget_ended, invalid};
 use crate::limits;
 
 /// Interval between two looks at a pair that is waited for: silence notifies nobody.
-const POLL_OWNER: Duration = Duration::from_millis(250);
+pub(super) const POLL_OWNER: Duration = Duration::from_millis(250);
 /// A program must serve for so long before a switchover has arrived. Its host gives it back if it
 /// fails within the first 2 s.
 const PROGRAM_SETTLES: Duration = Duration::from_millis(2500);
@@ -242,7 +242,7 @@ impl Pairs {
     }
 
     /// A manager that has just begun has not heard of all members yet.
-    pub(crate) async fn await_first_reports(&self) {
+    pub(super) async fn await_first_reports(&self) {
         tokio::time::sleep_until(self.since + limits::MEMBERS_REPORT).await;
     }
 

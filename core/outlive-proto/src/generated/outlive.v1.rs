@@ -6834,6 +6834,50 @@ pub struct RestartResponse {
     #[prost(uint64, tag = "3")]
     pub took_us: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartRequest {
+    #[prost(string, tag = "1")]
+    pub pair: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub timeout_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StartResponse {
+    /// The hosts that have called AwaitStart within the last hour.
+    #[prost(message, repeated, tag = "1")]
+    pub hosts: ::prost::alloc::vec::Vec<HostStart>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostStart {
+    #[prost(string, tag = "1")]
+    pub host_name: ::prost::alloc::string::String,
+    #[prost(enumeration = "StartOutcome", tag = "2")]
+    pub outcome: i32,
+    /// Why it has failed.
+    #[prost(string, tag = "3")]
+    pub failure: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitStartRequest {
+    #[prost(string, tag = "1")]
+    pub pair: ::prost::alloc::string::String,
+    /// As in MemberStatus.
+    #[prost(string, tag = "2")]
+    pub host_name: ::prost::alloc::string::String,
+    /// The last order that it has carried out, or 0. While it works on a later one, it repeats the
+    /// call every second.
+    #[prost(uint64, tag = "3")]
+    pub done_id: u64,
+    /// Empty if that order has succeeded.
+    #[prost(string, tag = "4")]
+    pub failure: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitStartResponse {
+    /// Random, and never 0. Absent if there is no order.
+    #[prost(uint64, optional, tag = "1")]
+    pub id: ::core::option::Option<u64>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum PairOrder {
@@ -6872,6 +6916,40 @@ impl PairOrder {
             "PAIR_ORDER_STOP" => Some(Self::Stop),
             "PAIR_ORDER_FORGET_MISSING" => Some(Self::ForgetMissing),
             "PAIR_ORDER_ACTIVATE" => Some(Self::Activate),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StartOutcome {
+    /// It has no outcome yet.
+    Pending = 0,
+    Started = 1,
+    Failed = 2,
+    /// It has not called for 3 s.
+    Silent = 3,
+}
+impl StartOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Pending => "START_OUTCOME_PENDING",
+            Self::Started => "START_OUTCOME_STARTED",
+            Self::Failed => "START_OUTCOME_FAILED",
+            Self::Silent => "START_OUTCOME_SILENT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "START_OUTCOME_PENDING" => Some(Self::Pending),
+            "START_OUTCOME_STARTED" => Some(Self::Started),
+            "START_OUTCOME_FAILED" => Some(Self::Failed),
+            "START_OUTCOME_SILENT" => Some(Self::Silent),
             _ => None,
         }
     }
@@ -7022,6 +7100,52 @@ pub mod pairs_client {
             req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Pairs", "Restart"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives the order to start a program to the hosts that wait in AwaitStart. Returns when each has
+        /// an outcome, or after `timeout_ms` (at most 300,000).
+        pub async fn start(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartRequest>,
+        ) -> std::result::Result<tonic::Response<super::StartResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/outlive.v1.Pairs/Start");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Pairs", "Start"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Long poll of a host that can start a program. It ends with an order, or after 10 s. A caller
+        /// that may not own the region gets no order, and no error unless it is revoked.
+        pub async fn await_start(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AwaitStartRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitStartResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Pairs/AwaitStart",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Pairs", "AwaitStart"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7059,6 +7183,21 @@ pub mod pairs_server {
             &self,
             request: tonic::Request<super::RestartRequest>,
         ) -> std::result::Result<tonic::Response<super::RestartResponse>, tonic::Status>;
+        /// Gives the order to start a program to the hosts that wait in AwaitStart. Returns when each has
+        /// an outcome, or after `timeout_ms` (at most 300,000).
+        async fn start(
+            &self,
+            request: tonic::Request<super::StartRequest>,
+        ) -> std::result::Result<tonic::Response<super::StartResponse>, tonic::Status>;
+        /// Long poll of a host that can start a program. It ends with an order, or after 10 s. A caller
+        /// that may not own the region gets no order, and no error unless it is revoked.
+        async fn await_start(
+            &self,
+            request: tonic::Request<super::AwaitStartRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitStartResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct PairsServer<T> {
@@ -7250,6 +7389,92 @@ pub mod pairs_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestartSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Pairs/Start" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartSvc<T: Pairs>(pub Arc<T>);
+                    impl<T: Pairs> tonic::server::UnaryService<super::StartRequest>
+                    for StartSvc<T> {
+                        type Response = super::StartResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pairs>::start(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Pairs/AwaitStart" => {
+                    #[allow(non_camel_case_types)]
+                    struct AwaitStartSvc<T: Pairs>(pub Arc<T>);
+                    impl<T: Pairs> tonic::server::UnaryService<super::AwaitStartRequest>
+                    for AwaitStartSvc<T> {
+                        type Response = super::AwaitStartResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AwaitStartRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pairs>::await_start(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AwaitStartSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -23,7 +23,7 @@ static NETWORK: LazyLock<u64> =
 
 /// This machine's name. Only visible ASCII, because the manager refuses text that could mislead a
 /// terminal.
-static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
+pub(super) static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     name.chars().filter(char::is_ascii_graphic).take(64).collect()
 });

@@ -44,6 +44,7 @@ pub(crate) mod scrub;
 mod scrub_arguments;
 pub(crate) mod serve;
 pub(crate) mod service;
+pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod switchover;
 pub(crate) mod takeover;

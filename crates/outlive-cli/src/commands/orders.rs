@@ -53,7 +53,8 @@ pub(crate) struct Activate {
 ///
 /// The backup processes exit first, so that none takes over. The command returns when all members
 /// have stopped, and each `outlive kv` or `outlive run` among them on this machine has exited. The
-/// region keeps the state. An `outlive backup --follow` keeps running.
+/// region keeps the state. An `outlive backup --follow` keeps running. `outlive start` starts
+/// a program again that runs as a service of systemd.
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
     /// The name of the pair or program

@@ -4,7 +4,7 @@ mod enable;
 mod given;
 mod plan;
 mod settings;
-mod systemd;
+pub(super) mod systemd;
 
 use clap::{Args, Subcommand};
 use serde_json::json;

@@ -79,6 +79,7 @@ mod service_enable;
 mod service_manager;
 mod several_managers;
 mod slow_saves;
+mod started_programs;
 mod status;
 mod store;
 mod takeover;

@@ -11,4 +11,5 @@ mod gate;
 mod projects;
 mod services;
 mod site;
+mod starts;
 mod units;

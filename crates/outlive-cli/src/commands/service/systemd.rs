@@ -40,8 +40,17 @@ pub(super) fn control(arguments: &[&str]) -> Result<String, Failure> {
     output_of("systemctl", arguments)
 }
 
-/// Starts or restarts the unit. A failure has the last thing that its command has said.
+/// Starts or restarts a unit that has just been enabled.
 pub(super) fn start(verb: &str, unit: &str) -> Result<(), Failure> {
+    try_start(verb, unit).map_err(|why| {
+        let message =
+            format!("{unit} is enabled, but did not start: {why}; repeat this command when that is repaired");
+        Failure::new(Exit::Failure, message)
+    })
+}
+
+/// Starts or restarts the unit. A failure has the last thing that its command has said.
+pub(crate) fn try_start(verb: &str, unit: &str) -> Result<(), String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let since = format!("--since=@{}", now.as_secs());
     control(&[verb, unit]).map(drop).map_err(|failure| {
@@ -49,10 +58,7 @@ pub(super) fn start(verb: &str, unit: &str) -> Result<(), Failure> {
         drop(output_of("journalctl", &["--sync"]));
         let log = output_of("journalctl", &["--unit", unit, &since, "--output=cat"]).unwrap_or_default();
         let said = log.lines().rev().find_map(|line| line.strip_prefix("outlive: "));
-        let why = said.unwrap_or(&failure.message);
-        let message =
-            format!("{unit} is enabled, but did not start: {why}; repeat this command when that is repaired");
-        Failure::new(Exit::Failure, message)
+        said.map_or(failure.message, str::to_owned)
     })
 }
 
