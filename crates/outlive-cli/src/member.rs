@@ -22,6 +22,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const LOOK: Duration = Duration::from_secs(1);
 /// How long it must have been a backup. A host that has just booted may fail again.
 const STEADY: Duration = Duration::from_secs(5);
+/// A preferred member has asked for its switchover after this time as a steady backup.
+pub(crate) const CLAIMS_WITHIN: Duration = STEADY.saturating_add(LOOK.saturating_mul(3));
 /// How long its switchover may take.
 const SWITCHOVER: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,6 @@
-//! `outlive host`: adds hosts to a site, and removes them.
+//! `outlive host`: adds hosts to a site, drains them, and removes them.
+
+mod drain;
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +30,7 @@ const HOST_ENDS: Duration = Duration::from_secs(10);
 /// How long a region that needs the unreachable host is waited for.
 const HOST_RETURNS: Duration = Duration::from_secs(10);
 
-/// Add hosts to a site, and remove them
+/// Add hosts to a site, drain them for maintenance, and remove them
 ///
 /// A site begins with `outlive serve --site`. To replace a host, let the new one join, and then
 /// remove the old one. `outlive unit ls` lists the hosts.
@@ -42,6 +44,13 @@ pub(crate) struct HostCommand {
 enum Action {
     /// Print a token for `outlive serve --join`; it gives the key of the site's authority
     Invite(Invitation),
+    /// Move all pairs and programs off a host, and say when it may go down
+    ///
+    /// The command hands each primary on the host over to a backup process on another one, unless
+    /// its service is paused. It succeeds when it is known that the loss of the host stops nothing.
+    /// Otherwise it names each obstacle, and exits with 13. The host's mirrors and backup processes
+    /// stay, so there is nothing to undo afterwards. It needs an administrator's context file.
+    Drain(drain::Drain),
     /// Move a host's regions to the others while they are in use, and remove it; it then ends
     #[command(visible_alias = "remove")]
     Rm(Remove),
@@ -66,6 +75,7 @@ impl HostCommand {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         match &self.action {
             Action::Invite(invitation) => invitation.run(&Invited::Host, false, invocation),
+            Action::Drain(drain) => drain.run(invocation),
             Action::Rm(remove) => remove.run(invocation),
         }
     }

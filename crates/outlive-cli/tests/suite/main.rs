@@ -28,6 +28,7 @@ mod data_tls;
 mod demo;
 mod detach;
 mod doctor;
+mod drained_hosts;
 mod durable_files;
 mod etcd;
 mod expiry;

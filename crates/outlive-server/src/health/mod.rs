@@ -15,6 +15,7 @@ mod damage;
 mod expiry;
 pub(crate) mod heaps;
 mod kind;
+pub mod maintenance;
 pub mod managers;
 pub mod mirrors;
 mod owners;
