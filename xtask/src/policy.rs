@@ -39,7 +39,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-directory/src/replica/write_back.rs",
     "crates/outlive-run/src/fork.rs",
     "crates/outlive-run/src/program/syncs.rs",
-    "crates/outlive-run/src/supervisor/gate/bypass.rs",
+    "crates/outlive-run/src/gate/bypass.rs",
     "python/src/confined.rs",
     "python/src/lending.rs",
     "python/src/set.rs",

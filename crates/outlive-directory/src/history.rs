@@ -37,6 +37,12 @@ pub struct History {
     /// What the last one's unit, container or project ran, in its supervisor's own terms.
     #[serde(skip_serializing_if = "serde_json::Value::is_null")]
     pub service: serde_json::Value,
+    /// Which executables it ran, and as which user, in the same terms.
+    #[serde(skip_serializing_if = "serde_json::Value::is_null")]
+    pub software: serde_json::Value,
+    /// The last generation in which the program served after it had failed as on other hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovered_in: Option<u64>,
     /// The TCP ports at which the program was seen to listen.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,

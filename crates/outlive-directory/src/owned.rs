@@ -276,7 +276,7 @@ impl Owned {
 
     /// Tells the next owner that the programs of all earlier ones have stopped.
     pub fn note_leases_over(&self) -> io::Result<()> {
-        revise_history(&self.recorder, |history| history.owed_ms = 0)
+        self.history_reviser()(&|history| history.owed_ms = 0)
     }
 
     /// The history with this owner.
@@ -290,15 +290,15 @@ impl Owned {
         move |ports| *lock(&new_ports) = Some(ports)
     }
 
-    /// A function that records what the [service](History::service) runs, as the next change.
-    pub fn service_recorder(&self) -> impl Fn(serde_json::Value) -> io::Result<()> + Send + Sync + use<> {
+    /// A function that revises the history, as the next change.
+    pub fn history_reviser(&self) -> impl Fn(&dyn Fn(&mut History)) -> io::Result<()> + Send + Sync + use<> {
         let (recorder, turn) = (
             Arc::downgrade(&self.recorder),
             Arc::clone(&self.watched.new_ports),
         );
-        move |service| {
+        move |revise| {
             let (recorder, _turn) = (recorder.upgrade().ok_or(rustix::io::Errno::IO)?, lock(&turn));
-            revise_history(&recorder, |history| history.service = service)
+            revise_history(&recorder, revise)
         }
     }
 

@@ -6,6 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process};
+
 /// Where the hierarchy is mounted. A host that also has version 1 uses the longer path.
 static ROOT: LazyLock<&Path> = LazyLock::new(|| {
     let beside_version_1 = Path::new("/sys/fs/cgroup/unified");
@@ -14,6 +17,16 @@ static ROOT: LazyLock<&Path> = LazyLock::new(|| {
         false => Path::new("/sys/fs/cgroup"),
     }
 });
+
+/// The cgroup of all guards. It is outside that of the supervisor, whose processes a service
+/// manager kills together.
+pub(crate) const GUARDS: &str = "outlive-guards";
+
+/// Moves a process into the cgroup of the guards.
+pub(crate) fn move_to_guards(process: u32) -> io::Result<()> {
+    let guards = Cgroup::root().below(GUARDS);
+    guards.create().and_then(|()| guards.add(process))
+}
 
 /// A cgroup, with all below it. Its manager may remove it at any time, and it then has no process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,14 +82,22 @@ impl Cgroup {
         fs::read_to_string(self.file("cgroup.events")).is_ok_and(|events| events.contains("populated 1"))
     }
 
-    pub(crate) fn freeze(&self, is_frozen: bool) {
-        self.write("cgroup.freeze", if is_frozen { "1" } else { "0" });
+    pub(crate) fn freeze(&self, is_frozen: bool) -> io::Result<()> {
+        self.write("cgroup.freeze", if is_frozen { "1" } else { "0" })
     }
 
-    /// Also thaws it, since its manager may start other processes there.
-    pub(crate) fn kill(&self) {
-        self.write("cgroup.kill", "1");
-        self.freeze(false);
+    /// Also thaws it, since its manager may start other processes there. If the kernel refuses to
+    /// kill it as a whole, each process that it has now gets the signal.
+    pub(crate) fn kill(&self) -> io::Result<()> {
+        let killed = self.write("cgroup.kill", "1");
+        if killed.is_err() {
+            let processes = self.processes().into_iter();
+            for process in processes.filter_map(|id| Pid::from_raw(id.cast_signed())) {
+                // An error means that it has ended.
+                let _ = kill_process(process, Signal::KILL);
+            }
+        }
+        killed.and(self.freeze(false))
     }
 
     pub(crate) fn processes(&self) -> Vec<u32> {
@@ -110,8 +131,31 @@ impl Cgroup {
         ROOT.join(&self.0)
     }
 
-    fn write(&self, name: &str, value: &str) {
-        // It has no process if it is gone.
-        drop(fs::write(self.file(name), value));
+    fn write(&self, name: &str, value: &str) -> io::Result<()> {
+        match fs::write(self.file(name), value) {
+            // It has no process if it is gone.
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NODEV)) => Ok(()),
+            written => written,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cgroup_that_is_gone_may_fail_to_freeze_or_to_die() {
+        let folder = tempfile::tempdir().unwrap();
+        let gone = Cgroup(folder.path().join("gone"));
+        assert!(gone.freeze(true).is_ok() && gone.kill().is_ok());
+        let refusing = Cgroup(folder.path().to_owned());
+        for name in ["cgroup.freeze", "cgroup.kill"] {
+            std::os::unix::fs::symlink("/dev/full", refusing.file(name)).unwrap();
+        }
+        let mut process = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
+        refusing.add(process.id()).unwrap();
+        assert!(refusing.freeze(true).is_err() && refusing.kill().is_err());
+        assert!(!process.wait().unwrap().success());
     }
 }

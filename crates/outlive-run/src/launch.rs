@@ -160,6 +160,11 @@ pub(crate) fn real_hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
+/// Tells hosts of the same name apart.
+pub(crate) fn machine_id() -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&std::fs::read("/etc/machine-id").unwrap_or_default())
+}
+
 /// The present folder as a program sees it. A deleted one has no path.
 pub(crate) fn present_folder() -> Option<PathBuf> {
     Some(local_copy::as_seen(&std::env::current_dir().ok()?))
@@ -189,10 +194,19 @@ pub(crate) fn on_this_host(directory: &Path, path: &Path) -> PathBuf {
     }
 }
 
+/// Whether the files at this path are gone after a reboot, or are made again.
+pub(crate) fn is_transient(path: &Path) -> bool {
+    const TRANSIENT: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/cache"];
+    TRANSIENT.iter().any(|folder| path.starts_with(folder))
+}
+
 /// The path without links, as far as it exists.
-fn resolved(path: &Path) -> PathBuf {
+pub(crate) fn resolved(path: &Path) -> PathBuf {
     let from = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
-    path.ancestors().find_map(from).unwrap_or_else(|| path.to_owned())
+    // Without the slash that an empty rest leaves at the end.
+    path.ancestors()
+        .find_map(from)
+        .map_or_else(|| path.to_owned(), |it| it.components().collect())
 }
 
 /// The argument, and its parts that may be paths: the value of an option, or words of a script.

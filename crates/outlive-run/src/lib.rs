@@ -23,12 +23,15 @@
 //! - What another process writes into the directory is set aside, and never served.
 //! - Nothing that the program started outlives its supervisor.
 //!
-//! [`supervisor`] joins the parts:
+//! The parts are:
 //!
-//! - [`outlive_directory`] keeps the directory in the region;
-//! - [`program`] starts the program, in namespaces of its own;
+//! - `machine` makes all decisions, and knows no clock, file or process;
+//! - [`supervisor`] carries them out;
+//! - `service` starts, watches and stops a command, a unit, a container or a Compose project;
+//! - [`outlive_directory`] keeps the directory in the region, and `mount` serves it;
+//! - `gate` holds the service's packets;
+//! - [`program`] holds the mount, and starts a command in namespaces of its own;
 //! - [`enter`] runs a command where the program sees its files;
-//! - [`restarts`] decides what follows when the program fails by itself;
 //! - [`relay`] forwards clients to the host that runs the program.
 //!
 //! An executable that uses [`program`] or [`enter`] calls [`run_stage_if_asked`] first in `main`.
@@ -36,17 +39,24 @@
 mod cgroup;
 mod enclosure;
 pub mod enter;
+mod error;
 mod fork;
+mod gate;
 mod identity;
 mod launch;
 mod machine;
 mod mount;
+mod notice;
 mod owned;
 pub mod program;
 pub mod relay;
-pub mod restarts;
+mod service;
+mod shell;
+#[cfg(test)]
+mod simulation;
 mod stage;
 pub mod supervisor;
+mod threads;
 
 pub use mount::{Mounted, mount_options};
 pub use outlive_directory::{
@@ -65,8 +75,8 @@ pub fn run_stage_if_asked() {
     let code = match stage.to_str() {
         Some(stage::PROGRAM) => program::run_stage(&arguments),
         Some(stage::ENTER) => enter::run_stage(&arguments),
-        Some(stage::GUARD) => supervisor::run_guard(&arguments),
-        Some(stage::SWEEP) => supervisor::run_sweeper(&arguments),
+        Some(stage::GUARD) => service::managed::guard::run(&arguments),
+        Some(stage::SWEEP) => gate::sweep::run(&arguments),
         Some(stage::FLUSH) => program::flush_others(&arguments),
         _ => return,
     };

@@ -19,6 +19,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLockReadGuard, Weak};
 use std::thread;
@@ -26,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use fuser::{BackgroundSession, Config, FileAttr, MountOption, ReplyEmpty, Request, Session, SessionACL};
 use outlive_directory::{FileId, Lease, Owned, OwnerOptions, Recorder, Tree};
+use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
 pub(crate) use self::writers::Writers;
 
@@ -45,6 +47,12 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const HELD_BACK: Duration = Duration::from_secs(10);
 /// Interval between two looks for that lease.
 const LEASE_LOOK: Duration = Duration::from_millis(20);
+
+/// The file system that has this path. Asks no server, since that may hang.
+pub(crate) fn device_of(path: &Path) -> Option<u64> {
+    let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::empty()).ok()?;
+    Some(makedev(found.stx_dev_major, found.stx_dev_minor))
+}
 
 /// Tells whether a change by this thread waits for its commit, because nothing else would keep the
 /// thread from confirming it too early.

@@ -18,7 +18,7 @@ use super::orders::{POLL_OWNER, order_id};
 use crate::locks::lock;
 use crate::{label, limits};
 
-/// A starter that has no right to its region asks again after this time. A restore may be under way.
+/// A starter without a right to its region asks again after this time. A restore may be under way.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// An order stays open for at least so long, for starters that this manager has not recorded yet.
 const OPEN_FOR: Duration = limits::MEMBERS_REPORT;

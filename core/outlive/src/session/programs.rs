@@ -93,9 +93,9 @@ impl Session {
         Ok(hosts.collect())
     }
 
-    /// Waits for up to 10 s for an order to [start](Self::start) a program on this host, and returns
-    /// its id. The call also acknowledges the order `done_id`, with an empty `failure` if that has
-    /// succeeded. Repeat it every second while an order is being carried out.
+    /// Waits for up to 10 s for an order to [start](Self::start) a program on this host, and
+    /// returns its id. The call also acknowledges the order `done_id`, with an empty `failure` if
+    /// that has succeeded. Repeat it every second while an order is being carried out.
     ///
     /// # Errors
     /// [`Error::Unreachable`]; [`Error::Invalid`] if the manager is too old. An identity that may

@@ -12,10 +12,8 @@ use clap::{ArgGroup, Args};
 use outlive::{Error, Level, RegionSpec};
 use outlive_run::enter::{EnterOptions, Place, enter_in};
 use outlive_run::program::{ProgramOptions, may_mount};
-use outlive_run::restarts::RestartPolicy;
 use outlive_run::supervisor::{
-    Check, Forwarding, Hostname, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError,
-    supervise_with,
+    Check, Forwarding, Hostname, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError, supervise,
 };
 use outlive_run::{OwnerOptions, RunError};
 use outlive_server::ServerError;
@@ -249,7 +247,7 @@ for_service(!is_forbidden, error.into())
         });
         let json = invocation.output.is_json();
         let region = |spec| self.copies.of(spec);
-        let outcome = supervise_with(&session, &options, &supervision, &region, given, &|notice| {
+        let outcome = supervise(&session, &options, &supervision, &region, given, &|notice| {
             let text = format!("{}: {}", self.name, text(&notice));
             match notice {
                 Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
@@ -362,7 +360,6 @@ for_service(!is_forbidden, error.into())
             give_up_after: Duration::MAX,
             stop_signal: self.stop_signal,
             stop_within: self.stop_within,
-            restarts: RestartPolicy::default(),
             forwarding,
             on_takeover: self.on_takeover.clone(),
         }

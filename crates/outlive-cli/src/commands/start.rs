@@ -19,9 +19,9 @@ use crate::quantity::parse_time;
 /// Start a program again on all its hosts, after `outlive stop`
 ///
 /// It works from any machine, and starts the service outlive-run@NAME on each host. It leaves out a
-/// host where that service was disabled, or stopped with `systemctl stop`. The command returns when
-/// each host that it reaches runs the program or stands by, and names the others. It fails if it
-/// reaches none, or if the service does not start on one of them.
+/// host where `systemctl stop` or `outlive service disable` has ended that service. The command
+/// returns when each host that it reaches runs the program or stands by, and names the others. It
+/// fails if it reaches none, or if the service does not start on one of them.
 #[derive(Debug, Args)]
 pub(crate) struct Start {
     /// The name of the program

@@ -177,6 +177,6 @@ fn what_cannot_be_restarted_is_refused() {
     let reader = world.path("reader.json");
     let reader = reader.to_str().unwrap();
     world.ok(&["access", "issue", "reader", "--output", reader]);
-    world.ok(&["access", "grant", "shop", "--reader", "reader"]);
+    world.ok(&["region", "grant", "shop", "--reader", "reader"]);
     world.fails(&["restart", "shop", "--context", reader], NO_ACCESS, "owner");
 }

@@ -9,6 +9,7 @@ mod gate;
 mod growth;
 mod host_faults;
 mod hostname;
+mod life;
 mod lockout;
 mod mistakes;
 mod one_host;

@@ -41,12 +41,12 @@ fn only_a_host_that_may_own_the_region_is_started_also_by_a_new_manager() {
 
     world.fails(&["start", "shop"], NO_SUCH_REGION, "shop");
     world.create_small("shop");
-    world.ok(&["access", "grant", "shop", "--reader", "host"]);
+    world.ok(&["region", "grant", "shop", "--reader", "host"]);
     world.fails(&["start", "shop", "--context", context], NO_ACCESS, "owner");
     world.fails(&["start", "shop"], UNREACHABLE, "no host waits for the order");
     assert_eq!(calls(), "");
 
-    world.ok(&["access", "grant", "shop", "--owner", "host"]);
+    world.ok(&["region", "grant", "shop", "--owner", "host"]);
     world.ok(&[
         "access",
         "issue",
@@ -54,7 +54,7 @@ fn only_a_host_that_may_own_the_region_is_started_also_by_a_new_manager() {
         "--output",
         world.path("away.json").to_str().unwrap(),
     ]);
-    world.ok(&["access", "grant", "shop", "--owner", "shop@away"]);
+    world.ok(&["region", "grant", "shop", "--owner", "shop@away"]);
     let shown = world.json(&["start", "shop"]).remove(0);
     assert_eq!(shown["started"].as_array().unwrap().len(), 1, "{shown}");
     assert_eq!(shown["unreached"], serde_json::json!(["away"]));

@@ -16,7 +16,7 @@ $engine import --change 'WORKDIR /data' --change 'VOLUME /data' /opt/image.tar r
 $engine import --change 'CMD ["busybox", "nc", "-ll", "-p", "8080", "-e", "busybox", "nc", "db", "6379"]' /opt/image.tar wiki
 sync -f /"#;
 
-fn site_with(engine: &str) -> Option<Site> {
+pub(crate) fn site_with(engine: &str) -> Option<Site> {
     let site = Site::new()?;
     for host in ['a', 'b'] {
         if engine == "docker" {

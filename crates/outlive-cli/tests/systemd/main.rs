@@ -8,6 +8,7 @@ mod client;
 mod containers;
 mod faults;
 mod gate;
+mod life;
 mod projects;
 mod services;
 mod site;

@@ -1,5 +1,6 @@
 //! `outlive start` undoes `outlive stop`, and a host can be drained.
 
+use outlive_harness::HostEvent;
 use serde_json::{Value, json};
 
 use crate::site::{Site, eventually};
@@ -75,6 +76,45 @@ fn a_stopped_program_starts_again_on_the_hosts_that_are_in_service() {
 }
 
 #[test]
+fn a_starter_returns_with_its_host_and_hinders_no_repair_or_removal() {
+    let Some(site) = Site::new() else { return };
+    site.on('a', &format!("{ENABLE} {PROGRAM}"));
+    site.on('b', &format!("{ENABLE} {PROGRAM}"));
+    site.await_pair();
+    site.apply(HostEvent::ShutDown, &['b']);
+    site.apply(HostEvent::Boot, &['b']);
+    site.await_pair();
+
+    stop(&site);
+    site.on(
+        'a',
+        "outlive run --name shop --dir /srv/shop --put-back; echo restored > /srv/shop/note",
+    );
+    site.on('a', &format!("{ENABLE} --adopt {PROGRAM}"));
+    assert_eq!(start(&site, "")["started"], json!(["a", "b"]));
+    site.on('b', "rm -r /srv/shop.aside; sync -f /srv");
+    assert_eq!(site.await_pair(), 'a');
+    site.on(
+        'a',
+        "outlive run --name shop --enter -- grep restored /srv/shop/note",
+    );
+
+    stop(&site);
+    site.apply(HostEvent::CutPower, &['b']);
+    let shown = start(&site, "outlive --retry-for 1m status > /dev/null;");
+    assert_eq!(
+        (&shown["started"], &shown["unreached"]),
+        (&json!(["a"]), &json!(["b"]))
+    );
+    site.apply(HostEvent::Boot, &['b']);
+    site.await_pair();
+
+    stop(&site);
+    site.on('c', "outlive region rm shop --yes");
+    site.await_ok();
+}
+
+#[test]
 fn a_drained_host_runs_no_program_and_may_lose_its_power() {
     let Some(site) = Site::new() else { return };
     site.on('a', &format!("{ENABLE} --prefer {PROGRAM}"));
@@ -88,7 +128,7 @@ fn a_drained_host_runs_no_program_and_may_lose_its_power() {
         );
         assert_eq!(site.await_pair(), next);
     }
-    site.apply(outlive_harness::HostEvent::CutPower, &['a']);
+    site.apply(HostEvent::CutPower, &['a']);
     site.await_status("NO BACKUP");
     let refusal = site.try_on('c', "outlive host drain b --wait 2s").unwrap_err();
     assert!(refusal.contains("no backup on another host"), "{refusal}");

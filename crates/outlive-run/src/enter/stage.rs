@@ -19,9 +19,9 @@ use super::EnterError;
 use super::registration::Process;
 use crate::cgroup::Cgroup;
 use crate::fork::{Fork, fork};
+use crate::gate::is_gate_cgroup;
 use crate::identity::Identity;
 use crate::program::{hold_entered_syncs, sync_directory};
-use crate::supervisor::is_gates;
 
 /// Exit codes as of shells, `env` and `nohup`.
 const CANNOT_ENTER: i32 = 125;
@@ -101,7 +101,7 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         }
         Ok(Fork::Child) => {
             // Otherwise each of its writes waits for its commit.
-            drop(gate.filter(is_gates).map(|cgroup| cgroup.add(0)));
+            drop(gate.filter(is_gate_cgroup).map(|cgroup| cgroup.add(0)));
             start(&assignment)
         }
         Err(error) => {

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The region records the stage of a move with its id, and the host that makes it keeps the same id
-//! on its own disk. Each step can be interrupted, and the next one follows from the [`Facts`] alone.
+//! on its own disk. Each step can be interrupted, and the next one follows from the [`Facts`]
+//! alone.
 //!
 //! - A volume gets its name in the directory only when it is whole. Until then no other host starts
 //!   the service.
@@ -16,6 +17,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::bugs::Bug;
+
 /// How far a move has come. The names are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -24,6 +27,8 @@ pub(crate) enum Stage {
     /// The copy is whole, and may still lack the volume's name.
     Copied,
     Arrived,
+    /// An operator has let another host go on without it.
+    Abandoned,
 }
 
 /// The move that the directory records for a volume.
@@ -63,8 +68,6 @@ pub(crate) enum Goal {
     Gather,
     /// Put it into the mounted directory, whose changes the region commits.
     Commit,
-    /// The same, even if another host has not finished its own move.
-    Overrule,
     /// Leave the original in its place, unless the volume has arrived.
     Cancel,
 }
@@ -118,7 +121,10 @@ impl Facts {
     /// Whether a host must wait for another one that has the volume's files.
     pub(crate) fn is_awaited(&self) -> bool {
         let is_foreign = matches!(self.recorded, Recorded::Foreign(Stage::Copying | Stage::Copied));
-        is_foreign && !self.has_volume && self.original != Original::Leftover
+        is_foreign
+            && !self.has_volume
+            && self.original != Original::Leftover
+            && !Bug::ServesWithoutVolume.is_planted()
     }
 
     pub(crate) fn next(&self, goal: Goal) -> Result<Step, End> {
@@ -134,13 +140,13 @@ impl Facts {
             // A copy without an original was made by a rename, so it cannot be given up.
             (false, _) if goal == Goal::Cancel => self.cancel(),
             (true, _) if goal == Goal::Cancel => Ok(Step::Install),
-            _ => self.advance(goal),
+            _ => self.advance(),
         }
     }
 
-    fn advance(&self, goal: Goal) -> Result<Step, End> {
+    fn advance(&self) -> Result<Step, End> {
         match (self.recorded, self.original) {
-            _ if self.is_awaited() && goal != Goal::Overrule => Err(End::Blocked),
+            _ if self.is_awaited() => Err(End::Blocked),
             (Recorded::Own(Stage::Copied), _) if self.has_copy => Ok(Step::Install),
             (Recorded::Own(Stage::Copying), Original::Absent) if self.has_copy => {
                 Ok(Step::Record(Stage::Copied))
@@ -157,7 +163,8 @@ impl Facts {
             (Recorded::Own(Stage::Copied), ..) => Ok(Step::Record(Stage::Arrived)),
             (_, Original::Absent | Original::Leftover, _) => Err(End::Done),
             (Recorded::Own(Stage::Arrived), _, Goal::Gather) => Err(End::Uncommitted),
-            (Recorded::Own(Stage::Arrived), _, Goal::Commit | Goal::Overrule) => Ok(Step::DeleteOriginal),
+            (Recorded::Own(Stage::Arrived), _, Goal::Commit) => Ok(Step::DeleteOriginal),
+            _ if Bug::TrustsAnyVolume.is_planted() => Ok(Step::DeleteOriginal),
             _ => Ok(Step::SetOriginalAside),
         }
     }

@@ -19,11 +19,6 @@ impl Ended {
         }
     }
 
-    /// For a program of another manager, which tells only an exit code.
-    pub(crate) fn with_code(code: u8) -> Self {
-        Self::new(i32::from(code) << 8)
-    }
-
     /// The code with which a supervisor passes it on: the exit code, or 128 and the signal's
     /// number, as shells do.
     #[must_use]

@@ -93,9 +93,6 @@ pub enum ProgramError {
     /// Root gets no namespaces.
     #[error("cannot make the program's namespaces")]
     Namespaces(#[source] io::Error),
-    /// The manager of a unit or a container has not started it. The text says why.
-    #[error("{0}")]
-    Manager(String),
     /// The program runs already.
     #[error("the program runs already")]
     Runs,

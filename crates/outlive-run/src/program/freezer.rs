@@ -28,7 +28,7 @@ pub(crate) struct Freezer<F> {
 }
 
 /// Freezes or thaws all other processes of the init's namespace.
-pub(super) fn freeze_others(is_frozen: bool) {
+pub(super) fn freeze_others(is_frozen: bool) -> io::Result<()> {
     let signal = if is_frozen {
         Signal::SIGSTOP
     } else {
@@ -36,9 +36,10 @@ pub(super) fn freeze_others(is_frozen: bool) {
     };
     // An error means that there is no process.
     let _ = kill(EVERY_OTHER, signal);
+    Ok(())
 }
 
-impl<F: Fn(bool)> Freezer<F> {
+impl<F: Fn(bool) -> io::Result<()>> Freezer<F> {
     pub(crate) fn new(freeze: F) -> io::Result<Self> {
         let alarm = SigEvent::new(SigevNotify::SigevSignal {
             signal: ALARM,
@@ -57,7 +58,8 @@ impl<F: Fn(bool)> Freezer<F> {
         self.enforce()
     }
 
-    /// Call this at each [`ALARM`], and after a start.
+    /// Call this at each [`ALARM`], and after a start. After an error nothing enforces the lease,
+    /// so the caller must kill the program.
     pub(crate) fn enforce(&mut self) -> io::Result<()> {
         let Some(until) = self.until else { return Ok(()) };
         let now = clock::now();
@@ -69,8 +71,20 @@ impl<F: Fn(bool)> Freezer<F> {
             TimerSetTimeFlags::TFD_TIMER_ABSTIME,
         )?;
         if std::mem::replace(&mut self.is_frozen, is_over) || is_over {
-            (self.freeze)(is_over);
+            (self.freeze)(is_over)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_freeze_or_a_thaw_that_fails_is_reported() {
+        let mut freezer = Freezer::new(|_| Err(io::Error::other("refused"))).unwrap();
+        assert!(freezer.renew(Duration::ZERO).is_err());
+        assert!(freezer.renew(clock::now() + Duration::from_secs(1000)).is_err());
     }
 }

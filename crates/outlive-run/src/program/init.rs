@@ -36,7 +36,7 @@ pub(super) struct Init<'a> {
     assignment: &'a Assignment,
     supervisor: &'a Channel,
     signals: SignalFd,
-    freezer: Freezer<fn(bool)>,
+    freezer: Freezer<fn(bool) -> io::Result<()>>,
     /// `None` where the system allows no filter.
     syncs: Option<Syncs>,
     heads: Heads,
@@ -64,7 +64,7 @@ impl<'a> Init<'a> {
             assignment,
             supervisor,
             signals: SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
-            freezer: Freezer::<fn(bool)>::new(freeze_others)?,
+            freezer: Freezer::new(freeze_others as _)?,
             syncs: None,
             heads: Heads::default(),
         })

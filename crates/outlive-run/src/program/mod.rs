@@ -365,30 +365,28 @@ fn find_directory(directory: &Path) -> Result<PathBuf, ProgramError> {
     })
 }
 
-/// Fails if the command is not there, or nobody may execute it. Only its start shows the rest.
+/// Returns the file of a command. Fails if that is missing, or nobody may execute it. Only its
+/// start shows the rest.
 /// `locate` says where this host has a file.
 pub(crate) fn find_command(
     command: &OsStr,
     workdir: &Path,
     locate: &dyn Fn(&Path) -> PathBuf,
-) -> Result<(), ProgramError> {
+) -> Result<PathBuf, ProgramError> {
     let is_path = command.as_encoded_bytes().contains(&b'/');
     let folders = match std::env::var_os("PATH") {
         _ if is_path => vec![workdir.to_owned()],
         Some(folders) => std::env::split_paths(&folders).collect(),
-        None => return Ok(()),
+        None => return Ok(command.into()),
     };
-    let files = folders
-        .iter()
-        .filter_map(|folder| locate(&folder.join(command)).metadata().ok());
-    let is_executable = files
-        .filter(std::fs::Metadata::is_file)
-        .map(|file| file.mode() & 0o111 != 0)
-        .max();
+    let paths = folders.iter().map(|folder| folder.join(command));
+    let files =
+        paths.filter_map(|path| Some((locate(&path).metadata().ok().filter(|it| it.is_file())?, path)));
+    let first = files.min_by_key(|(file, _)| file.mode() & 0o111 == 0);
     let command = command.to_owned();
-    match is_executable {
-        Some(true) => Ok(()),
-        Some(false) => Err(ProgramError::Command {
+    match first {
+        Some((file, path)) if file.mode() & 0o111 != 0 => Ok(path),
+        Some(_) => Err(ProgramError::Command {
             command,
             source: rustix::io::Errno::ACCESS.into(),
         }),

@@ -7,7 +7,8 @@ use std::time::Instant;
 use outlive::status::RegionId;
 use outlive_directory::lock;
 
-use super::state::{Doing, State, Topic};
+use super::state::State;
+use crate::machine::{Doing, Topic};
 
 /// Shows the state of the supervisor that has it in its [`Supervision`](super::Supervision). Clones
 /// show the same. No call waits for a unit, a manager or a disk.

@@ -4,72 +4,22 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use outlive::membership::{GateWaits, Membership, Protection, Standing};
+use outlive::membership::{GateWaits, Membership, Protection, Restarted, Standing};
 use outlive::status::{Condition, MemberState};
 use outlive_directory::{OwnedStatus, lock};
 
-use super::health::disk::Disk;
+use super::monitors::disk::Disk;
+use crate::machine::{Doing, FOLLOW_EVERY, Topic};
 
-/// How often a standby reads new sets, and looks at its orders, while sets arrive.
-pub(super) const FOLLOW_EVERY: Duration = Duration::from_millis(20);
 /// The warnings on which other processes act.
 const CONDITIONS: [(Topic, Condition); 2] = [
     (Topic::FailedHere, Condition::ProgramFailed),
     (Topic::TakeoverHook, Condition::HookFailed),
 ];
 
-/// What this host does.
-#[derive(Clone, Debug)]
-pub(super) enum Doing {
-    /// It neither follows nor runs the program.
-    Starting {
-        why: String,
-    },
-    /// It owns the directory, and can hand it over, but the program does not serve.
-    Unready {
-        generation: u64,
-        why: String,
-    },
-    Following {
-        generation: u64,
-        sequence: u64,
-    },
-    Running {
-        generation: u64,
-        status: OwnedStatus,
-    },
-}
-
-/// What a lasting warning is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Topic {
-    Frozen,
-    LostPages,
-    Directory,
-    Mounts,
-    NotKept,
-    Volumes,
-    OtherWriter,
-    Unused,
-    Check,
-    Relay,
-    Lockout,
-    Address,
-    HeldAddress,
-    TakeoverHook,
-    ReleaseHook,
-    OtherProgram,
-    Refused,
-    Unfit,
-    FailedHere,
-    OtherSettings,
-    /// What [`Observer::warn`](super::Observer::warn) has set.
-    Outside,
-}
-
-pub(super) struct State {
+pub(crate) struct State {
     pub(super) membership: Membership,
     pub(super) disk: Arc<Disk>,
     /// No host is to run the program again, so none is missed.
@@ -78,6 +28,10 @@ pub(super) struct State {
     was_killed: AtomicBool,
     /// `None` until there is a region to report about.
     doing: Mutex<Option<Doing>>,
+    /// Those of the directory, while this host owns it.
+    figures: Mutex<Option<OwnedStatus>>,
+    /// The answer to the last order to restart.
+    restarted: Mutex<Restarted>,
     warnings: Mutex<BTreeMap<Topic, String>>,
     protection: Mutex<(Option<Protection>, GateWaits)>,
 }
@@ -90,6 +44,8 @@ impl State {
             is_finished: AtomicBool::default(),
             was_killed: AtomicBool::default(),
             doing: Mutex::default(),
+            figures: Mutex::default(),
+            restarted: Mutex::default(),
             warnings: Mutex::default(),
             protection: Mutex::default(),
         }
@@ -100,7 +56,7 @@ impl State {
     }
 
     pub(super) fn set(&self, doing: Doing) {
-        if let Doing::Running { generation, .. } = doing {
+        if let Doing::Running { generation } = doing {
             self.membership.has_begun_to_serve(generation);
         }
         let kind = discriminant(&doing);
@@ -110,11 +66,13 @@ impl State {
         }
     }
 
-    /// Reports why this host neither follows nor serves, if it reports already.
-    pub(super) fn hinder(&self, why: String) {
-        if self.doing().is_some() {
-            self.set(Doing::Starting { why });
-        }
+    pub(super) fn set_figures(&self, figures: OwnedStatus) {
+        *lock(&self.figures) = Some(figures);
+    }
+
+    pub(super) fn acknowledge(&self, answer: Restarted) {
+        *lock(&self.restarted) = answer;
+        self.membership.report_now();
     }
 
     pub(super) fn finish(&self) {
@@ -166,14 +124,17 @@ impl State {
                 standing = Standing::new(MemberState::Backup, generation);
                 standing.sequence = sequence;
             }
-            Doing::Running { generation, status } => {
+            Doing::Running { generation } => {
                 standing = Standing::new(MemberState::Primary, generation);
-                standing.sequence = status.sequence;
-                standing.state_bytes = status.directory_bytes;
-                standing.max_state_bytes = status.directory_limit;
-                standing.journal = status.journal;
+                if let Some(figures) = &*lock(&self.figures) {
+                    standing.sequence = figures.sequence;
+                    standing.state_bytes = figures.directory_bytes;
+                    standing.max_state_bytes = figures.directory_limit;
+                    standing.journal = figures.journal;
+                }
             }
         }
+        standing.restarted = Some(lock(&self.restarted).clone());
         (standing.protection, standing.gate) = *lock(&self.protection);
         let warnings = lock(&self.warnings).clone();
         let held = CONDITIONS

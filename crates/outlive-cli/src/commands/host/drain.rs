@@ -15,7 +15,7 @@ use crate::invocation::Invocation;
 use crate::member::{self, CLAIMS_WITHIN};
 use crate::quantity::parse_any_time;
 
-/// A member with --prefer takes its service back once. Whatever returns more often has another cause.
+/// A member with --prefer takes its service back once. A second return has another cause.
 const MOVES_PER_SERVICE: usize = 2;
 /// The longest switchover that a manager awaits.
 const SWITCHOVER: Duration = Duration::from_secs(300);
@@ -172,7 +172,7 @@ impl Draining<'_> {
         Ok(Maintenance::of(&status, &self.host, &regions, &writers))
     }
 
-    /// Returns whether a switchover has happened or failed. Each service has a bounded number of them.
+    /// Returns whether a switchover has happened or failed. Each service has only a few.
     fn move_one(&mut self, moves: &[(String, String)]) -> bool {
         for (name, to) in moves {
             if self.failed.iter().any(|(it, _)| it == name) {
@@ -184,7 +184,7 @@ impl Draining<'_> {
             }
             self.invocation.output.note(&format!("moving {name} to {to}"));
             match self.session.switchover_to(name, to, SWITCHOVER) {
-                // Nothing was handed over: another order is in progress, or the members have changed.
+                // Nothing was handed over: another order is in progress, or a member has gone.
                 Err(Error::Invalid { .. } | Error::NoSuchPair { .. }) => continue,
                 Err(error) => self.give_up(name, format!("the switchover of {name} has failed: {error}")),
                 Ok(done) => {

@@ -121,29 +121,6 @@ fn the_programs_user_gets_through_new_folders_whatever_the_umask() {
 }
 
 #[test]
-fn a_program_that_fails_on_two_hosts_gets_to_the_third() {
-    let Some(hosts) = Hosts::new() else { return };
-    let script =
-        r#"[ $HOST = c ] && exec sleep 1000; until [ -f "$OUT/$HOST.fails" ]; do sleep 0.01; done; exit 7"#;
-    let (_first, second) = hosts.pair(&[], script);
-    hosts.write("a.fails", "");
-    second.await_event("running", 1);
-    let third = hosts.host("c", script);
-    hosts.await_backups(2);
-    hosts.write("b.fails", "");
-    third.await_event("running", 1);
-}
-
-#[test]
-fn a_program_that_fails_everywhere_for_want_of_room_is_tried_again() {
-    let Some(hosts) = Hosts::new() else { return };
-    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; yes >> file; exit 7"#;
-    let (_first, second) = hosts.pair(&["--size", "8MiB", "--max-size", "8MiB"], script);
-    hosts.write("go", "");
-    second.await_event("restarting", 1);
-}
-
-#[test]
 fn a_program_that_is_refused_one_large_file_is_warned_of_and_tried_again() {
     let Some(hosts) = Hosts::new() else { return };
     let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; fallocate -l 16M file"#;
@@ -208,23 +185,6 @@ fn nobody_counts_as_serving_during_the_hook_for_releases() {
     second.await_event("running", 1);
 }
 
-/// Fails on `a` and `b`, once the file `go` exists.
-const RUNS_ON_C: &str =
-    r#"[ $HOST = c ] && exec sleep 1000; until [ -f "$OUT/go" ]; do sleep 0.01; done; exit 7"#;
-
-#[test]
-fn a_host_that_was_away_while_the_others_failed_gets_its_turn() {
-    let Some(hosts) = Hosts::new() else { return };
-    let (mut first, mut second) = hosts.pair(&[], RUNS_ON_C);
-    let third = hosts.host("c", RUNS_ON_C);
-    hosts.await_backups(2);
-    third.process.signal(Signal::STOP);
-    hosts.write("go", "");
-    assert_eq!([first.process.wait(), second.process.wait()], [1, 1]);
-    third.process.signal(Signal::CONT);
-    third.await_event("running", 1);
-}
-
 #[test]
 fn a_switchover_to_a_host_where_the_program_fails_does_not_hold_the_third_back() {
     let Some(hosts) = Hosts::new() else { return };
@@ -241,19 +201,6 @@ fn a_switchover_to_a_host_where_the_program_fails_does_not_hold_the_third_back()
     );
     let line = ["switchover", &hosts.name, "--to", &to];
     hosts.world.fails(&line, 1, "the chosen backup did not serve");
-}
-
-#[test]
-fn a_program_that_no_longer_starts_returns_to_the_repaired_host() {
-    let Some(hosts) = Hosts::new() else { return };
-    // It runs once on `b`, for long enough to count as started.
-    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done
-        [ $HOST = a -a -d "$OUT/repaired" ] && echo back > "$OUT/a.said" && exec sleep 1000
-        [ $HOST = b ] && mkdir "$OUT/repaired" 2>/dev/null && sleep 5; exit 7"#;
-    let (_first, second) = hosts.pair(&[], script);
-    hosts.write("go", "");
-    second.await_event("restarting", 3);
-    eventually(|| hosts.read("a.said") == "back\n");
 }
 
 #[test]

@@ -14,22 +14,6 @@ use crate::support::Process;
 use crate::support::child_process::below;
 use crate::support::site::vacant;
 
-/// Ends with 0 after SIGTERM, as servers do.
-const ENDS_WELL: &str = "trap 'exit 0' TERM; echo up; while true; do sleep 0.01; done";
-
-/// Sends SIGTERM to the program alone. The init passes it on.
-fn terminate(host: &Host) {
-    assert_eq!(host.process.line(), "up");
-    let init = host.await_event("running", 1)["init"].to_string();
-    assert!(
-        Command::new("sh")
-            .args(["-c", "kill $0", &init])
-            .status()
-            .unwrap()
-            .success()
-    );
-}
-
 #[test]
 fn a_program_that_hangs_is_started_again_and_then_moved() {
     let Some(hosts) = Hosts::new() else { return };
@@ -262,14 +246,6 @@ fn a_stop_command_that_fails_is_followed_by_the_signal() {
     host.await_event("running", 1);
     host.end();
     assert!(hosts.read("a.log").contains("--stop-command failed"));
-}
-
-#[test]
-fn a_service_that_somebody_else_has_ended_is_started_again() {
-    let Some(hosts) = Hosts::new() else { return };
-    let host = hosts.host_with("a", &["--check", "true"], ENDS_WELL);
-    terminate(&host);
-    host.await_event("running", 2);
 }
 
 #[test]

@@ -47,21 +47,6 @@ fn it_comes_back_from_a_program_that_does_not_start() {
 }
 
 #[test]
-fn it_comes_back_from_a_program_that_fails_at_once() {
-    let Some(hosts) = Hosts::new() else { return };
-    let (first, _second) = hosts.pair(&[], &format!("[ $HOST = a ] || exit 7; {IDLES}"));
-    comes_back(&hosts, &first, "exit code 7");
-}
-
-#[test]
-fn it_comes_back_from_a_program_that_never_passes_its_check() {
-    let Some(hosts) = Hosts::new() else { return };
-    let (first, second) = hosts.pair(&["--check", "[ $HOST = a ]", "--ready-within", "3s"], IDLES);
-    comes_back(&hosts, &first, "fails its check");
-    assert!(!second.said().contains("restarting"), "{}", second.said());
-}
-
-#[test]
 fn a_host_that_hands_over_outlasts_an_absent_server() {
     let Some(hosts) = Hosts::new() else { return };
     // The server stops between the end of the program and the last commit.

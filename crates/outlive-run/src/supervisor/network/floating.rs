@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SCRIPT_BYTES: u64 = 64 << 10;
 
 /// The addresses that the hook for takeovers spells out, itself or in a file that it names.
-pub(in crate::supervisor) struct Floating {
+pub(crate) struct Floating {
     named: Vec<IpAddr>,
     /// Those that belong on the owner alone: they have a prefix length, or have come with the hook.
     /// The others may be the host's own, or a gateway's.
@@ -27,7 +27,7 @@ pub(in crate::supervisor) struct Floating {
 }
 
 impl Floating {
-    pub(in crate::supervisor) fn of(hook: Option<&OsStr>) -> Self {
+    pub(crate) fn of(hook: Option<&OsStr>) -> Self {
         let text = with_scripts(&hook.unwrap_or_default().to_string_lossy());
         let has_prefix = |word: &str| {
             let mut networks =
@@ -48,7 +48,7 @@ impl Floating {
     }
 
     /// The hook has run, on a host that had these addresses `before`.
-    pub(in crate::supervisor) fn has_engaged(&mut self, before: &[IpAddr]) {
+    pub(crate) fn has_engaged(&mut self, before: &[IpAddr]) {
         (self.engaged, self.lost) = (self.named.iter().copied().filter(is_own).collect(), None);
         for ip in &self.engaged {
             if !before.contains(ip) && !self.moved.contains(ip) {
@@ -58,7 +58,7 @@ impl Floating {
     }
 
     /// For the owner.
-    pub(in crate::supervisor) fn warning(&mut self, now: Instant) -> Option<String> {
+    pub(crate) fn warning(&mut self, now: Instant) -> Option<String> {
         if now >= self.looked_at + LOOK_EVERY {
             self.looked_at = now;
             self.lost = self.engaged.iter().copied().find(|ip| !is_own(ip));
@@ -69,12 +69,12 @@ impl Floating {
     }
 
     /// An address that this host has, and that only the owner may have.
-    pub(in crate::supervisor) fn held(&self) -> Option<IpAddr> {
+    pub(crate) fn held(&self) -> Option<IpAddr> {
         self.moved.iter().copied().find(is_own)
     }
 
     /// Whether the hook is known to add addresses, and this host has none of them.
-    pub(in crate::supervisor) fn is_released(&self) -> bool {
+    pub(crate) fn is_released(&self) -> bool {
         !self.moved.is_empty() && self.held().is_none()
     }
 }
@@ -91,7 +91,7 @@ fn with_scripts(hook: &str) -> String {
 }
 
 /// The IP addresses in a hook, each with its spelling.
-pub(in crate::supervisor) fn named_in(hook: &str) -> impl Iterator<Item = (&str, IpAddr)> {
+pub(crate) fn named_in(hook: &str) -> impl Iterator<Item = (&str, IpAddr)> {
     let words = hook.split(|letter: char| !letter.is_ascii_alphanumeric() && !".:".contains(letter));
     words.filter_map(|word| Some((word, word.parse().ok()?)))
 }

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpListener};
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 
+use crate::error::SupervisorError;
 use crate::relay::{Relay, RelayOptions};
-use crate::supervisor::error::SupervisorError;
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -27,7 +27,7 @@ pub struct Forwarding {
 
 impl Forwarding {
     /// Also listens at an address that this host does not have yet, and says so.
-    pub(in crate::supervisor) fn listen(&self, remark: &dyn Fn(String)) -> Result<Relay, SupervisorError> {
+    pub(crate) fn listen(&self, remark: &dyn Fn(String)) -> Result<Relay, SupervisorError> {
         let address = self.listen;
         let listener = TcpListener::bind(address).or_else(|error| match error.kind() {
             io::ErrorKind::AddrNotAvailable => {
@@ -44,7 +44,7 @@ impl Forwarding {
     }
 
     /// Where the program listens, while it runs on this host.
-    pub(in crate::supervisor) fn program_address(&self) -> String {
+    pub(crate) fn program_address(&self) -> String {
         format!("127.0.0.1:{}", self.program_port)
     }
 }

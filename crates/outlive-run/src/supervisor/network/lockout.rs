@@ -15,8 +15,8 @@ use outlive_directory::lock;
 use socket2::{Domain, Socket, Type};
 
 use crate::relay::{is_local, own_addresses};
-use crate::supervisor::threads::spawn;
 use crate::supervisor::{Forwarding, SupervisorError};
+use crate::threads::spawn;
 
 const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Longest wait for a connection, and for an answer.
@@ -32,10 +32,10 @@ const QUOTED_BYTES: u64 = 60;
 
 /// Probes until a client is admitted, or this is dropped. It does not go on, because some programs
 /// block an address after many aborted connections.
-pub(in crate::supervisor) struct Lockout(Arc<Mutex<Option<String>>>);
+pub(crate) struct Lockout(Arc<Mutex<Option<String>>>);
 
 impl Lockout {
-    pub(in crate::supervisor) fn watch(forwarding: Option<&Forwarding>) -> Result<Self, SupervisorError> {
+    pub(crate) fn watch(forwarding: Option<&Forwarding>) -> Result<Self, SupervisorError> {
         let lockout = Self(Arc::default());
         let Some((source, port)) =
             forwarding.and_then(|it| Some((source_for(it.listen.ip())?, it.program_port)))
@@ -62,7 +62,7 @@ impl Lockout {
         Ok(lockout)
     }
 
-    pub(in crate::supervisor) fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         lock(&self.0).clone()
     }
 }

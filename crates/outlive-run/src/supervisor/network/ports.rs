@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use outlive_directory::{Owned, processes};
 use socket2::{Domain, Socket, Type};
 
-use crate::supervisor::Supervisor;
-use crate::supervisor::health::check::Check;
+use crate::supervisor::host::Host;
+use crate::supervisor::monitors::check::Check;
 
 /// Most ports in the history. The lowest are kept, because the kernel assigns high ones at random.
 const REMEMBERED: usize = 8;
@@ -21,7 +21,7 @@ const REMEMBERED: usize = 8;
 const OPENED_WITHIN: Duration = Duration::from_secs(60);
 
 /// A function to call now and then with the processes of a program that has just started.
-pub(in crate::supervisor) fn learner(directory: &Owned) -> impl FnMut(&[u32]) + Send + use<> {
+pub(crate) fn learner(directory: &Owned) -> impl FnMut(&[u32]) + Send + use<> {
     let (record, earlier) = (directory.port_recorder(), directory.history().ports);
     let (started, mut is_done) = (Instant::now(), false);
     move |family| {
@@ -36,20 +36,20 @@ pub(in crate::supervisor) fn learner(directory: &Owned) -> impl FnMut(&[u32]) + 
     }
 }
 
-impl Supervisor<'_> {
-    /// One of the program's ports that a process has.
-    pub(in crate::supervisor) fn taken_port(&self, directory: &Owned) -> Option<u16> {
-        let relay = self.relay.as_ref().map(|relay| relay.address().port());
-        let checked = self.supervision.check.as_ref().and_then(Check::local_port);
-        let forwarded = self.options.forwarding.as_ref().map(|it| it.program_port);
-        let named = checked.into_iter().chain(forwarded);
-        let mut ports = named.chain(directory.history().ports);
-        ports.find(|port| Some(*port) != relay && is_taken(*port))
-    }
+/// One of the program's ports that a process has.
+pub(in crate::supervisor) fn taken(host: &Host<'_>, directory: &Owned) -> Option<u16> {
+    let relay = host.relay.as_ref().map(|relay| relay.address().port());
+    let checked = host.supervision.check.as_ref().and_then(Check::local_port);
+    let forwarded = host.options.forwarding.as_ref().map(|it| it.program_port);
+    let mut ports = checked
+        .into_iter()
+        .chain(forwarded)
+        .chain(directory.history().ports);
+    ports.find(|port| Some(*port) != relay && is_taken(*port))
 }
 
 /// The probe does not listen, so a server can bind the port meanwhile.
-pub(in crate::supervisor) fn is_taken(port: u16) -> bool {
+pub(crate) fn is_taken(port: u16) -> bool {
     let bound = Socket::new(Domain::IPV4, Type::STREAM, None).and_then(|socket| {
         socket.set_reuse_address(true)?;
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())

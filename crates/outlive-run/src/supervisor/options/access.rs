@@ -10,11 +10,7 @@ use crate::launch::{paths_in, real_hostname};
 use crate::supervisor::{RunOptions, Supervision};
 
 /// `options` are as given; `directory` is where their directory has turned out to be.
-pub(in crate::supervisor) fn of(
-    options: &RunOptions,
-    supervision: &Supervision,
-    directory: &Path,
-) -> ClientAccess {
+pub(crate) fn of(options: &RunOptions, supervision: &Supervision, directory: &Path) -> ClientAccess {
     let mut access = ClientAccess::default();
     access.listen = options.forwarding.as_ref().map(|it| it.listen);
     access.program_port = options.forwarding.as_ref().map(|it| it.program_port);

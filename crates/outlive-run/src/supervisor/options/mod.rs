@@ -13,7 +13,6 @@ use outlive_directory::OwnerOptions;
 use super::{Check, Forwarding, Managed, Observer};
 use crate::launch::Hostname;
 use crate::program::ProgramOptions;
-use crate::restarts::RestartPolicy;
 
 /// What `outlive run` needs to know; [`Supervision`] has more. All hosts use the same `name` and
 /// `region`.
@@ -42,8 +41,6 @@ pub struct RunOptions {
     /// How long the program has to end after that signal, a hook to run, and the last changes to
     /// be committed.
     pub stop_within: Duration,
-    /// What to do when the program fails by itself.
-    pub restarts: RestartPolicy,
     /// Forward clients to the host that runs the program.
     pub forwarding: Option<Forwarding>,
     /// A command to run on this host whenever it has become the owner, before the program starts:
@@ -61,7 +58,8 @@ pub struct Supervision {
     /// The program is a service that another manager starts. The [command](ProgramOptions::command)
     /// is not used then.
     pub managed: Option<Managed>,
-    /// Variables of the service's containers that need not be the same on each host.
+    /// Variables of the service's containers, and paths of its executables, that need not be the
+    /// same on each host.
     pub may_differ: Vec<String>,
     /// The service's next start on this host need not match what the last owner ran.
     pub accepts_changes: bool,

@@ -17,12 +17,12 @@ use crate::supervisor::network::floating;
 use crate::supervisor::{RunOptions, Supervision, SupervisorError};
 
 /// Values by the names of their options. Other releases compare them, so their words must stay.
-pub(in crate::supervisor) type Settings = BTreeMap<String, String>;
+pub(crate) type Settings = BTreeMap<String, String>;
 
 const HOSTNAME: &str = "--hostname";
 
 /// Those of the last owner, with the host name that its program saw.
-pub(in crate::supervisor) fn of_owner(history: &History) -> Settings {
+pub(crate) fn of_owner(history: &History) -> Settings {
     let mut settings = history.settings.clone();
     settings.extend(
         history
@@ -34,7 +34,7 @@ pub(in crate::supervisor) fn of_owner(history: &History) -> Settings {
 }
 
 /// `options` are as given; `directory` is where their directory has turned out to be.
-pub(in crate::supervisor) fn of(
+pub(crate) fn of(
     options: &RunOptions,
     supervision: &Supervision,
     directory: &Path,
@@ -96,7 +96,7 @@ fn addresses_in(hook: &OsStr, takeover: &OsStr, own: &[IpAddr]) -> String {
 }
 
 /// A warning that names what differs. An option that only one release records is not compared.
-pub(in crate::supervisor) fn difference(ours: &Settings, owners: &Settings) -> Option<String> {
+pub(crate) fn difference(ours: &Settings, owners: &Settings) -> Option<String> {
     let differing = ours.iter().filter_map(|(name, ours)| {
         let theirs = owners.get(name).filter(|theirs| *theirs != ours)?;
         Some(format!("{name} ({ours} here, {theirs} there)"))

@@ -1,68 +1,73 @@
 //! The host as a [member](outlive::membership) of its service.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Receiver;
 
 use outlive::Session;
 use outlive::membership::{Member, MemberOrders, Profile, Reporter, Standing};
 use outlive_directory::Instructions;
 
-use super::orders::{Order, Orders, Told};
-use crate::supervisor::error::SupervisorError;
+use super::orders::{Inbox, Order};
+use crate::error::SupervisorError;
+use crate::machine::Stop;
 use crate::supervisor::state::State;
-use crate::supervisor::threads::spawn;
+use crate::threads::spawn;
 
-struct Host {
+#[derive(Clone)]
+struct Reporting {
     state: Arc<State>,
-    orders: Sender<Told>,
+    inbox: Arc<Inbox>,
     instructions: Arc<Instructions>,
 }
 
 /// Starts reporting. Returns the orders of the operator and of the manager together.
-pub(in crate::supervisor) fn join(
+pub(crate) fn join(
     session: &Session,
     profile: Profile,
     state: &Arc<State>,
     instructions: &Arc<Instructions>,
     from_operator: Receiver<Order>,
-) -> Result<(Reporter, Orders), SupervisorError> {
-    let (orders, all) = channel();
-    let (operators, directory) = (orders.clone(), Arc::clone(instructions));
-    spawn("run-orders", move || {
-        for order in from_operator {
-            pass_on(order.into(), &operators, &directory);
-        }
-    })?;
-    let host = Host {
+) -> Result<(Reporter, Arc<Inbox>), SupervisorError> {
+    let inbox = Arc::<Inbox>::default();
+    let member = Reporting {
         state: Arc::clone(state),
-        orders,
+        inbox: Arc::clone(&inbox),
         instructions: Arc::clone(instructions),
     };
-    let reporter = Reporter::start(session, profile, &state.membership, host);
-    Ok((reporter.map_err(SupervisorError::Thread)?, Orders::new(all)))
+    let local = member.clone();
+    spawn("run-orders", move || {
+        from_operator
+            .iter()
+            .for_each(|Order::Stop| local.stop(Stop::Here))
+    })?;
+    let reporter = Reporter::start(session, profile, &state.membership, member);
+    Ok((reporter.map_err(SupervisorError::Thread)?, inbox))
 }
 
-impl Member for Host {
+impl Reporting {
+    /// The first order to stop counts.
+    fn stop(&self, stop: Stop) {
+        self.inbox.give(|orders| _ = orders.stop.get_or_insert(stop));
+        self.instructions.stop();
+    }
+}
+
+impl Member for Reporting {
     fn standing(&mut self, _is_last: bool) -> Option<Standing> {
         self.state.standing()
     }
 
     fn obey(&mut self, orders: &MemberOrders) {
         if orders.stop {
-            pass_on(Told::StopEverywhere, &self.orders, &self.instructions);
-        } else if orders.switchover {
-            pass_on(Told::HandOver, &self.orders, &self.instructions);
+            self.stop(Stop::Everywhere);
+        } else if orders.switchover || orders.restart.is_some() {
+            self.inbox.give(|given| {
+                given.hands_over |= orders.switchover;
+                given.restart.clone_from(&orders.restart);
+            });
         }
         if let Err(error) = self.instructions.keep_pause_count(orders.pause_count()) {
             tracing::warn!(%error, "this host will not know of the pause after a restart");
         }
-    }
-}
-
-fn pass_on(told: Told, supervisor: &Sender<Told>, directory: &Instructions) {
-    // The supervisor may have ended.
-    let _ = supervisor.send(told);
-    if told != Told::HandOver {
-        directory.stop();
     }
 }

@@ -1,8 +1,7 @@
-//! The host's dealings with the manager: its reports, its orders, what it learns of other hosts,
-//! and which failures it outlasts.
+//! The host's dealings with the manager: its reports, its orders, and what it learns of other
+//! hosts.
 
 pub(super) mod member;
 pub(super) mod orders;
-mod other_site;
+pub(super) mod other_site;
 pub(super) mod peers;
-pub(super) mod retry;

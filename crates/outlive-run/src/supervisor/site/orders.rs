@@ -1,71 +1,60 @@
 //! What the operator and the manager tell a supervisor.
 
-use std::cell::Cell;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::thread;
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-/// What a running supervisor is told to do.
+use outlive_directory::lock;
+
+use crate::machine::Orders;
+
+/// What a running supervisor is told to do on its own host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// End the program, let another host take over, and end.
     Stop,
-    /// End the program, let another host take over, and become a standby.
-    HandOver,
 }
 
-/// An [`Order`], or one that only the manager gives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::supervisor) enum Told {
-    Stop,
-    HandOver,
-    /// End the program, and let no host run it.
-    StopEverywhere,
+/// The orders that the machine has not had yet. One to stop stays.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    orders: Mutex<Orders>,
+    has_changed: Condvar,
 }
 
-impl From<Order> for Told {
-    fn from(order: Order) -> Self {
-        match order {
-            Order::Stop => Self::Stop,
-            Order::HandOver => Self::HandOver,
-        }
-    }
-}
-
-/// The orders as they arrive. One to stop is final.
-pub(in crate::supervisor) struct Orders {
-    given: Receiver<Told>,
-    stop: Cell<Option<Told>>,
-}
-
-impl Orders {
-    pub(in crate::supervisor) fn new(given: Receiver<Told>) -> Self {
-        Self {
-            given,
-            stop: Cell::new(None),
-        }
+impl Inbox {
+    pub(crate) fn give(&self, add: impl FnOnce(&mut Orders)) {
+        add(&mut lock(&self.orders));
+        self.has_changed.notify_all();
     }
 
-    /// Waits for an order, but not longer than `time`.
-    pub(in crate::supervisor) fn wait(&self, time: Duration) -> Option<Told> {
-        let told = self.stop.get().or_else(|| match self.given.recv_timeout(time) {
-            Ok(told) => Some(told),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => {
-                thread::sleep(time);
-                None
-            }
-        });
-        self.stop.set(told.filter(|told| *told != Told::HandOver));
-        told
+    pub(crate) fn take(&self) -> Orders {
+        let mut orders = lock(&self.orders);
+        let kept = Orders {
+            stop: orders.stop,
+            ..Orders::default()
+        };
+        std::mem::replace(&mut orders, kept)
     }
 
-    /// Like [`wait`](Self::wait), for a host that has nothing to hand over.
-    pub(in crate::supervisor) fn stop_within(&self, time: Duration) -> Option<Told> {
-        let mut told = self.wait(time);
-        while told == Some(Told::HandOver) {
-            told = self.wait(Duration::ZERO);
-        }
-        told
+    pub(crate) fn is_stopping(&self) -> bool {
+        lock(&self.orders).stop.is_some()
+    }
+
+    /// Waits up to this time for an order to stop, and returns whether there is one.
+    pub(crate) fn await_stop(&self, time: Duration) -> bool {
+        self.wait(time, |orders| orders.stop.is_some());
+        self.is_stopping()
+    }
+
+    /// Waits up to this time for any order.
+    pub(crate) fn await_any(&self, time: Duration) {
+        self.wait(time, |orders| *orders != Orders::default());
+    }
+
+    fn wait(&self, time: Duration, until: impl Fn(&Orders) -> bool) {
+        let waited = self
+            .has_changed
+            .wait_timeout_while(lock(&self.orders), time, |orders| !until(orders));
+        drop(waited.unwrap_or_else(PoisonError::into_inner));
     }
 }

@@ -5,22 +5,23 @@ use std::cell::Cell;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use outlive::status::{MemberState, MemberView};
+use outlive::status::{Condition, MemberState, MemberView};
 use outlive::{Error, Session};
 
+use crate::machine::{Peer, PeerState};
 use crate::supervisor::options::RunOptions;
-use crate::supervisor::threads::spawn;
+use crate::threads::spawn;
 
 /// An answer that came too late for its caller serves the next one for so long.
 const FRESH_FOR: Duration = Duration::from_secs(3);
-/// How long a host waits for an answer while it has no program to start.
+/// How long a host whose disk hangs waits for an answer.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 /// The same for a host that is about to exit.
 const ENDS_WITHIN: Duration = Duration::from_secs(2);
 
-type Answer = (Instant, Vec<MemberView>);
+type Answer = (Instant, Vec<Peer>);
 
-pub(in crate::supervisor) struct Peers {
+pub(crate) struct Peers {
     session: Session,
     name: String,
     own_address: String,
@@ -29,7 +30,7 @@ pub(in crate::supervisor) struct Peers {
 }
 
 impl Peers {
-    pub(in crate::supervisor) fn new(session: &Session, options: &RunOptions) -> Self {
+    pub(crate) fn new(session: &Session, options: &RunOptions) -> Self {
         Self {
             session: session.clone(),
             name: options.name.clone(),
@@ -39,7 +40,7 @@ impl Peers {
     }
 
     /// The other hosts, or none during a pause. `None` if no manager answers in this time.
-    pub(in crate::supervisor) fn within(&self, time: Duration) -> Option<Vec<MemberView>> {
+    pub(crate) fn within(&self, time: Duration) -> Option<Vec<Peer>> {
         let question = self.question.take().or_else(|| self.ask())?;
         match question.recv_timeout(time) {
             Ok((at, peers)) if at.elapsed() < FRESH_FOR => return Some(peers),
@@ -50,25 +51,16 @@ impl Peers {
         None
     }
 
-    /// The hosts that are ready to run the program, and may. `None` if no manager answers.
-    pub(in crate::supervisor) fn standbys(&self) -> Option<Vec<MemberView>> {
-        Some(
-            self.within(ANSWERS_WITHIN)?
-                .into_iter()
-                .filter(stands_by)
-                .collect(),
-        )
-    }
-
-    pub(in crate::supervisor) fn has_standby(&self) -> Option<bool> {
-        self.standbys().map(|standbys| !standbys.is_empty())
+    /// False if no manager says so.
+    pub(crate) fn has_standby(&self) -> bool {
+        let peers = self.within(ANSWERS_WITHIN);
+        peers.is_some_and(|hosts| hosts.iter().any(|it| it.state == PeerState::Ready))
     }
 
     /// False if no manager says so at once.
-    pub(in crate::supervisor) fn have_all_ended(&self) -> bool {
-        let has_ended = |host: &MemberView| matches!(host.state, MemberState::Stopped | MemberState::Gone);
-        self.within(ENDS_WITHIN)
-            .is_some_and(|hosts| hosts.iter().all(has_ended))
+    pub(crate) fn have_all_ended(&self) -> bool {
+        let peers = self.within(ENDS_WITHIN);
+        peers.is_some_and(|hosts| hosts.iter().all(|it| it.state == PeerState::Ended))
     }
 
     fn ask(&self) -> Option<Receiver<Answer>> {
@@ -83,12 +75,24 @@ impl Peers {
                 .into_iter()
                 .filter(|pair| pair.name == name && !pair.is_paused);
             let hosts = pair.flat_map(|pair| pair.members.into_iter().chain(pair.others));
-            drop(answer.send((Instant::now(), hosts.filter(|it| it.address != own).collect())));
+            drop(answer.send((
+                Instant::now(),
+                hosts.filter(|it| it.address != own).map(|it| peer(&it)).collect(),
+            )));
         };
         spawn("run-peers", ask).ok().map(|()| question)
     }
 }
 
-pub(in crate::supervisor) fn stands_by(host: &MemberView) -> bool {
-    host.state == MemberState::Backup && host.why.is_empty()
+fn peer(host: &MemberView) -> Peer {
+    Peer {
+        state: match host.state {
+            MemberState::Backup if host.why.is_empty() => PeerState::Ready,
+            MemberState::Starting => PeerState::Starting,
+            MemberState::Stopped | MemberState::Gone => PeerState::Ended,
+            _ => PeerState::Other,
+        },
+        has_program_failed: host.has(Condition::ProgramFailed),
+        has_hook_failed: host.has(Condition::HookFailed),
+    }
 }

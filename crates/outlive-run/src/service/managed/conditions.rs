@@ -1,0 +1,104 @@
+//! Keeps systemd and the engines from starting a service where its directory is not mounted, as on
+//! a backup host or at a boot.
+//!
+//! Each unit gets a drop-in with a condition. A container runs in a scope of systemd that is named
+//! after it, so a drop-in for that scope makes its start fail, whatever its restart policy.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+use std::{fs, io};
+
+use outlive_identity::durable::{self, Mode, folder_of};
+
+use super::cgroups::Scope;
+use crate::service::ServiceError;
+use crate::service::command::{Deadline, call};
+use crate::service::container::engine::Engine;
+
+/// Where an administrator's settings for units are.
+const UNITS: &str = "/etc/systemd/system";
+
+/// Whether systemd manages this host.
+pub(super) fn are_possible() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+/// Gives these scopes a condition for this directory. If they `are_all`, all others lose theirs.
+pub(super) fn set(
+    directory: &Path,
+    engine: Engine,
+    scopes: &[Scope],
+    are_all: bool,
+    deadline: Deadline<'_>,
+) -> Result<(), ServiceError> {
+    if !are_possible() {
+        return Ok(());
+    }
+    let units = scopes.iter().map(|scope| match (scope, engine) {
+        (Scope::Unit(name), _) => name.clone(),
+        (Scope::Container(id), Engine::Docker) => format!("docker-{id}.scope"),
+        (Scope::Container(id), Engine::Podman) => format!("libpod-{id}.scope"),
+    });
+    let failed = ServiceError::io(format!(
+        "the conditions for the service in {UNITS} cannot be written"
+    ));
+    // systemd reads the drop-ins of a scope at each start.
+    if write(directory, &units.collect(), are_all)
+        .map_err(failed)?
+        .iter()
+        .any(|it| !is_of_container(it))
+    {
+        let mut reload = Command::new("systemctl");
+        reload.arg("daemon-reload");
+        call(reload, deadline)?;
+    }
+    Ok(())
+}
+
+/// Returns the units whose drop-ins have changed.
+fn write(directory: &Path, units: &BTreeSet<String>, are_all: bool) -> io::Result<Vec<String>> {
+    let digest = xxhash_rust::xxh3::xxh3_64(directory.as_os_str().as_encoded_bytes());
+    let file = |unit: &str| Path::new(UNITS).join(format!("{unit}.d/outlive-{digest:016x}.conf"));
+    let names = fs::read_dir(UNITS)?
+        .flatten()
+        .filter_map(|it| it.file_name().into_string().ok());
+    let others = names.filter_map(|name| name.strip_suffix(".d").map(str::to_owned));
+    let stale = Vec::from_iter(others.filter(|it| are_all && !units.contains(it) && file(it).exists()));
+    let new = Vec::from_iter(units.iter().filter(|it| !file(it).exists()).cloned());
+    for unit in &new {
+        durable::create_folder(folder_of(&file(unit)), 0o755)?;
+        durable::replace(
+            &file(unit),
+            text(unit, directory)?.as_bytes(),
+            Mode::Exactly(0o644),
+        )?;
+    }
+    for unit in &stale {
+        fs::remove_file(file(unit))?;
+        // It stays if it has other drop-ins.
+        let _ = fs::remove_dir(folder_of(&file(unit)));
+    }
+    Ok([new, stale].concat())
+}
+
+fn is_of_container(unit: &str) -> bool {
+    Path::new(unit).extension().is_some_and(|it| it == "scope")
+}
+
+/// A unit whose condition fails is skipped, which an engine would take for a start.
+fn text(unit: &str, directory: &Path) -> io::Result<String> {
+    let is_plain = |path: &&str| !path.contains(char::is_control) && !path.ends_with([' ', '\\']);
+    let path = directory.to_str().filter(is_plain);
+    let path =
+        path.ok_or_else(|| io::Error::other("systemd cannot name the directory, so use a plainer path"))?;
+    Ok(format!(
+        "# Written by `outlive run`, and removed by its --put-back. Only the owner has this mount.\n[Unit]\n{}PathIsMountPoint={}\n",
+        if is_of_container(unit) {
+            "Assert"
+        } else {
+            "Condition"
+        },
+        path.replace('%', "%%")
+    ))
+}

@@ -1,0 +1,271 @@
+//! Decides what a start would do on this host, and makes the service ready for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::moving::on_demand;
+use super::record::{Digests, Record, Setup};
+use super::{Managed, ManagedService, ServiceState};
+use crate::machine::volume_move::Goal;
+use crate::service::ServiceError;
+use crate::service::command::Deadline;
+use crate::service::container::engine::Engine;
+use crate::service::container::inspected::Container;
+use crate::service::container::project::{Compose, Options};
+use crate::service::container::volumes::{Places, Storage};
+use crate::service::container::{hostnames, inspected};
+
+/// What a start would run.
+pub(super) struct StartPlan {
+    pub(super) setups: Vec<Setup>,
+    pub(super) compose: Option<Compose>,
+    /// Compose must first create so many containers of these services.
+    counts: BTreeMap<String, usize>,
+}
+
+impl ManagedService {
+    /// Fails if this host cannot start the service, would run another one than the last owner, or
+    /// would not keep all of its data. It changes nothing.
+    pub(super) fn plan_start(
+        &self,
+        state: &ServiceState,
+        record: &Record,
+        deadline: Deadline<'_>,
+    ) -> Result<StartPlan, ServiceError> {
+        let plan = self.choose(state, record, deadline)?;
+        if let Some(difference) = self.difference(&plan, state, record)? {
+            return Err(ServiceError::Refused(difference));
+        }
+        let places = self.places(&plan.setups, plan.compose.as_ref());
+        // A unit names its container only while it runs.
+        if state.unit.is_none() || !state.containers.is_empty() {
+            places.refuse_loss()?;
+        }
+        if let Some((volume, path)) = places.missing().filter(|_| self.is_bound_by(record)) {
+            let (part, path) = (&volume.part, path.display());
+            return Err(ServiceError::Refused(format!(
+                "{part} mounts {path}, which is missing here: copy it from the owner"
+            )));
+        }
+        Ok(plan)
+    }
+
+    /// The containers that exist, unless they are incomplete or outdated and Compose can create
+    /// others.
+    pub(super) fn choose(
+        &self,
+        state: &ServiceState,
+        record: &Record,
+        deadline: Deadline<'_>,
+    ) -> Result<StartPlan, ServiceError> {
+        let mut plan = StartPlan {
+            setups: self.setups(state, record, deadline)?,
+            compose: self.compose(state, record),
+            counts: BTreeMap::new(),
+        };
+        let Some(compose) = plan.compose.clone() else {
+            return Ok(plan);
+        };
+        let count_of = |part: &str| plan.setups.iter().filter(|it| it.part == part).count();
+        let is_whole = record
+            .parts
+            .iter()
+            .all(|(part, recorded)| match self.is_bound_by(record) {
+                true => count_of(part) == recorded.count,
+                false => count_of(part) > 0,
+            });
+        let is_new = record.parts.is_empty();
+        if is_whole && !is_new && !self.accepts_changes() && self.difference(&plan, state, record)?.is_none()
+        {
+            return Ok(plan);
+        }
+        if let Some(file) = compose
+            .files()
+            .iter()
+            .find(|it| !it.exists())
+            .filter(|_| record.is_others())
+        {
+            let remedy = record.remedy(Engine::Docker, Some(&compose.file));
+            return Err(ServiceError::Refused(format!(
+                "{} is missing: {remedy}",
+                file.display()
+            )));
+        }
+        let unfinished = state
+            .containers
+            .iter()
+            .filter(|it| !it.is_done(&state.containers));
+        let unfinished = unfinished.filter(|it| is_new || record.has(&it.part));
+        let mut wanted = BTreeSet::from_iter(unfinished.map(|it| it.part.clone()));
+        if is_new || self.accepts_changes() {
+            wanted.extend(compose.usual_services(deadline)?);
+        }
+        if !self.accepts_changes() || record.is_others() {
+            wanted.extend(record.parts.keys().cloned());
+        }
+        let wanted = &wanted & &compose.all_services(deadline)?;
+        let count = |part: &String| {
+            record
+                .parts
+                .get(part)
+                .filter(|_| !self.accepts_changes())
+                .map_or(0, |it| it.count)
+        };
+        plan.counts = wanted.iter().map(|part| (part.clone(), count(part))).collect();
+        plan.setups = compose.plan(&Vec::from_iter(wanted.iter().map(String::as_str)), deadline)?;
+        Ok(plan)
+    }
+
+    /// Creates what is missing, and moves the volumes into the mounted directory. Returns the parts
+    /// that are to start.
+    pub(super) fn prepare(
+        &self,
+        deadline: Deadline<'_>,
+        remark: &dyn Fn(String),
+    ) -> Result<Record, ServiceError> {
+        let (mut state, mut record, engine) =
+            (self.inspect(deadline)?, self.record(), self.managed().engine()?);
+        if let Some(awaited) = self.awaited_volume(&self.settings.directory) {
+            return Err(ServiceError::Refused(awaited));
+        }
+        let plan = self.plan_start(&state, &record, deadline)?;
+        let compose = plan.compose.as_ref();
+        // An engine may create a container only if its paths exist.
+        let known = [self.setups(&state, &record, deadline)?, plan.setups.clone()].concat();
+        let places = self.places(&known, compose);
+        // Only a volume that this start makes can have nothing but files of its image.
+        let mut existed = Vec::from_iter(places.volumes.iter().filter_map(|it| it.folder()));
+        existed.extend(state.containers.iter().flat_map(Container::sources).cloned());
+        self.move_in(&places, &[], None, deadline)?
+            .into_iter()
+            .for_each(remark);
+        if let Some(compose) = compose.filter(|_| !plan.counts.is_empty()) {
+            // The last owner's own containers stay as they are, even if its files have changed.
+            let may_replace = record.is_others() || record.parts.is_empty() || self.accepts_changes();
+            compose.create(&plan.counts, may_replace, deadline)?;
+            state = self.inspect(deadline)?;
+        }
+        let missing = plan
+            .setups
+            .iter()
+            .flat_map(|it| &it.volumes)
+            .filter(|it| it.storage == Storage::Engine(None));
+        for name in missing
+            .filter_map(|it| it.name.as_ref())
+            .filter(|_| state.unit.is_some())
+        {
+            engine.ask(&["volume", "create", "--ignore", "--", name], deadline)?;
+        }
+        if engine == Engine::Docker && record.is_others() {
+            hostnames::restore(&state.containers, &record, deadline)?;
+        }
+        let mut parts = BTreeMap::new();
+        for setup in &plan.setups {
+            parts.insert(
+                setup.part.clone(),
+                record.parts.get(&setup.part).cloned().unwrap_or_default(),
+            );
+        }
+        record.parts = parts;
+        let setups = self.setups(&self.inspect(deadline)?, &record, deadline)?;
+        let mut places = self.places(&setups, compose);
+        let seeds = places
+            .volumes
+            .iter()
+            .filter_map(|it| it.folder())
+            .filter(|it| !existed.contains(it));
+        let (seeds, further) = (Vec::from_iter(seeds), on_demand(compose, true, deadline));
+        places.volumes.extend(&further);
+        self.move_in(&places, &seeds, Some(Goal::Cancel), deadline)?
+            .into_iter()
+            .for_each(remark);
+        Ok(record)
+    }
+
+    /// Those of the containers that run, or that the record names. An empty record names all.
+    pub(super) fn setups(
+        &self,
+        state: &ServiceState,
+        record: &Record,
+        deadline: Deadline<'_>,
+    ) -> Result<Vec<Setup>, ServiceError> {
+        let is_project = matches!(self.managed(), Managed::Compose(_));
+        let all = state.containers.iter();
+        let wanted =
+            all.filter(|it| !is_project || record.parts.is_empty() || record.has(&it.part) || it.runs());
+        let mut setups = inspected::setups(self.managed().engine()?, &Vec::from_iter(wanted), deadline)?;
+        match &state.unit {
+            Some(unit) if setups.is_empty() => return unit.plan(record, deadline),
+            Some(unit) => setups.iter_mut().for_each(|it| unit.revise(it)),
+            None => {}
+        }
+        Ok(setups)
+    }
+
+    /// Compose as the last owner's user has called it.
+    pub(super) fn compose(&self, state: &ServiceState, record: &Record) -> Option<Compose> {
+        let Managed::Compose(file) = self.managed() else {
+            return None;
+        };
+        let recorded = || Some(record.compose.clone()?.0);
+        let own = || state.containers.last().map(|it| Options::of(it, &file));
+        let options = if record.is_others() {
+            recorded().or_else(own)
+        } else {
+            own().or_else(recorded)
+        };
+        let options = options.unwrap_or_else(|| Options::usual(&file));
+        Some(Compose { file, options })
+    }
+
+    pub(super) fn places<'a>(&'a self, setups: &'a [Setup], compose: Option<&Compose>) -> Places<'a> {
+        Places {
+            directory: &self.settings.directory,
+            accepted: &self.settings.not_kept,
+            project: compose.map(|it| (it.folder(), [vec![it.file.clone()], it.files()].concat())),
+            volumes: setups.iter().flat_map(|it| &it.volumes).collect(),
+        }
+    }
+
+    pub(super) fn digests<'a>(&'a self, record: &'a Record, places: &'a Places<'a>) -> Digests<'a> {
+        Digests {
+            key: &record.key,
+            may_differ: &self.settings.may_differ,
+            places,
+        }
+    }
+
+    fn is_bound_by(&self, record: &Record) -> bool {
+        record.is_others() && !self.accepts_changes()
+    }
+
+    fn difference(
+        &self,
+        plan: &StartPlan,
+        state: &ServiceState,
+        record: &Record,
+    ) -> Result<Option<String>, ServiceError> {
+        if !self.is_bound_by(record) {
+            return Ok(None);
+        }
+        let (engine, places) = (
+            self.managed().engine()?,
+            self.places(&plan.setups, plan.compose.as_ref()),
+        );
+        let digests = self.digests(record, &places);
+        let own = Vec::from_iter(plan.setups.iter().map(|it| (&*it.part, digests.part(it))));
+        let file = plan.compose.as_ref().map(|it| &*it.file);
+        // Only Docker can copy a container with another name.
+        let misnamed = state
+            .containers
+            .iter()
+            .filter(|_| engine == Engine::Podman && state.unit.is_none());
+        let mut misnamed = misnamed.filter_map(|it| {
+            let (name, wanted) = (it.name(), hostnames::lacking(it, record)?);
+            Some(format!("the container {name} has another host name than on the owner: create it again with `--hostname {wanted}`"))
+        });
+        let lack = || state.unit.as_ref()?.lack();
+        Ok(lack()
+            .or_else(|| record.difference(&own, engine, file))
+            .or_else(|| misnamed.next()))
+    }
+}

@@ -1,0 +1,82 @@
+//! Chooses how the writes that the program acknowledges are kept, and reports that.
+
+use outlive::membership::{GateWaits, Protection};
+use outlive_directory::Owned;
+
+use super::host::Host;
+use crate::gate::{self, Safeguard};
+
+/// The owner's safeguard, and what the log has said about it.
+pub(super) struct Protected {
+    pub(super) safeguard: Safeguard,
+    /// The last obstacle of the gate that the log has named.
+    said: String,
+}
+
+/// Finds out at the start which protection this host could give, and removes what a crash has left
+/// of a gate.
+pub(super) fn try_gate(host: &Host<'_>) {
+    // A process without the right has left nothing.
+    drop(gate::sweep::sweep(&[]));
+    match host.supervision.trusts_syncs {
+        true => _ = host.state.protect(Protection::TrustedSyncs, GateWaits::default()),
+        false => match gate::try_out() {
+            Ok(()) => _ = host.state.protect(Protection::Gate, GateWaits::default()),
+            Err(cause) => do_without_gate(host, &cause),
+        },
+    }
+}
+
+impl Protected {
+    pub(super) fn new(host: &Host<'_>, directory: &Owned) -> Self {
+        let safeguard = match host.supervision.trusts_syncs {
+            true => Safeguard::TrustedSyncs,
+            false => Safeguard::gate(host.service.clone(), directory).unwrap_or_else(|cause| {
+                do_without_gate(host, &cause);
+                Safeguard::WaitingWrites
+            }),
+        };
+        Self {
+            safeguard,
+            said: String::new(),
+        }
+    }
+
+    /// Call it several times a second while the program runs.
+    pub(super) fn report_gate_status(&mut self, host: &Host<'_>, has_uncommitted: bool) {
+        let Some(status) = self.safeguard.status(has_uncommitted) else {
+            return;
+        };
+        let protection = status
+            .obstacle
+            .as_ref()
+            .map_or(Protection::Gate, |_| Protection::WaitingWrites);
+        host.state.protect(protection, status.waits);
+        if let Some(cause) = status.obstacle.filter(|it| *it != self.said) {
+            say_that_writes_wait(host, &cause);
+            self.said = cause;
+        }
+    }
+
+    /// A backup host reports no waits, and no obstacle from the time when it was the owner.
+    pub(super) fn forget_gate(&self, host: &Host<'_>) {
+        if let Safeguard::Gate(_) = self.safeguard {
+            host.state.protect(Protection::Gate, GateWaits::default());
+        }
+    }
+}
+
+fn do_without_gate(host: &Host<'_>, cause: &str) {
+    if host
+        .state
+        .protect(Protection::WaitingWrites, GateWaits::default())
+    {
+        say_that_writes_wait(host, cause);
+    }
+}
+
+fn say_that_writes_wait(host: &Host<'_>, cause: &str) {
+    host.remark(format!(
+        "each write waits for its commit, which is safe but slow, because {cause}, or add --trust-syncs if the program syncs whatever it acknowledges"
+    ));
+}
