@@ -13,6 +13,9 @@ pub(crate) const DOWN_FOR: Duration = Duration::from_secs(3);
 const UNANSWERED_FOR: Duration = Duration::from_secs(20);
 /// Longest pause between two starts of the parts that have ended before the first passed check.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// A part that its manager has restarted is named until it has run for so long. Docker, too, then
+/// takes the start for a success.
+const RECOVERS_AFTER: Duration = Duration::from_secs(10);
 
 /// What the manager and the kernel say about the parts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,6 +63,13 @@ pub(crate) struct Liveness {
     down_since: Option<Duration>,
     /// How long stopped parts wait for their next start.
     pause: Duration,
+}
+
+/// Names a part in a crash loop also while it runs between two crashes.
+#[derive(Default)]
+pub(crate) struct CrashLoop {
+    /// The last failure, and when it was last seen.
+    last: Option<(String, Duration)>,
 }
 
 impl CheckState {
@@ -132,6 +142,19 @@ impl Liveness {
     }
 }
 
+impl CrashLoop {
+    /// `failure` is that of a part which its manager is about to restart. Returns the one to name.
+    pub(crate) fn after(&mut self, failure: Option<String>, now: Duration) -> Option<String> {
+        let recent = self.last.take().filter(|(_, at)| now < *at + RECOVERS_AFTER);
+        self.last = failure.map(|it| (it, now)).or(recent);
+        self.last.clone().map(|(failure, _)| failure)
+    }
+
+    pub(crate) fn is_named(&self) -> bool {
+        self.last.is_some()
+    }
+}
+
 /// Whether an engine's list of containers must be brought up to date before a start. Docker goes on
 /// listing a container as running if it could not store its end, and Compose then leaves it
 /// stopped.
@@ -187,6 +210,18 @@ mod tests {
             .into_iter()
             .filter(|it| it.1 != Verdict::Down);
         assert!(starts.eq([3, 10, 23, 48].map(|at| (at, Verdict::StartStopped))));
+    }
+
+    #[test]
+    fn a_crash_loop_is_named_between_its_crashes() {
+        let mut crashes = CrashLoop::default();
+        let mut is_named = |has_failed: bool, at| {
+            let failure = has_failed.then(|| "exit code 1".to_owned());
+            crashes.after(failure, Duration::from_secs(at)).is_some()
+        };
+        assert!(!is_named(false, 0));
+        assert!(is_named(true, 1) && is_named(false, 8) && is_named(true, 9) && is_named(false, 18));
+        assert!(!is_named(false, 19));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One run of a managed service. A thread talks to the manager, so the supervisor never waits for
 //! that.
 
+use std::cell::RefCell;
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
@@ -15,7 +16,7 @@ use super::kept_mount::KeptMount;
 use super::{ManagedService, ServiceState, cgroups};
 use crate::cgroup::Cgroup;
 use crate::error::SupervisorError;
-use crate::machine::parts::{CheckState, DOWN_FOR, Liveness, Parts, Verdict};
+use crate::machine::parts::{CheckState, CrashLoop, DOWN_FOR, Liveness, Parts, Verdict};
 use crate::machine::restarts::Failure;
 use crate::machine::{End, RunView, StartError};
 use crate::mount::device_of;
@@ -77,6 +78,7 @@ struct Watcher {
     device: Option<u64>,
     /// The supervisor empties it several times a second, and gets a few reports in each scan.
     reports: Sender<Report>,
+    crash_loop: RefCell<CrashLoop>,
 }
 
 const STARTING: &str = "its manager is starting it";
@@ -121,6 +123,7 @@ impl Run {
             revise: Arc::clone(&start.revise),
             device,
             reports: report,
+            crash_loop: RefCell::default(),
         };
         spawn("run-managed", move || watcher.run(&start_lock, &ordered))?;
         Ok(run)
@@ -284,7 +287,7 @@ impl Watcher {
             let (scanned_at, populated) = (clock::now(), cgroups::populated(&state.scopes));
             let interval = match parts(&state, &populated) {
                 parts if !parts.are_running || verdict != Verdict::Up => Duration::ZERO,
-                parts if parts.are_whole() => ASK_EVERY,
+                parts if parts.are_whole() && !self.crash_loop.borrow().is_named() => ASK_EVERY,
                 _ => ASK_AGAIN_EVERY,
             };
             let mut is_outdated = false;
@@ -403,11 +406,10 @@ impl Watcher {
         }
         service.publish(record, doubts, &self.revise)?;
         let state = if is_same { state } else { self.inspect()? };
-        let failed = state
-            .failures
-            .last()
-            .filter(|_| !state.is_changing)
-            .map(|it| it.what.clone());
+        let failure = state.failures.last().filter(|_| !state.is_changing);
+        let crash = failure.filter(|it| it.is_restarting).map(|it| it.what.clone());
+        let recent = self.crash_loop.borrow_mut().after(crash, clock::now());
+        let failed = failure.map(|it| it.what.clone()).or(recent);
         self.report(Report::Warning(
             volumes
                 .warning
