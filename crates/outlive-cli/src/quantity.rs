@@ -39,6 +39,12 @@ pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses a time for which a manager is to wait until an order is carried out.
+pub(crate) fn parse_order_time(text: &str) -> Result<Duration, String> {
+    let time = Some(parse_time(text)?).filter(|it| *it <= outlive_manager::limits::SWITCHOVER);
+    time.ok_or_else(|| "must not be longer than 5m".to_owned())
+}
+
 /// Formats a time for [`parse_time`], in the largest unit that divides it.
 pub(crate) fn whole_units(time: Duration) -> String {
     let seconds = time.as_secs();

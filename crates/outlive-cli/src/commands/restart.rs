@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::quantity::parse_time;
+use crate::quantity::parse_order_time;
 use crate::{member, views};
 
 const SIGNALS: [&str; 6] = ["HUP", "INT", "QUIT", "TERM", "USR1", "USR2"];
@@ -25,7 +25,7 @@ pub(crate) struct Restart {
     #[arg(long, value_name = "SIGNAL", value_parser = parse_signal)]
     signal: Option<&'static str>,
     /// How long to wait, at most 5m. A restart that has begun goes on when this time runs out
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_order_time)]
     timeout: Duration,
 }
 
@@ -37,7 +37,11 @@ impl Restart {
             outlive::Error::Unreachable { .. } => Failure::from(error).and(&format!(
                 "the order is not repeated, since it may have arrived: see `outlive status {name}`"
             )),
-            error => member::explain_absence(&session, name, "host that runs its program", error),
+            error => {
+                let lacks =
+                    format!("host that runs its program (a stopped one needs `outlive start {name}`)");
+                member::explain_absence(&session, name, &lacks, error)
+            }
         })?;
         let host = &done.member;
         if !done.failure.is_empty() {

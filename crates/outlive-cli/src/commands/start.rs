@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::quantity::parse_time;
+use crate::quantity::parse_order_time;
 
 /// Start a program again on all its hosts, after `outlive stop`
 ///
@@ -27,7 +27,7 @@ pub(crate) struct Start {
     /// The name of the program
     name: String,
     /// How long to wait, at most 5m. A start that has begun goes on when this time runs out
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_order_time)]
     timeout: Duration,
     /// Keep waiting for the order, and start this unit of systemd each time; for outlive-start@
     #[arg(long, value_name = "UNIT", hide = true)]

@@ -154,6 +154,9 @@ fn an_order_ends_with_its_timeout_a_switchover_or_its_member() {
 #[test]
 fn what_cannot_be_restarted_is_refused() {
     let world = World::new();
+    for command in ["restart", "start"] {
+        world.fails(&[command, "shop", "--timeout", "6m"], USAGE, "longer than 5m");
+    }
     let _serve = world.serve();
     world.fails(&["restart", "shop"], NO_SUCH_REGION, "shop");
     world.fails(

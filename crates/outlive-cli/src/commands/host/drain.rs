@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::{Error, Session};
+use outlive_manager::limits::SWITCHOVER;
 use outlive_server::health::maintenance::{Host, Maintenance, Obstacle};
 use serde_json::{Value, json};
 
@@ -17,8 +18,6 @@ use crate::quantity::parse_any_time;
 
 /// A member with --prefer takes its service back once. A second return has another cause.
 const MOVES_PER_SERVICE: usize = 2;
-/// The longest switchover that a manager awaits.
-const SWITCHOVER: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
 pub(super) struct Drain {
