@@ -248,6 +248,31 @@ fn a_container_that_a_plain_program_has_started_is_stopped_and_refused() {
 }
 
 #[test]
+fn a_container_is_upgraded_on_hosts_that_have_both_run_it() {
+    let Some(site) = site_with("docker") else { return };
+    site.follow(GUIDE, "Protect a container");
+    let redis = |host, words| site.on(host, &format!("REDISCLI_AUTH=secret redis-cli -e {words}"));
+    for _ in 0..2 {
+        site.await_pair();
+        site.on('c', "outlive switchover shop");
+    }
+    assert_eq!(site.await_pair(), 'a');
+    redis('a', "set order paid");
+    site.on('a', "docker commit $(docker create redis redis-server) redis:8");
+    site.copy_images("docker", "redis:8");
+    // The operator is so slow on the owner that `run` has given the mount up.
+    let slowly = "docker rm shop
+        [ $(hostname) = b ] || until outlive status | grep 'NO PRIMARY.*nocopy'; do sleep 0.1; done";
+    site.follow_with(GUIDE, "Upgrade a container", |it| {
+        it.replace("docker rm shop", slowly)
+    });
+    assert_eq!(site.await_pair(), 'a');
+    site.on('c', "outlive switchover shop");
+    assert_eq!(redis('b', "get order"), "paid\n");
+    assert_eq!(site.on('b', "docker ps --format '{{.Image}}'"), "redis:8\n");
+}
+
+#[test]
 fn a_backup_host_is_ready_only_with_the_same_container() {
     let Some(site) = site_with("docker") else { return };
     let create =

@@ -150,7 +150,11 @@ fn a_unit_is_upgraded_by_the_manuals_steps() {
     site.on('a', &format!("{upgrade}; outlive restart cache"));
     assert_eq!(site.await_pair(), 'a');
 
-    site.on('a', &format!("{upgrade}; outlive restart cache"));
+    // Debian's unit mounts the executable on itself, so a replaced one has no path any more. The
+    // owner looks at its processes at least every 15 s, and nothing shows that it has.
+    site.on('a', &format!("{upgrade}; sleep 20"));
+    assert_eq!(site.await_pair(), 'a');
+    site.on('a', "systemctl restart redis-server");
     site.await_status("has replaced");
     assert!(site.try_on('c', "outlive switchover cache").is_err());
     site.on('b', upgrade);

@@ -78,7 +78,7 @@ impl Software {
             && !Bug::RunsReplacedProgram.is_planted()
         {
             return Some(Mismatch::Refusal(Lack::Known(format!(
-                "{path} is a version that {host} has replaced, and the files may be too new for it: install the version that {host} runs. If that host is gone for good, start this one once with --accept-changes"
+                "{path} is a version that {host} has replaced, and the files may be too new for it: install the version that {host} runs, or finish the rollback there. If that host is gone for good, start this one once with --accept-changes"
             ))));
         }
         let Executable { path, digest } = differing.first()?;
@@ -88,7 +88,7 @@ impl Software {
             "is missing here, but serves"
         };
         Some(Mismatch::Warning(format!(
-            "this host would run another program, since {path} {how} on {host}: give all hosts the same version, or accept a file that is each host's own with `--may-differ {path}`"
+            "this host would run another program, since {path} {how} on {host}: give all hosts the same version and use `outlive restart`, or accept a file that is each host's own with `--may-differ {path}`"
         )))
     }
 

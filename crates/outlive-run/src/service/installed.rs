@@ -174,11 +174,12 @@ impl Installed {
     }
 
     /// The executable of a process, which may no longer be the file at its path. `None` if the
-    /// process has another root folder.
+    /// process has another root folder, or the kernel no longer knows the path.
     fn running(&self, link: &Path, process: u32) -> Option<Executable> {
         let content = PathBuf::from(format!("/proc/{process}/exe"));
         let path = match link.to_str()?.strip_suffix(DELETED) {
-            Some(path) => Path::new(path),
+            // A replaced file that was mounted on itself, as in a unit's sandbox, has the path `/`.
+            Some(path) => Some(Path::new(path)).filter(|it| it.is_file())?,
             None if link.starts_with(&self.directory) || stamp(link).ok()? != stamp(&content).ok()? => {
                 return None;
             }

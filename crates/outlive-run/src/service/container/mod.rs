@@ -22,9 +22,12 @@ pub(crate) struct Single {
 
 impl Manager for Single {
     fn inspect(&self, _: &Record, deadline: Deadline<'_>) -> Result<ServiceState, ServiceError> {
-        Ok(inspected::judge_single(
-            self.engine.containers(&[&self.name], deadline)?,
-        ))
+        match self.engine.containers(&[&self.name], deadline) {
+            Err(ServiceError::Failed(how)) => Err(ServiceError::Failed(format!(
+                "{how}; if the container was removed, create it again, with `:nocopy` after each named volume"
+            ))),
+            found => found.map(inspected::judge_single),
+        }
     }
 
     fn start(&self, _: &ServiceState, _: &Record, deadline: Deadline<'_>) -> Result<(), ServiceError> {

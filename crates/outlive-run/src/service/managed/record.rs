@@ -173,7 +173,7 @@ impl Record {
         let host = &self.host.name;
         let Some(((_, theirs), folder)) = self.compose.as_ref().zip(file.and_then(Path::parent)) else {
             return format!(
-                "set it up as on {host}, where `{} inspect` shows it",
+                "create it in the same way on all hosts; on {host}, `{} inspect` shows it",
                 engine.program()
             );
         };
