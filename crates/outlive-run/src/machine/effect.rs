@@ -34,7 +34,7 @@ pub(crate) enum Effect {
     },
     /// Tell the next owner that the programs of all earlier ones have stopped.
     NoteLeasesOver,
-    /// Tell the other hosts which executables serve.
+    /// Tell the other hosts which executables serve, unless that has succeeded in this run.
     NoteArrival,
     /// Tell the other hosts that the program serves here after it has failed as it did on them. So
     /// the cause was not theirs.

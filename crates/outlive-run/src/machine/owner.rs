@@ -226,7 +226,6 @@ impl Owner {
     /// The program has served for a moment.
     pub(super) fn arrive(&mut self, host: &mut Host) {
         self.is_on_trial = false;
-        host.effect(Effect::NoteArrival);
         if let Some(answer) = self.restart.take() {
             host.effect(Effect::Acknowledge(answer));
         }

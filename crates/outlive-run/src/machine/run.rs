@@ -294,6 +294,10 @@ impl Run {
             }
             (None, _) => {}
         }
+        // The region may have been full, or the disk slow, when the program arrived.
+        if matches!(self.readiness, Readiness::Arrived { .. } | Readiness::Established) {
+            host.effect(Effect::NoteArrival);
+        }
         Ok(())
     }
 

@@ -141,6 +141,7 @@ impl Supervisor {
                     warning.is_some() == self.warnings.contains(topic)
                 }
                 Effect::Joined | Effect::Admit(_) | Effect::SayRetrying(_) => true,
+                Effect::NoteArrival => self.arriving.is_none() || !self.can_commit(site, host),
                 Effect::Lease(until) => !until.is_zero(),
                 _ => false,
             };

@@ -151,11 +151,10 @@ impl Owner {
         match (effect, running) {
             (Effect::SayWorkdirHint, _) => self.hint.take().into_iter().for_each(|hint| host.remark(hint)),
             (Effect::NoteLeasesOver, _) => drop(held.directory.note_leases_over()),
-            (Effect::NoteArrival, _) => drop(
-                self.arriving
-                    .take()
-                    .map(|own| host.installed.record(&own, &held.revise)),
-            ),
+            (Effect::NoteArrival, _) => {
+                let is_recorded = |own: &mut Software| host.installed.record(own, &held.revise).is_ok();
+                self.arriving.take_if(is_recorded);
+            }
             (Effect::NoteRecovery, _) => drop((held.revise)(&|history| {
                 history.recovered_in = Some(held.generation)
             })),
