@@ -64,12 +64,12 @@ fn a_service_that_fails_on_all_hosts_comes_back_by_itself() {
 fn an_operator_restarts_or_signals_the_program_where_it_runs() {
     let Some(hosts) = Hosts::new() else { return };
     let script = r#"[ -f "$OUT/broken" ] && exit 3
-        trap 'echo reloaded' HUP; trap 'echo saved > state; exit' TERM
+        trap 'echo reloaded' USR1; trap 'echo saved > state; exit' TERM
         echo up $(cat state); while sleep 0.01; do :; done"#;
     let (first, second) = hosts.pair(&CHECK, script);
     assert_eq!(first.process.line(), "up");
     hosts.await_ok();
-    hosts.world.ok(&["restart", &hosts.name, "--signal", "HUP"]);
+    hosts.world.ok(&["restart", &hosts.name, "--signal", "USR1"]);
     assert_eq!(first.process.line(), "reloaded");
     hosts.world.ok(&["restart", &hosts.name]);
     assert_eq!(first.process.line(), "up saved");
