@@ -71,7 +71,7 @@ impl Joining {
 
     fn choose_role(self, host: &mut Host, survey: Survey) -> Transition {
         let is_alive = survey.owner == RegionOwner::Alive;
-        // The lowest, because a region that was made anew counts from the beginning.
+        // The lowest, because a region that was recreated counts from the beginning.
         host.notes_from = host.notes_from.min(survey.generation + u64::from(!is_alive));
         // Another host has closed the region. Its note, which a standby reads, may be of a stop.
         let has_unread_note = survey.owner == RegionOwner::None

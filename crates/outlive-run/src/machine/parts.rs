@@ -26,7 +26,7 @@ pub(crate) struct Parts {
     pub(crate) has_restarting: bool,
     /// One has ended, and its manager leaves it so.
     pub(crate) has_stopped: bool,
-    /// Somebody is replacing a part, or waits for one to get ready.
+    /// A part is being replaced, or is awaited until it is ready.
     pub(crate) is_changing: bool,
     /// The rest is from an earlier answer, since the manager has not given one while processes run.
     pub(crate) is_outdated: bool,

@@ -78,7 +78,7 @@ impl Software {
             && !Bug::RunsReplacedProgram.is_planted()
         {
             return Some(Mismatch::Refusal(Lack::Known(format!(
-                "{path} is a version that {host} has replaced, and the files may be too new for it: install the version that {host} runs, or finish the rollback there. If that host is gone for good, start this one once with --accept-changes"
+                "{path} is a version that {host} has replaced, and the files may be too new for it: install the version that {host} runs, or finish the rollback there. If that host is permanently lost, start this one once with --accept-changes"
             ))));
         }
         let Executable { path, digest } = differing.first()?;

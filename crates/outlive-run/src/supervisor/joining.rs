@@ -98,7 +98,7 @@ impl<'a> Joining<'a> {
 
     pub(super) fn survey(&mut self, host: &Host<'_>) -> Result<Event, SupervisorError> {
         let (session, options) = (&host.session, &host.options);
-        // Somebody may have removed it.
+        // It may have been removed.
         make_directory(&options.program)?;
         host.service.take_files(&FirstStart {
             name: &options.name,

@@ -79,7 +79,7 @@ pub(super) struct Run {
 
 impl Stage {
     pub(super) fn mount(host: &Host<'_>, held: &Held) -> Result<Self, SupervisorError> {
-        // Somebody may have removed the empty folder at the path.
+        // The empty folder at the path may have been removed.
         make_directory(&host.options.program)?;
         let (program, device) =
             Program::prepare_in(&host.options.program, &host.place.workdir(), host.place.alias())?;

@@ -139,7 +139,7 @@ impl ManagedService {
         let deadline = Deadline::QUESTION;
         let state = self.inspect(deadline)?;
         let runs = state.is_active();
-        // A container that somebody has stopped while the others run stays so.
+        // A container that an operator has stopped while the others run stays so.
         let counts = |it: &&Container| !runs || it.runs() || it.is_done(&state.containers);
         let mut record = Record::default();
         record.parts.extend(

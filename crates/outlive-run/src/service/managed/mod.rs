@@ -96,7 +96,7 @@ pub(crate) struct ServiceState {
     /// The parts that must have processes now.
     pub(crate) running: Vec<Scope>,
     pub(crate) failures: Vec<PartFailure>,
-    /// Somebody is replacing a part, or waits for one to get ready.
+    /// A part is being replaced, or is awaited until it is ready.
     pub(crate) is_changing: bool,
     /// The oldest first, without those of `docker compose run`.
     pub(crate) containers: Vec<Container>,

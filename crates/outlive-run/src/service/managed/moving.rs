@@ -19,7 +19,7 @@ impl ManagedService {
         match Links::new(&self.settings.directory, files).awaited() {
             Ok(awaited) => awaited.filter(|_| !self.accepts_changes()).map(|(key, host)| {
                 format!(
-                    "the volume {key} has not arrived from {host}, which has its files. If that host is gone for good, start this one once with --accept-changes"
+                    "the volume {key} has not arrived from {host}, which has its files. If that host is permanently lost, start this one once with --accept-changes"
                 )
             }),
             Err(error) => Some(format!("the moves of the volumes cannot be read: {error}")),

@@ -43,7 +43,7 @@ impl Links<'_> {
     }
 
     fn give_back(&self, key: &str, source: &Path) -> io::Result<()> {
-        // Somebody has removed the volume, or its place has files again.
+        // The volume was removed, or its place has files again.
         if !folder_of(source).exists() || !source.is_symlink() && has_files(source) {
             return Ok(());
         }
