@@ -3,6 +3,7 @@
 mod act_audit;
 pub(crate) mod failure_audit;
 pub(crate) mod observer;
+mod pairs_service;
 pub(crate) mod service;
 pub(crate) mod site_backup_service;
 pub(crate) mod state;

@@ -6,36 +6,33 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_proto::ControlError;
 use outlive_proto::events;
 use outlive_proto::v1::archives_server::Archives;
 use outlive_proto::v1::manager_server::Manager;
-use outlive_proto::v1::pairs_server::Pairs;
 use outlive_proto::v1::takeovers_server::Takeovers;
 use outlive_proto::v1::{
     self, AddressContextRequest, AddressContextResponse, AdmitIdentityRequest, ChangeAccessRequest,
     CloseRegionRequest, CloseRegionResponse, CreateRegionRequest, DeleteRegionRequest, DeleteRegionResponse,
-    DescribeRegionRequest, DirectRequest, DirectResponse, IssueIdentityRequest, IssueIdentityResponse,
-    ListIdentitiesRequest, ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse,
-    OpenCatalogRequest, OpenRegionRequest, Opened, ReconnectRegionRequest, Region, RegionEvent,
-    RehomeRequest, RehomeResponse, RenameRegionRequest, ReportMemberRequest, ReportMemberResponse,
-    ReportTakeoverRequest, ReportTakeoverResponse, ResizeRegionRequest, RevokeIdentityRequest,
-    RevokeIdentityResponse, StatusRequest, StatusResponse, SwitchoverRequest, SwitchoverResponse,
-    TakeoverRegionRequest, WatchRegionRequest, WhoAmIRequest,
+    DescribeRegionRequest, IssueIdentityRequest, IssueIdentityResponse, ListIdentitiesRequest,
+    ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse, OpenCatalogRequest, OpenRegionRequest,
+    Opened, ReconnectRegionRequest, Region, RegionEvent, RenameRegionRequest, ReportMemberRequest,
+    ReportMemberResponse, ReportTakeoverRequest, ReportTakeoverResponse, ResizeRegionRequest,
+    RevokeIdentityRequest, RevokeIdentityResponse, StatusRequest, StatusResponse, SwitchoverRequest,
+    SwitchoverResponse, TakeoverRegionRequest, WatchRegionRequest, WhoAmIRequest,
 };
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, async_trait};
 
+use crate::access::auth;
 use crate::access::call::Call;
 use crate::access::rights::Want;
-use crate::access::{auth, call_audit};
 use crate::api::act_audit;
 use crate::api::failure_audit::CallAudit;
+use crate::api::pairs_service::carry_out;
 use crate::api::state::ManagerState;
 use crate::label;
-use crate::pairs::starters::ASK_AGAIN;
 use crate::site::certificates::ms_between;
 use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
@@ -81,7 +78,7 @@ impl Service {
 
     /// Runs an operation that may wait for a long time and can stop at any point without harm. It
     /// does not count as a call in progress, and it ends when its caller disconnects.
-    async fn wait<Q, A, F>(
+    pub(super) async fn wait<Q, A, F>(
         &self,
         request: Request<Q>,
         operation: impl FnOnce(Arc<ManagerState>, Caller, Q) -> F,
@@ -126,7 +123,7 @@ where
 /// What the caller wants. If the region of a pair is gone, administrators may still make calls
 /// about the pair's members: they see every region anyway. For other callers the region stays
 /// hidden.
-fn wanted<'a, Q: Call>(shared: &ManagerState, caller: &Caller, request: &'a Q) -> Want<'a> {
+pub(super) fn wanted<'a, Q: Call>(shared: &ManagerState, caller: &Caller, request: &'a Q) -> Want<'a> {
     let want = request.want();
     let is_gone = || {
         want.region()
@@ -434,17 +431,12 @@ impl Manager for Service {
         request: Request<SwitchoverRequest>,
     ) -> Result<Response<SwitchoverResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
-            let _share = shared.units.share(&shared.long_polls, &caller)?;
             if let Some(region) = shared.units.named(&request.pair) {
                 region.check_can_change_owner()?;
             }
             let timeout = Duration::from_millis(request.timeout_ms);
             let switchover = shared.pairs.switchover(&request.pair, &request.to, timeout);
-            let want = request.want();
-            let done = shared.units.while_allowed(&caller, &want, switchover).await?;
-            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.units.audit.record(&entry);
-            Ok(done)
+            carry_out(&shared, &caller, &request.want(), &request.pair, switchover).await
         })
         .await
     }
@@ -503,93 +495,6 @@ impl Takeovers for Service {
             }
             shared.takeovers.reported_by_owner(region.id, report);
             Ok(ReportTakeoverResponse {})
-        })
-        .await
-    }
-}
-
-#[async_trait]
-impl Pairs for Service {
-    async fn direct(&self, request: Request<DirectRequest>) -> Result<Response<DirectResponse>, Status> {
-        self.wait(request, |shared, caller, request| async move {
-            let _share = shared.units.share(&shared.long_polls, &caller)?;
-            let timeout = Duration::from_millis(request.timeout_ms);
-            let directing = shared.pairs.direct(&request.pair, request.order(), timeout);
-            let want = wanted(&shared, &caller, &request);
-            let directing = shared.units.while_allowed(&caller, &want, directing);
-            let done = shared
-                .expectations
-                .order(&request.pair, request.order(), directing)
-                .await?;
-            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.units.audit.record(&entry);
-            Ok(done)
-        })
-        .await
-    }
-
-    async fn restart(
-        &self,
-        request: Request<v1::RestartRequest>,
-    ) -> Result<Response<v1::RestartResponse>, Status> {
-        self.wait(request, |shared, caller, request| async move {
-            let _share = shared.units.share(&shared.long_polls, &caller)?;
-            let timeout = Duration::from_millis(request.timeout_ms);
-            let restart = shared
-                .pairs
-                .restart(&request.pair, request.signal.clone(), timeout);
-            let want = request.want();
-            let done = shared.units.while_allowed(&caller, &want, restart).await?;
-            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.units.audit.record(&entry);
-            Ok(done)
-        })
-        .await
-    }
-
-    async fn start(&self, request: Request<v1::StartRequest>) -> Result<Response<v1::StartResponse>, Status> {
-        self.wait(request, |shared, caller, request| async move {
-            let _share = shared.units.share(&shared.long_polls, &caller)?;
-            let timeout = Duration::from_millis(request.timeout_ms);
-            let start = shared.pairs.starters.start(&request.pair, timeout);
-            let want = request.want();
-            let hosts = shared.units.while_allowed(&caller, &want, start).await?;
-            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.units.audit.record(&entry);
-            Ok(v1::StartResponse { hosts })
-        })
-        .await
-    }
-
-    async fn await_start(
-        &self,
-        request: Request<v1::AwaitStartRequest>,
-    ) -> Result<Response<v1::AwaitStartResponse>, Status> {
-        self.wait(request, |shared, caller, request| async move {
-            let _share = shared.units.share(&shared.long_polls, &caller)?;
-            let order = shared.pairs.starters.await_order(&request);
-            let want = Want::Own(&request.pair);
-            match shared.units.while_allowed(&caller, &want, order).await {
-                Err(error) if matches!(error.code, v1::ErrorCode::NoSuchRegion | v1::ErrorCode::NoAccess) => {
-                    tokio::time::sleep(ASK_AGAIN).await;
-                    Ok(v1::AwaitStartResponse::default())
-                }
-                id => Ok(v1::AwaitStartResponse { id: id? }),
-            }
-        })
-        .await
-    }
-
-    async fn rehome(&self, request: Request<RehomeRequest>) -> Result<Response<RehomeResponse>, Status> {
-        self.wait(request, |shared, caller, request| async move {
-            let _share = shared.units.share(&shared.long_polls, &caller)?;
-            let timeout = Duration::from_millis(request.timeout_ms);
-            let rehoming = shared.pairs.rehome(&request.pair, timeout);
-            let want = wanted(&shared, &caller, &request);
-            let done = shared.units.while_allowed(&caller, &want, rehoming).await?;
-            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.units.audit.record(&entry);
-            Ok(done)
         })
         .await
     }
