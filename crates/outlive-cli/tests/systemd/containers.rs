@@ -262,7 +262,8 @@ fn a_container_is_upgraded_on_hosts_that_have_both_run_it() {
     site.copy_images("docker", "redis:8");
     // The operator is so slow on the owner that `run` has given the mount up.
     let slowly = "docker rm shop
-        [ $(hostname) = b ] || until outlive status | grep 'NO PRIMARY.*nocopy'; do sleep 0.1; done";
+        [ $(hostname) = b ] ||
+            timeout 120 sh -c \"until outlive status | grep 'NO PRIMARY.*nocopy'; do sleep 0.1; done\"";
     site.follow_with(GUIDE, "Upgrade a container", |it| {
         it.replace("docker rm shop", slowly)
     });

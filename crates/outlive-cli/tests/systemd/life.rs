@@ -103,6 +103,15 @@ fn a_sidecar_in_a_crash_loop_is_named_and_left_to_its_engine() {
         restarts().trim().parse::<u32>().unwrap() > 7
     });
     site.on('a', "rm /opt/flags/away");
+    // A container that runs may be between two crashes, so it is named for a while longer.
+    let state = || site.on('a', "docker inspect --format '{{.State.Status}}' shop-mail-1");
+    eventually("it runs", || state() == "running\n");
+    site.on('a', "sleep 3");
+    assert!(
+        site.status().contains("shop-mail-1 has ended"),
+        "{}",
+        site.status()
+    );
     assert_eq!((site.await_pair(), process()), ('a', before.clone()));
 
     site.on('c', "outlive restart shop");

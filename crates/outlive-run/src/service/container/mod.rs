@@ -1,6 +1,7 @@
 //! Containers of Docker and Podman, by themselves or in a Compose [project], and their volumes.
 
 pub(crate) mod engine;
+pub(crate) mod events;
 pub(crate) mod hostnames;
 pub(crate) mod inspected;
 pub(crate) mod links;
