@@ -12,9 +12,9 @@
 //!                       └─────► region (journal, snapshots, contents of files) ──────┘
 //! ```
 //!
-//! - `fsync` returns when everything before it is committed. So do `unlink` and `rename`, because
-//!   programs use them to commit.
-//! - Under a supervisor, the program's packets wait until the writes before them are committed.
+//! - `fsync` returns when everything before it is committed.
+//! - Under a supervisor, the program's packets wait until the changes before them are committed.
+//!   Without that gate, `unlink` and `rename` wait as `fsync` does, because programs commit by them.
 //! - While the unit is unreachable, callers wait. Only a fence or a corrupt region ends an owner.
 //!   Every operation then fails with `EIO`.
 //! - A snapshot shares with the one before it what has not changed. A directory may be as large as
@@ -43,6 +43,7 @@ mod error;
 mod fork;
 mod gate;
 mod identity;
+mod known_writers;
 mod launch;
 mod machine;
 mod mount;
@@ -77,6 +78,7 @@ pub fn run_stage_if_asked() {
         Some(stage::ENTER) => enter::run_stage(&arguments),
         Some(stage::GUARD) => service::managed::guard::run(&arguments),
         Some(stage::SWEEP) => gate::sweep::run(&arguments),
+        Some(stage::WRITE_BACK) => mount::write_back::run(&arguments),
         Some(stage::FLUSH) => program::flush_others(&arguments),
         _ => return,
     };

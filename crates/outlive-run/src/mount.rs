@@ -13,6 +13,7 @@ mod known;
 mod listings;
 mod numbers;
 mod sync_forecast;
+pub(crate) mod write_back;
 mod writers;
 
 use std::ffi::OsStr;
@@ -26,9 +27,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fuser::{BackgroundSession, Config, FileAttr, MountOption, ReplyEmpty, Request, Session, SessionACL};
-use outlive_directory::{FileId, Lease, Owned, OwnerOptions, Recorder, Tree};
+use outlive_directory::{FileId, Lease, Owned, OwnerOptions, Recorder, Tree, lock};
 use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
+pub(crate) use self::write_back::WriteBack;
 pub(crate) use self::writers::Writers;
 
 use self::cache::Cache;
@@ -37,6 +39,7 @@ use self::known::Known;
 use self::listings::Listings;
 use self::numbers::Numbers;
 use self::sync_forecast::SyncForecast;
+use self::write_back::HelperId;
 
 /// Most bytes of one read or write, the kernel's own limit.
 const READ_BYTES: u32 = 1 << 20;
@@ -54,19 +57,33 @@ pub(crate) fn device_of(path: &Path) -> Option<u64> {
     Some(makedev(found.stx_dev_major, found.stx_dev_minor))
 }
 
-/// Tells whether a change by this thread waits for its commit, because nothing else would keep the
-/// thread from confirming it too early.
-pub(crate) type MustWait = Box<dyn Fn(u32) -> bool + Send + Sync>;
+/// What keeps a thread from confirming a change before its commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replies {
+    /// A gate holds them, or the thread sends none.
+    Held,
+    /// It is trusted to sync first.
+    Trusted,
+    /// Nothing does, so the change waits.
+    Unheld,
+}
 
-/// Kills the program, because its mapped pages have found no room, or because the owner has ended.
-/// It must not go on with a file from which its changes have vanished.
-pub(crate) type OnLoss = Arc<dyn Fn() + Send + Sync>;
+/// What the mount tells its supervisor.
+pub(crate) struct Callbacks {
+    /// A change of this thread is recorded, and is about to be answered.
+    pub(crate) on_change: Box<dyn Fn(u32) -> Replies + Send + Sync>,
+    /// The owner has ended. The program must be killed before one of its calls fails.
+    pub(crate) on_end: Arc<dyn Fn() + Send + Sync>,
+    /// Mapped pages have found no room. The program must neither go on nor confirm their changes.
+    pub(crate) on_lost_pages: Box<dyn Fn() + Send + Sync>,
+}
 
 /// A file system that is being served. Dropping it does not unmount it: unmount it, or end its
 /// connection, where it was mounted.
 pub struct Mounted {
     session: BackgroundSession,
     known: Weak<Known>,
+    helper: HelperId,
 }
 
 impl Mounted {
@@ -121,14 +138,13 @@ pub(crate) fn serve(
     device: OwnedFd,
     usage: Usage,
     writers: Arc<Writers>,
-    must_wait: MustWait,
-    on_loss: OnLoss,
+    callbacks: Callbacks,
 ) -> io::Result<Mounted> {
     // Each thread of a mount allocates 16 MiB of zeros, and uses little of them. Unless such a
     // block is mapped, glibc clears all of its pages, and keeps them after the mount has ended.
     outlive::layers::pages::keep_freed(8 << 20);
     let (recorder, options, lease) = directory.parts();
-    recorder.journal.before_failing(Arc::downgrade(&on_loss));
+    recorder.journal.before_failing(Arc::downgrade(&callbacks.on_end));
     let mut config = Config::default();
     config.mount_options = vec![MountOption::DefaultPermissions];
     // While one thread waits for a commit, another one serves reads.
@@ -136,6 +152,7 @@ pub(crate) fn serve(
     let cache = Cache::default();
     let numbers = Arc::new(Numbers::new(directory.history().origin().unwrap_or_default())?);
     let known = Known::start(&recorder, &numbers, &cache)?;
+    let helper = HelperId::default();
     let files = Files {
         cache: cache.clone(),
         recorder,
@@ -143,8 +160,8 @@ pub(crate) fn serve(
         lease,
         usage,
         writers,
-        must_wait,
-        on_loss,
+        callbacks,
+        helper: Arc::clone(&helper),
         numbers,
         known: Arc::clone(&known),
         holes: Holes::default(),
@@ -157,6 +174,7 @@ pub(crate) fn serve(
     Ok(Mounted {
         session: session.spawn()?,
         known: Arc::downgrade(&known),
+        helper,
     })
 }
 
@@ -168,8 +186,8 @@ struct Files {
     lease: Lease,
     usage: Usage,
     writers: Arc<Writers>,
-    must_wait: MustWait,
-    on_loss: OnLoss,
+    callbacks: Callbacks,
+    helper: HelperId,
     numbers: Arc<Numbers>,
     known: Arc<Known>,
     holes: Holes,
@@ -262,14 +280,19 @@ impl Files {
         Ok(())
     }
 
-    /// Answers the request that has made a change, at once unless its thread [must wait](MustWait).
+    /// Call it once for each change, before that is answered.
+    fn note_change(&self, request: &Request) -> Replies {
+        (self.callbacks.on_change)(request.pid())
+    }
+
+    /// Answers the request that has made a change, at once unless its [replies](Replies) are unheld.
     fn answer_change<T: Send + 'static>(
         &self,
         request: &Request,
         result: io::Result<T>,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
-        match result.is_ok() && (self.must_wait)(request.pid()) {
+        match result.is_ok() && self.note_change(request) == Replies::Unheld {
             true => self.answer_committed(result, answer),
             false => answer(result),
         }
@@ -277,10 +300,26 @@ impl Files {
 
     /// Programs commit by removing or renaming a file, and then sync no folder.
     fn answer_name_change(&self, request: &Request, result: io::Result<()>, reply: ReplyEmpty) {
-        match self.options.names_async {
-            true => self.answer_change(request, result, empty(reply)),
-            false => self.answer_committed(result, empty(reply)),
+        let waits = result.is_ok()
+            && match self.note_change(request) {
+                Replies::Held => false,
+                Replies::Trusted => !self.options.names_async,
+                Replies::Unheld => true,
+            };
+        match waits {
+            true => self.answer_committed(result, empty(reply)),
+            false => empty(reply)(result),
         }
+    }
+
+    fn answer_sync(&self, request: &Request, file: FileId, reply: ReplyEmpty) {
+        let helper = self.helper.load(Ordering::Relaxed);
+        // The gate itself waits for the commit of the pages that it has had written back.
+        if helper != 0 && request.pid() == helper {
+            return reply.ok();
+        }
+        lock(&self.forecast).note_sync(file);
+        self.answer_committed(Ok(()), empty(reply));
     }
 
     /// Answers a success once everything before it is committed.

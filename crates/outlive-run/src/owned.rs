@@ -74,13 +74,11 @@ impl Owned {
     /// If the kernel's side cannot be reached or is too old.
     pub fn serve(self: &Arc<Self>, device: OwnedFd) -> io::Result<Mounted> {
         let writers = Arc::new(mount::Writers::new(|_| None));
-        mount::serve(
-            &self.0,
-            device,
-            mount::Usage::default(),
-            writers,
-            Box::new(|_| false),
-            Arc::new(|| ()),
-        )
+        let callbacks = mount::Callbacks {
+            on_change: Box::new(|_| mount::Replies::Trusted),
+            on_end: Arc::new(|| ()),
+            on_lost_pages: Box::new(|| ()),
+        };
+        mount::serve(&self.0, device, mount::Usage::default(), writers, callbacks)
     }
 }

@@ -158,8 +158,8 @@ pub(crate) struct Run {
     /// for its other writes. What it acknowledges without a sync can then be lost
     #[arg(long)]
     trust_syncs: bool,
-    /// Let `unlink` and `rename` return before they are committed: faster for archives. With
-    /// --trust-syncs, a program that commits by a file's name can lose its last transaction
+    /// With --trust-syncs, let `unlink` and `rename` return before they are committed: faster for
+    /// archives. A program that commits by a file's name can then lose its last transaction
     #[arg(long)]
     names_async: bool,
     /// Let the kernel gather small writes: faster for programs that write much between two syncs.

@@ -7,11 +7,13 @@ use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, PidfdFlags, Signal as ProcessSignal, WaitOptions, pidfd_open, set_parent_process_death_signal, wait,
+    Pid, PidfdFlags, Signal as ProcessSignal, WaitId, WaitIdOptions, WaitOptions, pidfd_open,
+    set_parent_process_death_signal, wait, waitid,
 };
 use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
@@ -28,6 +30,9 @@ const CANNOT_ENTER: i32 = 125;
 const CANNOT_START: i32 = 126;
 const NOT_FOUND: i32 = 127;
 const INTERRUPTED: i32 = 130;
+/// A command counts as frozen if it is stopped at so many looks, with this interval.
+const STOPPED_LOOKS: u32 = 50;
+const STOPPED_LOOK: Duration = Duration::from_millis(10);
 const ON_OLD_KERNEL: &str =
     "enter the program's namespaces (upgrade the kernel if it is older than Linux 5.8)";
 
@@ -151,7 +156,7 @@ fn shares_namespace(pid: u32, kind: &str) -> bool {
 fn wait_for_command() -> i32 {
     // The terminal sends these to the command, too, which decides what they mean.
     let _ = SigSet::from_iter([Signal::SIGINT, Signal::SIGQUIT]).thread_block();
-    while let Ok(Some((_, status))) = rustix::io::retry_on_intr(|| wait(WaitOptions::UNTRACED)) {
+    while let Ok(Some((command, status))) = rustix::io::retry_on_intr(|| wait(WaitOptions::UNTRACED)) {
         let status = ExitStatus::from_raw(status.as_raw());
         match status.stopped_signal() {
             None => {
@@ -159,7 +164,7 @@ fn wait_for_command() -> i32 {
                     .code()
                     .unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
             }
-            Some(signal) if signal == Signal::SIGSTOP as i32 => {
+            Some(signal) if signal == Signal::SIGSTOP as i32 && stays_stopped(command) => {
                 eprintln!(
                     "outlive: the command is frozen with the program, until the unit confirms that this host owns the region"
                 );
@@ -168,6 +173,16 @@ fn wait_for_command() -> i32 {
         }
     }
     CANNOT_ENTER
+}
+
+/// The gate stops a process for one commit, which is not worth a message.
+fn stays_stopped(command: Pid) -> bool {
+    let options =
+        WaitIdOptions::CONTINUED | WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    (0..STOPPED_LOOKS).all(|_| {
+        std::thread::sleep(STOPPED_LOOK);
+        matches!(waitid(WaitId::Pid(command), options), Ok(None))
+    })
 }
 
 /// Becomes the command. Returns an exit code only if that fails.

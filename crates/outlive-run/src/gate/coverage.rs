@@ -5,28 +5,31 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io;
+use std::io::{self, PipeWriter};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use outlive::membership::GateWaits;
-use outlive_directory::{Recorder, lock, processes};
+use outlive_directory::{Owned, lock, processes};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::Senders;
-use super::bypass::Bypass;
+use super::commits::Commits;
+use super::exits::Exits;
+use super::hooks::Hooks;
 use super::lack_of_netfilter;
 use super::network::{Namespace, Network};
 use super::release::{Meter, Shared};
 use super::rules::Cgroups;
 use super::sweep::{Sweeper, reset_connections, sweep};
-use super::unix_clients::{Clients, UnixClients};
 use crate::cgroup::Cgroup;
+use crate::mount::WriteBack;
 use crate::relay::own_addresses;
 
 /// Least pause between two looks, and the time for which the answer about a thread is kept.
@@ -45,11 +48,14 @@ const REPORTED_FOR: Duration = Duration::from_secs(10);
 pub(super) struct Coverage {
     own: Cgroup,
     service: Arc<dyn Senders>,
+    hooks: Arc<Hooks>,
+    exits: Arc<Exits>,
     shared: Arc<Shared>,
     /// `None` once the gate is closed.
     installed: Mutex<Option<Installed>>,
     /// Why a write of the service last had to wait, with a remedy, and when.
     obstacle: Mutex<Option<(String, Instant)>>,
+    seen_changes: AtomicU64,
     wake: SyncSender<()>,
 }
 
@@ -59,7 +65,10 @@ struct Installed {
     /// A process of each container to which packets go unheld, if that is known.
     containers: Option<Vec<OwnedFd>>,
     sweeper: Sweeper,
-    unix_clients: UnixClients,
+    /// The hooks run while this process or the sweeper has these.
+    _links: Vec<OwnedFd>,
+    /// Dropped to end the thread that serves the hooks' requests.
+    _serves: PipeWriter,
     /// Whether each thread is in a covered cgroup and namespace, and since when that is known.
     threads: (HashMap<u32, bool>, Instant),
 }
@@ -79,13 +88,18 @@ impl Coverage {
     pub(super) fn open(
         own: Cgroup,
         service: Arc<dyn Senders>,
-        recorder: &Arc<Recorder>,
+        hooks: Hooks,
+        directory: &Owned,
     ) -> io::Result<Arc<Self>> {
+        let (hooks, (recorder, _, lease), (end, serves)) = (Arc::new(hooks), directory.parts(), io::pipe()?);
+        let (sweeper, links) = (Sweeper::start(&own)?, hooks.attach().map_err(io::Error::other)?);
+        links.iter().try_for_each(|link| sweeper.hold(link))?;
         let installed = Installed {
             networks: BTreeMap::new(),
             containers: None,
-            sweeper: Sweeper::start(&own)?,
-            unix_clients: UnixClients::default(),
+            sweeper,
+            _links: links,
+            _serves: serves,
             threads: (HashMap::new(), Instant::now()),
         };
         let (wake, wakes) = sync_channel(1);
@@ -93,14 +107,20 @@ impl Coverage {
             own,
             service,
             shared: Arc::new(Shared {
-                recorder: Arc::downgrade(recorder),
-                bypass: Bypass::load().ok(),
+                commits: Commits::new(&recorder, &hooks),
                 meter: Meter::default(),
             }),
+            exits: Arc::new(Exits::new(&hooks)),
+            hooks,
             installed: Mutex::new(Some(installed)),
             obstacle: Mutex::default(),
+            seen_changes: AtomicU64::default(),
             wake,
         });
+        let (exits, shared) = (Arc::clone(&coverage.exits), Arc::clone(&coverage.shared));
+        thread::Builder::new()
+            .name("run-gate-hooks".to_owned())
+            .spawn(move || exits.serve_requests(&shared.commits, &lease, &end))?;
         coverage.look()?;
         let weak = Arc::downgrade(&coverage);
         thread::Builder::new()
@@ -111,6 +131,7 @@ impl Coverage {
                     if let Err(error) = looked {
                         coverage.note_obstacle(lack_of_netfilter(&error));
                     }
+                    coverage.catch_up();
                     drop(coverage);
                     thread::sleep(REST.max(took * REST_FACTOR));
                 }
@@ -129,21 +150,44 @@ impl Coverage {
         }
     }
 
-    /// Call it between making a change and answering it. Returns whether the gate holds every reply
-    /// that could confirm it.
-    pub(super) fn covers(&self, thread: u32) -> bool {
-        self.look_soon();
-        if self.shared.bypass.as_ref().is_some_and(|it| it.close().is_err()) {
-            return false;
-        }
-        let mut installed = lock(&self.installed);
-        let Some(installed) = installed.as_mut() else {
-            return false;
-        };
-        installed.has_thread(thread) && installed.has_same_containers() && self.covers_sockets(installed)
+    pub(super) fn watch_mount(&self, device: u64, mount: &Arc<WriteBack>) {
+        self.shared.commits.watch_mount(device, mount);
     }
 
-    pub(super) fn look_soon(&self) {
+    /// Holds all further packets until the next commit. Call it between making a change and
+    /// answering it.
+    pub(super) fn note_change(&self) {
+        self.hooks.words().changes.count();
+        self.look_soon();
+    }
+
+    /// Whether the gate holds every reply that could confirm the change that this thread has noted.
+    pub(super) fn covers(&self, thread: u32) -> bool {
+        let has_thread = |it: &mut Installed| it.has_thread(thread) && it.has_same_containers();
+        let has_thread = lock(&self.installed).as_mut().is_some_and(has_thread);
+        has_thread && self.has_no_exit()
+    }
+
+    /// Call it several times a second. Stores into mapped files cause no look by themselves, and a
+    /// process that has just started could pass changes on without writing any.
+    pub(super) fn look_if_due(&self) {
+        let (commits, changes) = (&self.shared.commits, self.hooks.words().changes.get());
+        let has_changed = self.seen_changes.swap(changes, Ordering::Relaxed) != changes;
+        if has_changed || commits.are_behind() && !commits.have_dirty_pages() {
+            self.look_soon();
+        }
+    }
+
+    /// Keeps all that the service has sent so far from arriving. It must have been killed.
+    pub(super) fn discard(&self) {
+        for network in lock(&self.installed).iter().flat_map(|it| it.networks.values()) {
+            if let Err(error) = network.discard() {
+                tracing::warn!(%error, "the replies of the killed service cannot be dropped");
+            }
+        }
+    }
+
+    fn look_soon(&self) {
         // A look is due already if the channel is full.
         let _ = self.wake.try_send(());
     }
@@ -151,7 +195,7 @@ impl Coverage {
     /// Call it at least once a second.
     pub(super) fn waits(&self) -> GateWaits {
         let mut waits = self.shared.meter.read(Instant::now());
-        waits.packets += self.shared.bypass.as_ref().map_or(0, Bypass::passed);
+        waits.packets += self.hooks.words().passed.get();
         waits
     }
 
@@ -181,23 +225,20 @@ impl Coverage {
         drop(installed);
     }
 
-    /// Whether the service has no socket through which it could reply past the gate.
-    fn covers_sockets(&self, installed: &mut Installed) -> bool {
-        let namespaces = Vec::from_iter(installed.networks.values().map(|it| &it.sockets));
-        let family = || self.cgroups().iter().flat_map(Cgroup::processes).collect();
-        let obstacle = match installed.unix_clients.look(&namespaces, family) {
-            _ if self.service.inherits_sockets() => {
-                "systemd gives the unit its sockets, whose packets cannot be held: let the service open them itself".to_owned()
-            }
-            Ok(Clients::Inside) => return true,
-            Ok(Clients::Unknown) => return false,
-            Ok(Clients::Outside(name)) => format!(
-                "a process outside the service is connected to its Unix socket {name}, whose replies cannot be held: connect by TCP"
-            ),
-            Err(error) => format!("the service's Unix sockets cannot be listed ({error}): load the module unix_diag"),
-        };
-        self.note_obstacle(obstacle);
-        false
+    fn has_no_exit(&self) -> bool {
+        let found = self.exits.rule_out().err();
+        let has_none = found.is_none();
+        found.flatten().into_iter().for_each(|it| self.note_obstacle(it));
+        has_none
+    }
+
+    /// Tells the kernel of commits for which no packet has waited, so that it stops no process
+    /// needlessly. Dirty pages are left until a packet needs them, unless an exit can confirm them.
+    fn catch_up(&self) {
+        let commits = &self.shared.commits;
+        if !self.has_no_exit() || !commits.have_dirty_pages() {
+            commits.settle_within(REST);
+        }
     }
 
     fn note_obstacle(&self, text: String) {
@@ -232,7 +273,7 @@ impl Coverage {
             .as_ref()
             .is_some_and(|it| it.networks.iter().any(is_stale));
         // The sockets of a part that has ended may still send its replies.
-        let may_uncover = has_shrunk && self.commits();
+        let may_uncover = has_shrunk && self.shared.commits.settle_within(COMMITS_WITHIN);
 
         let mut installed = lock(&self.installed);
         let Some(Installed {
@@ -258,22 +299,26 @@ impl Coverage {
                 networks.insert(id, network);
             }
             if let Some(network) = networks.get(&id) {
+                network.table.change(|scope| {
+                    (scope.is_containers, scope.filters) =
+                        (container.process.is_some(), Some(self.hooks.filters));
+                })?;
                 cover(network, cgroups, may_uncover)?;
                 covered.push((id, container));
             }
         }
         // Packets may go to another container unheld only once that one's own packets are held.
         let all = BTreeSet::from_iter(covered.iter().flat_map(|(_, it)| &it.addresses).copied());
-        let bypass = self.shared.bypass.as_ref().map(Bypass::program);
-        let processes = Vec::from_iter(covered.iter_mut().filter_map(|(_, it)| it.process.take()));
+        let covered_ids = covered.iter().map(|(id, _)| *id).collect();
         // After a failure, the tables have some old and some new addresses.
         *containers = None;
-        for (id, own) in covered {
-            networks[&id]
+        for (id, own) in &covered {
+            networks[id]
                 .table
-                .change(|scope| (scope.addresses, scope.bypass) = (&all - &own.addresses, bypass))?;
+                .change(|scope| scope.addresses = &all - &own.addresses)?;
         }
-        *containers = Some(processes);
+        self.hooks.cover(&cgroups.ids().collect(), &covered_ids)?;
+        *containers = Some(covered.into_iter().filter_map(|(_, it)| it.process).collect());
         Ok(())
     }
 
@@ -298,15 +343,6 @@ impl Coverage {
             }
         }
         Ok(namespaces)
-    }
-
-    /// Commits all changes so far, unless that takes long.
-    fn commits(&self) -> bool {
-        self.shared.recorder.upgrade().is_some_and(|recorder| {
-            let is_committed = matches!(recorder.journal.sync_within(COMMITS_WITHIN), Ok(None));
-            recorder.acknowledge();
-            is_committed
-        })
     }
 }
 

@@ -7,18 +7,22 @@
 //! ```
 //!
 //! The [`rules`] of a [`table`] send the service's packets to a [`queue`], in each of its
-//! [network namespaces](network). There they wait for their [`release`]. While nothing is
-//! uncommitted, they take the [`bypass`].
+//! [network namespaces](network). There they wait for their [`release`]. [`hooks`] in the kernel
+//! let those pass that can confirm nothing, and notice stores into mapped files, whose pages the
+//! gate [`commits`] too.
 //!
 //! - **A change is either covered or waits.** The mount asks about each change whether the gate
 //!   holds the replies of its writer; see [`coverage`]. If not, the change waits for its commit. So
-//!   a new container, a client of a Unix socket, and a host without a gate only make writes slow.
+//!   a new container, any of the service's [`exits`], and a host without a gate only make writes
+//!   slow.
 //! - **It fails closed.** Only a commit releases a packet. The gate is lifted only when the
 //!   directory was closed with everything committed. After any other end, a [`sweep`] resets the
 //!   service's connections before it removes the table.
 
-mod bypass;
+mod commits;
 mod coverage;
+mod exits;
+mod hooks;
 mod netlink;
 mod network;
 mod queue;
@@ -28,20 +32,20 @@ pub(crate) mod sweep;
 mod table;
 #[cfg(test)]
 mod tests;
-mod unix_clients;
 
 use std::io;
 use std::sync::Arc;
 
 use outlive::membership::GateWaits;
 use outlive_directory::{Owned, processes};
+use rustix::thread::{CapabilitySet, capabilities};
 
-use self::bypass::Bypass;
 use self::coverage::Coverage;
+pub(crate) use self::hooks::Hooks;
 use self::rules::{Cgroups, Scope};
 use self::table::Nftables;
 use crate::cgroup::Cgroup;
-use crate::mount::MustWait;
+use crate::mount::{Replies, WriteBack};
 use crate::program::may_mount;
 
 /// Begins the name of a gate's own cgroup, which has the program unless another manager starts it.
@@ -77,11 +81,6 @@ pub(crate) trait Senders: Send + Sync {
         Vec::new()
     }
 
-    /// Whether it sends through sockets that were not created in its cgroups.
-    fn inherits_sockets(&self) -> bool {
-        false
-    }
-
     /// Whether an engine runs it, so that its network namespaces are those of containers.
     fn has_containers(&self) -> bool {
         false
@@ -97,9 +96,9 @@ pub(crate) struct GateStatus {
 
 impl Safeguard {
     /// Installs a gate. The error is a cause with its remedy.
-    pub(crate) fn gate(senders: Arc<dyn Senders>, directory: &Owned) -> Result<Self, String> {
+    pub(crate) fn gate(senders: Arc<dyn Senders>, hooks: Hooks, directory: &Owned) -> Result<Self, String> {
         let own = new_cgroup()?;
-        let coverage = Coverage::open(own.clone(), senders, &directory.parts().0);
+        let coverage = Coverage::open(own.clone(), senders, hooks, directory);
         let coverage = coverage.inspect_err(|_| drop(own.remove()));
         Ok(Self::Gate(Gate {
             coverage: coverage.map_err(|error| lack_of_netfilter(&error))?,
@@ -107,14 +106,11 @@ impl Safeguard {
     }
 
     /// `None` without a gate. Call it several times a second while the program runs.
-    pub(crate) fn status(&self, has_uncommitted: bool) -> Option<GateStatus> {
+    pub(crate) fn status(&self) -> Option<GateStatus> {
         let Self::Gate(Gate { coverage }) = self else {
             return None;
         };
-        // A process that has just started could pass those changes on without writing any.
-        if has_uncommitted {
-            coverage.look_soon();
-        }
+        coverage.look_if_due();
         Some(GateStatus {
             obstacle: coverage.obstacle(),
             waits: coverage.waits(),
@@ -128,15 +124,39 @@ impl Safeguard {
         }
     }
 
-    pub(crate) fn must_wait(&self) -> MustWait {
+    /// Has the gate commit what the service stores into mapped files of this mount.
+    pub(crate) fn watch_mount(&self, device: u64, mount: &Arc<WriteBack>) {
+        if let Self::Gate(gate) = self {
+            gate.coverage.watch_mount(device, mount);
+        }
+    }
+
+    /// The function that the mount calls with the thread of each change, before it answers that.
+    pub(crate) fn on_change(&self) -> Box<dyn Fn(u32) -> Replies + Send + Sync> {
         match self {
             Self::Gate(gate) => {
                 let coverage = Arc::clone(&gate.coverage);
-                Box::new(move |thread| !coverage.covers(thread))
+                Box::new(move |thread| {
+                    coverage.note_change();
+                    if coverage.covers(thread) {
+                        Replies::Held
+                    } else {
+                        Replies::Unheld
+                    }
+                })
             }
-            Self::WaitingWrites => Box::new(|_| true),
-            Self::TrustedSyncs => Box::new(|_| false),
+            Self::WaitingWrites => Box::new(|_| Replies::Unheld),
+            Self::TrustedSyncs => Box::new(|_| Replies::Trusted),
         }
+    }
+
+    /// A function that keeps the held replies of a killed service from arriving.
+    pub(crate) fn discarder(&self) -> impl Fn() + Send + Sync + use<> {
+        let coverage = match self {
+            Self::Gate(gate) => Some(Arc::clone(&gate.coverage)),
+            Self::WaitingWrites | Self::TrustedSyncs => None,
+        };
+        move || coverage.iter().for_each(|it| it.discard())
     }
 
     /// Lets the service's last packets leave. The directory must be closed, with all changes
@@ -154,19 +174,39 @@ pub(crate) fn is_gate_cgroup(cgroup: &Cgroup) -> bool {
     name.is_some_and(|name| name.starts_with(CGROUP_PREFIX))
 }
 
-/// Finds out whether this host could install a gate. The error is a cause with its remedy.
-pub(crate) fn try_out() -> Result<(), String> {
+/// Finds out whether this host could install a gate, and returns the hooks for one. The error is a
+/// cause with its remedy.
+pub(crate) fn prepare() -> Result<Hooks, String> {
     let own = new_cgroup()?;
-    let bypass = Bypass::load().ok();
-    let scope = Scope {
-        cgroups: Cgroups::of(std::slice::from_ref(&own)),
-        bypass: bypass.as_ref().map(Bypass::program),
-        ..Scope::default()
-    };
-    let tried = network::free_queue().and_then(|queue| Nftables::open()?.try_out(queue.number(), &scope));
+    let tried = load_hooks().and_then(|hooks| {
+        let scope = Scope {
+            cgroups: Cgroups::of(std::slice::from_ref(&own)),
+            filters: Some(hooks.filters),
+            ..Scope::default()
+        };
+        let tried = network::free_queue().and_then(|queue| Nftables::open()?.try_out(queue.number(), &scope));
+        tried.map(|()| hooks).map_err(|error| lack_of_netfilter(&error))
+    });
     // An empty cgroup does no harm.
     drop(own.remove());
-    tried.map_err(|error| lack_of_netfilter(&error))
+    tried
+}
+
+fn load_hooks() -> Result<Hooks, String> {
+    // The second one opens mapped files by their handles.
+    let needed = CapabilitySet::NET_ADMIN | CapabilitySet::DAC_READ_SEARCH;
+    if !capabilities(None).is_ok_and(|sets| sets.effective.contains(needed)) {
+        return Err("the program's packets cannot be held instead: give `run` the capabilities NET_ADMIN and DAC_READ_SEARCH".to_owned());
+    }
+    Hooks::load().map_err(|error| {
+        // The rest is the log of the kernel's verifier.
+        let text = error.to_string();
+        tracing::debug!(?error, "the gate's hooks cannot be loaded");
+        format!(
+            "the kernel refuses the eBPF programs that watch the program's sockets instead ({}): use Linux 5.15 or newer with BTF, and start `run` outside any user namespace",
+            text.split(['\n', '.']).next().unwrap_or_default()
+        )
+    })
 }
 
 /// Creates a cgroup below the supervisor's, so that the limits of that one still apply. The error
@@ -197,7 +237,7 @@ fn lack_of_netfilter(error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => "give `run` the capability NET_ADMIN",
         _ => {
-            "use Linux 5.13 or newer with the modules nft_compat, nft_socket, nfnetlink_queue, xt_bpf, xt_cgroup and xt_NFQUEUE"
+            "use Linux 5.15 or newer with the modules nft_compat, nft_socket, nfnetlink_queue, xt_bpf, xt_cgroup and xt_NFQUEUE"
         }
     };
     format!("the kernel refuses to hold the program's packets instead ({error}): {remedy}")

@@ -14,6 +14,7 @@ use super::netlink::Netlink;
 use super::queue::Queue;
 use super::release::{self, Shared};
 use super::rules::Scope;
+use super::sweep::reset_connections;
 use super::table::{Nftables, Table};
 
 /// Gates use the upper half of the numbers of queues. Other programs prefer small ones.
@@ -87,6 +88,13 @@ impl Network {
 
     pub(super) fn queue(&self) -> u16 {
         self.queue.number()
+    }
+
+    /// Keeps all that the service has sent so far from arriving.
+    pub(super) fn discard(&self) -> io::Result<()> {
+        // Otherwise TCP would send the dropped packets again.
+        let reset = reset_connections(&self.sockets, &Vec::from_iter(self.table.cgroups().ids()));
+        self.queue.drop_all().and(reset)
     }
 
     /// Lets all packets pass, and removes the table. All changes must be committed.

@@ -12,6 +12,7 @@ use netlink_packet_netfilter::{
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, netlink, sockopt};
 
+use super::hooks::Word;
 use super::netlink::{Netlink, value_of};
 
 /// Packets that may wait. Further ones are dropped, and TCP sends them again.
@@ -37,6 +38,7 @@ const NFQNL_CFG_CMD_UNBIND: u8 = 2;
 const NFQNL_COPY_META: u8 = 1;
 /// A large packet stays whole, instead of being cut into segments.
 const NFQA_CFG_F_GSO: u32 = 1 << 2;
+const NF_DROP: u32 = 0;
 pub(super) const NF_ACCEPT: u32 = 1;
 
 pub(super) struct Queue {
@@ -48,9 +50,11 @@ pub(super) struct Queue {
 }
 
 /// Packets that were read together.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Packets {
     pub(super) count: u64,
+    /// The hooks' count of queued packets, before the queue was found empty. Otherwise zero.
+    pub(super) counted: u64,
     last: u32,
 }
 
@@ -84,13 +88,14 @@ impl Queue {
     }
 
     /// Waits for packets. Returns `None` once the queue is closed.
-    pub(super) fn read(&self, buffer: &mut Vec<u8>) -> io::Result<Option<Packets>> {
-        let mut packets = Packets { count: 0, last: 0 };
+    pub(super) fn read(&self, buffer: &mut Vec<u8>, queued: &Word) -> io::Result<Option<Packets>> {
+        let mut packets = Packets::default();
         while packets.count < BATCH && !self.is_closed.load(Ordering::Acquire) {
             let flags = match packets.count {
                 0 => RecvFlags::empty(),
                 _ => RecvFlags::DONTWAIT,
             };
+            let counted = queued.get();
             match self.socket.receive(buffer, flags) {
                 // A failure concerns a verdict on packets that the kernel has dropped meanwhile.
                 Ok(messages) => {
@@ -100,7 +105,7 @@ impl Queue {
                     }
                 }
                 Err(error) => match Errno::from_io_error(&error) {
-                    Some(Errno::AGAIN) => break,
+                    Some(Errno::AGAIN) => return Ok(Some(Packets { counted, ..packets })),
                     // The kernel has dropped packets, for lack of room for their messages.
                     Some(Errno::NOBUFS) => {}
                     _ => return Err(error),
@@ -112,17 +117,25 @@ impl Queue {
 
     /// Sends these packets on, and all earlier ones.
     pub(super) fn release(&self, packets: Packets) -> io::Result<()> {
-        self.release_through(packets.last)
+        self.decide_through(packets.last, NF_ACCEPT)
     }
 
     /// Sends all packets on, also those that were not read.
     pub(super) fn release_all(&self) -> io::Result<()> {
-        // The numbers wrap, and the kernel compares them within half of their range.
-        self.release_through(self.newest.load(Ordering::Relaxed).wrapping_add(1 << 30))
+        self.decide_through(self.beyond_all(), NF_ACCEPT)
     }
 
-    fn release_through(&self, last: u32) -> io::Result<()> {
-        let verdict = [NF_ACCEPT, last].map(u32::to_be_bytes);
+    pub(super) fn drop_all(&self) -> io::Result<()> {
+        self.decide_through(self.beyond_all(), NF_DROP)
+    }
+
+    /// The numbers wrap, and the kernel compares them within half of their range.
+    fn beyond_all(&self) -> u32 {
+        self.newest.load(Ordering::Relaxed).wrapping_add(1 << 30)
+    }
+
+    fn decide_through(&self, last: u32, verdict: u32) -> io::Result<()> {
+        let verdict = [verdict, last].map(u32::to_be_bytes);
         let verdict = self.message(
             NFQNL_MSG_VERDICT_BATCH,
             &[(NFQA_VERDICT_HDR, verdict.as_flattened())],

@@ -6,15 +6,14 @@
 
 use std::error::Error;
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::Commit;
 use outlive::membership::GateWaits;
-use outlive_directory::{Recorder, lock};
+use outlive_directory::lock;
 
-use super::bypass::Bypass;
+use super::commits::{Commits, Sent};
 use super::queue::{Packets, Queue};
 
 /// Commits that are under way for one queue. With two, one travels while the other is flushed. More
@@ -25,26 +24,30 @@ const PERIOD: Duration = Duration::from_secs(5);
 
 /// What the queues of one gate share.
 pub(super) struct Shared {
-    /// It is weak, because the directory stays locked for as long as its recorder exists.
-    pub(super) recorder: Weak<Recorder>,
-    /// `None` where eBPF is not allowed, as in a user namespace. Every packet is queued then.
-    pub(super) bypass: Option<Bypass>,
+    pub(super) commits: Commits,
     pub(super) meter: Meter,
 }
 
 struct Releaser {
     queue: Arc<Queue>,
     shared: Arc<Shared>,
-    /// The turn to read, and since when no thread has had it.
-    reading: Mutex<Instant>,
+    /// Locked by the thread whose turn it is to read.
+    reading: Mutex<Reading>,
     /// The turn to release, which keeps the packets in order.
     releasing: Mutex<()>,
+}
+
+struct Reading {
+    /// Since when no thread has read.
+    paused_at: Instant,
+    /// The changes that were sent last, and the count of packets that needed a commit by then.
+    last: Option<(Sent, u64)>,
 }
 
 /// Packets that wait for one commit.
 struct Group {
     packets: Packets,
-    commit: Arc<Commit>,
+    sent: Sent,
     since: Instant,
 }
 
@@ -53,7 +56,10 @@ pub(super) fn start(queue: &Arc<Queue>, shared: &Arc<Shared>) -> io::Result<()> 
     let releaser = Arc::new(Releaser {
         queue: Arc::clone(queue),
         shared: Arc::clone(shared),
-        reading: Mutex::new(Instant::now()),
+        reading: Mutex::new(Reading {
+            paused_at: Instant::now(),
+            last: None,
+        }),
         releasing: Mutex::default(),
     });
     for releaser in std::iter::repeat_n(releaser, THREADS) {
@@ -72,51 +78,50 @@ impl Releaser {
     fn serve(&self) -> Result<(), Box<dyn Error>> {
         let mut buffer = Vec::new();
         while let Some(group) = self.next_group(&mut buffer)? {
-            let recorder = self.recorder()?;
-            recorder.journal.wait(&group.commit)?;
-            self.release(&recorder, group.packets, Some(group.since.elapsed()));
+            self.shared.commits.wait(&group.sent)?;
+            self.release(&group, Some(group.since.elapsed()));
         }
         Ok(())
     }
 
     /// Reads and releases packets until some must wait. Returns `None` once the queue is closed.
     fn next_group(&self, buffer: &mut Vec<u8>) -> Result<Option<Group>, Box<dyn Error>> {
-        let mut unread_since = lock(&self.reading);
+        let (mut reading, commits) = (lock(&self.reading), &self.shared.commits);
         // Packets have no time stamp. Those that wait now came, on average, halfway through the
         // time in which no thread read.
-        let (began, unread_for) = (Instant::now(), unread_since.elapsed() / 2);
-        while let Some(packets) = self.queue.read(buffer)? {
+        let (began, unread_for) = (Instant::now(), reading.paused_at.elapsed() / 2);
+        let words = commits.hooks.words();
+        while let Some(packets) = self.queue.read(buffer, &words.queued)? {
             let waited = unread_for.checked_sub(began.elapsed());
             let since = Instant::now() - waited.unwrap_or_default();
-            let recorder = self.recorder()?;
-            recorder.journal.check()?;
-            let bypass = self.shared.bypass.as_ref().map(|it| (it, it.changes()));
-            if let Some(commit) = recorder.journal.sync_within(Duration::ZERO)? {
-                *unread_since = Instant::now();
-                return Ok(Some(Group {
-                    packets,
-                    commit,
-                    since,
-                }));
+            let needs = words.unsafe_packets.get();
+            // Packets that only keep their order leave with those before them.
+            let last = reading.last.take().filter(|(_, needed)| *needed == needs);
+            let sent = last.map_or_else(|| commits.send(Duration::ZERO), |(sent, _)| Ok(sent))?;
+            reading.last = Some((sent.clone(), needs));
+            let group = Group { packets, sent, since };
+            if !group.sent.is_committed() {
+                reading.paused_at = Instant::now();
+                return Ok(Some(group));
             }
-            self.release(&recorder, packets, waited);
-            if let Some((bypass, changes)) = bypass {
-                bypass.open_after(changes);
-            }
+            commits.wait(&group.sent)?;
+            self.release(&group, waited);
         }
         Ok(None)
     }
 
-    fn release(&self, recorder: &Recorder, packets: Packets, waited: Option<Duration>) {
+    fn release(&self, group: &Group, waited: Option<Duration>) {
         let _turn = lock(&self.releasing);
-        recorder.acknowledge();
         // If memory is short, these packets leave with the next ones.
-        drop(self.queue.release(packets));
-        self.shared.meter.count(packets.count, waited);
-    }
-
-    fn recorder(&self) -> Result<Arc<Recorder>, outlive::Error> {
-        self.shared.recorder.upgrade().ok_or(outlive::Error::Closed)
+        drop(self.queue.release(group.packets));
+        // TCP answers the first of them with further packets, which would overtake the others.
+        self.shared
+            .commits
+            .hooks
+            .words()
+            .released
+            .raise_to(group.packets.counted);
+        self.shared.meter.count(group.packets.count, waited);
     }
 }
 

@@ -2,13 +2,17 @@
 //!
 //! ```text
 //! postrouting  the sender is in one of the service's cgroups    goto sent
-//! sent         a reset, or an acknowledgement without data      accept
+//!              it leaves the namespace of a container           goto sent
+//!              a reset for a connection that it has closed      goto sent
+//! sent         an acknowledgement without data                  accept
 //!              to another container of the service              accept
-//!              the bypass is open                               accept
+//!              it can confirm nothing that is uncommitted       accept
 //!              through the loopback interface                   tag it, and accept
-//!              otherwise                                        queue
+//!              otherwise                                        goto hold
 //! prerouting   it has the tag                                   goto local
 //! local        the receiver is in one of the service's cgroups  accept
+//!              otherwise                                        goto hold
+//! hold         a reset                                          queue, or accept without a reader
 //!              otherwise                                        queue
 //! ```
 //!
@@ -37,11 +41,12 @@ use netlink_packet_netfilter::nftables::{
     Register, RuleAttribute, Verdict, VerdictAttribute,
 };
 
+use super::hooks::Filters;
 use super::queue::NF_ACCEPT;
 use crate::cgroup::Cgroup;
 
 /// The names of the chains, with the hook and the priority of those that have one.
-pub(super) type Chains = [(&'static str, Option<(InetHookNumber, i32)>); 4];
+pub(super) type Chains = [(&'static str, Option<(InetHookNumber, i32)>); 5];
 
 pub(super) const CHAINS: Chains = [
     // Only the confirmation of connection tracking follows.
@@ -49,6 +54,7 @@ pub(super) const CHAINS: Chains = [
     ("sent", None),
     ("prerouting", Some((InetHookNumber::PreRouting, i32::MIN + 1))),
     ("local", None),
+    ("hold", None),
 ];
 
 /// The upper half of the tag. The lower half is the number of the queue.
@@ -73,8 +79,9 @@ pub(super) struct Scope {
     pub(super) cgroups: Cgroups,
     /// The addresses of the service's other containers.
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// The program of the [bypass](super::bypass).
-    pub(super) bypass: Option<RawFd>,
+    /// Whether the namespace is a container's, which may also route packets of other senders.
+    pub(super) is_containers: bool,
+    pub(super) filters: Option<Filters>,
 }
 
 /// Cgroups and all below them, with the ids that they had at one moment.
@@ -91,13 +98,17 @@ impl Cgroups {
         self.0.keys()
     }
 
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.0.values().copied()
+    }
+
     pub(super) fn has(&self, id: u64) -> bool {
         self.0.values().any(|own| *own == id)
     }
 
     /// The ids of those that the others lack.
     pub(super) fn without(&self, others: &Self) -> Vec<u64> {
-        self.0.values().copied().filter(|id| !others.has(*id)).collect()
+        self.ids().filter(|id| !others.has(*id)).collect()
     }
 
     /// Those that are below no other one of them.
@@ -115,22 +126,36 @@ pub(super) fn of(scope: &Scope, queue: u16) -> Vec<Rule> {
     let tag = (TAG | u32::from(queue)).to_ne_bytes();
     let accept = || verdict(Verdict::Other(NF_ACCEPT), None);
     let goto = |chain| verdict(Verdict::Goto, Some(chain));
-    let enqueue = || xtables("target", "NFQUEUE", 0, queue.to_ne_bytes().into());
+    // `struct xt_NFQ_info_v2`: the first queue, their number, and whether it passes without a reader.
+    let enqueue = |passes: bool| {
+        let info = [queue, 1, passes.into()].map(u16::to_ne_bytes);
+        xtables("target", "NFQUEUE", 2, [info.as_flattened(), &[0, 0]].concat())
+    };
+    let leaves_by = |operator| meta(MetaKey::Oif, operator, &LOOPBACK.to_ne_bytes());
     let mut rules = Vec::new();
 
     for cgroup in scope.cgroups.tops() {
         rules.push(rule("postrouting", [is_sent_from(cgroup), goto("sent")]));
     }
+    if scope.is_containers {
+        rules.push(rule("postrouting", [leaves_by(Operator::NotEqual), goto("sent")]));
+    }
+    if let Some(filters) = scope.filters {
+        rules.push(rule(
+            "postrouting",
+            [is_reset(), matches_program(filters.is_of_closed), goto("sent")],
+        ));
+    }
     let is_within = scope.addresses.iter().map(is_sent_to);
-    for test in bare_ack_or_reset()
-        .chain(is_within)
-        .chain(scope.bypass.map(matches_program))
-    {
+    let may_pass = scope.filters.map(|it| matches_program(it.may_pass));
+    for test in bare_acks().into_iter().chain(is_within).chain(may_pass) {
         rules.push(rule("sent", [test, accept()]));
     }
-    let is_local = meta_is(MetaKey::Oif, &LOOPBACK.to_ne_bytes());
-    rules.push(rule("sent", [is_local, set_priority(&tag), accept()]));
-    rules.push(rule("sent", [enqueue()]));
+    rules.push(rule(
+        "sent",
+        [leaves_by(Operator::Equal), set_priority(&tag), accept()],
+    ));
+    rules.push(rule("sent", [goto("hold")]));
 
     rules.push(rule(
         "prerouting",
@@ -141,7 +166,10 @@ pub(super) fn of(scope: &Scope, queue: u16) -> Vec<Rule> {
         within.push(comment(&format!("{COMMENT}{id}")));
         rules.push(within);
     }
-    rules.push(rule("local", [enqueue()]));
+    rules.push(rule("local", [goto("hold")]));
+    // A reset must reach the clients of a service that has ended.
+    rules.push(rule("hold", [is_reset(), enqueue(true)]));
+    rules.push(rule("hold", [enqueue(false)]));
     rules
 }
 
@@ -156,10 +184,11 @@ pub(super) fn cgroup_in(rule: &Rule) -> Option<u64> {
     })
 }
 
-/// Tests for TCP segments that confirm nothing of the program's work. Holding acknowledgements
-/// would slow uploads down, and a reset must reach the clients of a service that has ended.
-fn bare_ack_or_reset() -> impl Iterator<Item = Vec<Expressions>> {
-    let is_tcp = || meta_is(MetaKey::L4Proto, &[TCP]);
+fn is_tcp() -> Vec<Expressions> {
+    meta_is(MetaKey::L4Proto, &[TCP])
+}
+
+fn is_reset() -> Vec<Expressions> {
     let reset = Expressions::Bitwise(vec![
         Bitwise::SourceRegister(Register::Reg1),
         Bitwise::DestinationRegister(Register::Reg1),
@@ -168,11 +197,16 @@ fn bare_ack_or_reset() -> impl Iterator<Item = Vec<Expressions>> {
         Bitwise::Xor(DataAttribute::Value(vec![0])),
     ]);
     let flags = load(TRANSPORT_HEADER, TCP_LENGTH_AT + 1, 1);
-    let is_reset = [is_tcp(), vec![flags, reset, equals(&[TCP_RST])]].concat();
+    [is_tcp(), vec![flags, reset, equals(&[TCP_RST])]].concat()
+}
+
+/// Tests for acknowledgements without data. They confirm nothing of the program's work, and holding
+/// them would slow uploads down.
+fn bare_acks() -> [Vec<Expressions>; 4] {
     // Rules cannot subtract, so this lists the usual headers: TCP's without and with timestamps.
     let (v4, v6) = (NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6);
     let headers = [(v4, 20, 20), (v4, 20, 32), (v6, 40, 20), (v6, 40, 32)];
-    let is_bare = headers.map(|(family, ip_bytes, tcp_bytes): (_, u32, u8)| {
+    headers.map(|(family, ip_bytes, tcp_bytes): (_, u32, u8)| {
         let length = ip_bytes + u32::from(tcp_bytes);
         let header = vec![
             load(TRANSPORT_HEADER, TCP_LENGTH_AT, 2),
@@ -186,8 +220,7 @@ fn bare_ack_or_reset() -> impl Iterator<Item = Vec<Expressions>> {
             header,
         ]
         .concat()
-    });
-    is_bare.into_iter().chain([is_reset])
+    })
 }
 
 fn is_sent_to(address: &IpAddr) -> Vec<Expressions> {
@@ -245,8 +278,12 @@ fn set_priority(value: &[u8]) -> Vec<Expressions> {
 }
 
 fn meta_is(key: MetaKey, value: &[u8]) -> Vec<Expressions> {
+    meta(key, Operator::Equal, value)
+}
+
+fn meta(key: MetaKey, operator: Operator, value: &[u8]) -> Vec<Expressions> {
     let load = Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(Register::Reg1)]);
-    vec![load, equals(value)]
+    vec![load, compare(operator, value)]
 }
 
 fn load(base: u32, offset: u32, length: u32) -> Expressions {
@@ -259,9 +296,13 @@ fn load(base: u32, offset: u32, length: u32) -> Expressions {
 }
 
 fn equals(value: &[u8]) -> Expressions {
+    compare(Operator::Equal, value)
+}
+
+fn compare(operator: Operator, value: &[u8]) -> Expressions {
     Expressions::Cmp(vec![
         Cmp::SourceRegister(Register::Reg1),
-        Cmp::Op(Operator::Equal),
+        Cmp::Op(operator),
         Cmp::Data(DataAttribute::Value(value.into())),
     ])
 }

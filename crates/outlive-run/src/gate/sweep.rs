@@ -37,6 +37,8 @@ const AWAITED_FOR: Duration = Duration::from_secs(1);
 const TRIES_FOR: Duration = Duration::from_secs(300);
 /// Its first pause. A container's reset must leave before the engine removes its interface.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
+/// The service is killed long before this time. Later, the hooks could stop its successor.
+const HOOKS_STAY_FOR: Duration = Duration::from_secs(1);
 const INET_DIAG_CGROUP_ID: u16 = 21;
 
 /// Sweeps this thread's network namespace, and returns the queues of the tables that remain. A
@@ -113,6 +115,8 @@ enum Order {
     Forget {
         namespace: u64,
     },
+    /// Keep the descriptor that comes with this message.
+    Hold,
 }
 
 /// The process that sweeps when this is dropped, or when the supervisor is killed.
@@ -155,6 +159,11 @@ impl Sweeper {
         drop(self.channel.send_with(&order, &[network.namespace.as_fd()]));
     }
 
+    /// Keeps the hooks running while a killed supervisor's service still does.
+    pub(super) fn hold(&self, link: &OwnedFd) -> io::Result<()> {
+        self.channel.send_with(&Order::Hold, &[link.as_fd()])
+    }
+
     pub(super) fn forget(&self, namespace: u64) {
         drop(self.channel.send(&Order::Forget { namespace }));
     }
@@ -179,13 +188,14 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
     };
     let _ = rustix::thread::set_name(c"outlive-sweeper");
     let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
-    let mut tables = HashMap::new();
+    let (mut tables, mut links) = (HashMap::new(), Vec::new());
     while let Ok(Some((order, file))) = supervisor.receive() {
         match order {
             Order::Add { namespace, queue } => {
                 tables.extend(file.map(|it| (namespace, (Namespace::from(File::from(it)), queue))));
             }
             Order::Forget { namespace } => drop(tables.remove(&namespace)),
+            Order::Hold => links.extend(file),
         }
     }
     let began = Instant::now();
@@ -197,6 +207,9 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         });
         if tables.is_empty() && own.remove().is_ok() {
             return 0;
+        }
+        if began.elapsed() >= HOOKS_STAY_FOR {
+            links.clear();
         }
         thread::sleep(FIRST_PAUSE.max(began.elapsed() / 10));
     }

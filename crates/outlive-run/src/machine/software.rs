@@ -113,16 +113,20 @@ impl Software {
         }
     }
 
-    /// The record once these executables are seen to serve, as this user if that is known.
-    pub(crate) fn served_by(&self, servers: &[Executable], user: Option<User>) -> Self {
+    /// The record once its host runs these versions of its executables, without a start by `run`.
+    pub(crate) fn with_versions_of(&self, running: &[Executable]) -> Self {
         let mut own = self.clone();
         for recorded in &mut own.executables {
-            // A server may execute its successor without a restart.
-            if let Some(server) = servers.iter().find(|it| it.path == recorded.path) {
-                recorded.clone_from(server);
+            if let Some(version) = running.iter().find(|it| it.path == recorded.path) {
+                recorded.clone_from(version);
             }
         }
-        let mut record = self.succeeded_by(&own, &BTreeSet::new());
+        self.succeeded_by(&own, &BTreeSet::new())
+    }
+
+    /// The record once these executables are seen to serve, as this user if that is known.
+    pub(crate) fn served_by(&self, servers: &[Executable], user: Option<User>) -> Self {
+        let mut record = self.with_versions_of(servers);
         record.executables.truncate(1);
         let others = Vec::from_iter(servers.iter().filter(|it| !record.executables.contains(it)));
         record.executables.extend(others.into_iter().cloned());

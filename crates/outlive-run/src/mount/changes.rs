@@ -150,7 +150,7 @@ impl Files {
             return;
         };
         self.recorder.lost_pages.note(&path, error);
-        (self.on_loss)();
+        (self.callbacks.on_lost_pages)();
     }
 
     pub(super) fn allocate(

@@ -14,12 +14,12 @@ use fuser::{
 };
 use outlive_directory::{
     BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
-    is_followed_attribute, lock,
+    is_followed_attribute,
 };
 use rustix::fs::{FallocateFlags, fstatvfs};
 
 use super::changes::Settings;
-use super::{Files, Lease, READ_BYTES, attributes, empty};
+use super::{Files, Lease, READ_BYTES, Replies, attributes, empty};
 
 /// The kernel keeps names and attributes for so long. It is told of every change, since it makes
 /// them all.
@@ -402,7 +402,7 @@ impl Filesystem for Files {
         let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
         let whole = offset..offset + bytes.len() as u64;
         // No thread waits for pages that the kernel writes back.
-        let waits = is_durable || (!is_gathered && (self.must_wait)(request.pid()));
+        let waits = (!is_gathered && self.note_change(request) == Replies::Unheld) || is_durable;
         match written {
             Ok(written) => {
                 let (cache, is_whole) = (self.cache.clone(), written == bytes.len());
@@ -431,9 +431,8 @@ impl Filesystem for Files {
         reply.error(Errno::ENOSYS);
     }
 
-    fn fsync(&self, _: &Request, file: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        lock(&self.forecast).note_sync(self.id(file));
-        self.answer_committed(Ok(()), empty(reply));
+    fn fsync(&self, request: &Request, file: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.answer_sync(request, self.id(file), reply);
     }
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-use outlive_directory::{FileId, Recorder, Time, lock};
+use outlive_directory::{Content, FileId, Recorder, Time, lock};
 
 use super::cache::Cache;
 use super::numbers::Numbers;
@@ -64,6 +64,23 @@ impl Known {
         };
         *left = left.saturating_sub(count);
         *left == 0 && lookups.remove(&file).is_some()
+    }
+
+    /// The numbers of the regular files among them.
+    pub(super) fn inodes(&self) -> Vec<u64> {
+        let (mut files, recorder) = (
+            Vec::from_iter(lock(&self.lookups).keys().copied()),
+            self.recorder.upgrade(),
+        );
+        let tree = recorder.as_ref().map(|it| it.replica.tree());
+        let is_regular = |file| {
+            Some(matches!(
+                tree.as_ref()?.node(file).ok()?.content,
+                Content::File { .. }
+            ))
+        };
+        files.retain(|file| is_regular(*file) == Some(true));
+        files.into_iter().map(|file| self.numbers.of(file).0).collect()
     }
 
     /// Has the kernel drop the first page of each file whose time of access the next read would

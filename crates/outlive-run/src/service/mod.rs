@@ -117,9 +117,11 @@ pub(crate) trait Service: Senders {
     /// Whether this thread is frozen and killed with the service. `None` if `/proc` does not tell.
     fn has_thread(&self, init: u32, thread: u32) -> Option<bool>;
 
-    /// Call it before a change of this thread is answered. Returns false if that thread confirms
-    /// nothing, so that the change need not wait for anything.
-    fn note_change(&self, _thread: u32, _: &Revise) -> bool {
+    /// Call it before the first change of this thread is answered.
+    fn note_writer(&self, _thread: u32, _: &Revise) {}
+
+    /// False if this thread answers no client, so that its changes need not wait for anything.
+    fn confirms_changes(&self, _thread: u32) -> bool {
         true
     }
 

@@ -115,17 +115,6 @@ impl Properties {
 }
 
 impl Unit {
-    /// Whether a service sends through sockets that were not created in its cgroup.
-    pub(crate) fn inherits_sockets(&self) -> bool {
-        let stores = |it: &Properties| !matches!(it.value("FileDescriptorStoreMax"), "" | "0");
-        let mut services = self
-            .companions
-            .iter()
-            .chain([&self.own])
-            .filter(|it| !it.is_socket());
-        services.any(|it| it.sockets().next().is_some() || stores(it))
-    }
-
     /// The companions that are to run wherever the unit does. One that somebody has stopped while
     /// the unit goes on is left out.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = String> {
@@ -361,19 +350,6 @@ mod tests {
         );
         for other in ["Type=oneshot", "Id=db.socket"] {
             assert!(state(other).unwrap_err().to_string().contains("keeps no process"));
-        }
-    }
-
-    #[test]
-    fn sockets_come_from_a_socket_unit_or_from_the_store_of_descriptors() {
-        for (line, inherits) in [
-            ("TriggeredBy=db.timer", false),
-            ("TriggeredBy=db.timer db.socket", true),
-            ("FileDescriptorStoreMax=0", false),
-            ("FileDescriptorStoreMax=8", true),
-        ] {
-            let (own, companions) = (with(line), Vec::new());
-            assert_eq!(Unit { own, companions }.inherits_sockets(), inherits, "{line}");
         }
     }
 

@@ -21,6 +21,7 @@ use super::state::State;
 use super::surroundings::Place;
 use super::{RunOptions, Supervision, protection};
 use crate::error::SupervisorError;
+use crate::gate::Hooks;
 use crate::launch::{Hostname, Launch};
 use crate::machine::{Clients, Config, Doing, Kind, Topic, lease};
 use crate::notice::Notice;
@@ -51,6 +52,8 @@ pub(super) struct Host<'a> {
     pub(super) peers: Peers,
     /// How a host that has not joined yet keeps the directory.
     pub(super) keeping: Keeping,
+    /// For the next gate.
+    pub(super) hooks: Option<Hooks>,
     /// The last problem that was said to be tried again, without its digits.
     said_retrying: String,
 }
@@ -132,7 +135,7 @@ impl<'a> Host<'a> {
             &supervision.may_differ,
             supervision.accepts_changes,
         );
-        let host = Self {
+        let mut host = Self {
             keeping: Keeping {
                 adopt: supervision.adopt,
                 has_joined: false,
@@ -149,6 +152,7 @@ impl<'a> Host<'a> {
             peers: Peers::new(&session, &options),
             installed: Arc::new(installed),
             unused: Unused::default(),
+            hooks: None,
             said_retrying: String::new(),
             session,
             options,
@@ -159,7 +163,7 @@ impl<'a> Host<'a> {
             relay,
             state,
         };
-        protection::try_gate(&host);
+        protection::try_gate(&mut host);
         Ok((host, config, reporter))
     }
 

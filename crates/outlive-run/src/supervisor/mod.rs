@@ -149,6 +149,7 @@ impl Supervisor<'_> {
             }
             (Task::Open { has_joined }, _) => joining::open(host, has_joined)?,
             (Task::Follow { has_joined }, _) => {
+                protection::prepare_gate(host);
                 let standby = Standby::start(host, has_joined)?;
                 (Role::Standby(Box::new(standby)), Ok(Event::Following))
             }

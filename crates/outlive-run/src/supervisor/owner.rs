@@ -248,8 +248,7 @@ impl Owner {
         };
         let (status, held) = (self.held.directory.status(), &mut self.held);
         if self.run.is_some() {
-            held.protected
-                .report_gate_status(host, status.uncommitted_bytes > 0);
+            held.protected.report_gate_status(host);
         }
         host.warn(Topic::LostPages, held.directory.lost_pages().warning());
         host.pass_on(held.directory.remarks());
@@ -385,7 +384,6 @@ impl Owner {
     }
 
     pub(super) fn vacate(self, host: &Host<'_>, put_back: PutBack) {
-        self.held.protected.forget_gate(host);
         // The next owner has it.
         host.warn(Topic::LostPages, None);
         let is_last = put_back == PutBack::Yes || put_back == PutBack::IfLast && host.peers.have_all_ended();

@@ -9,29 +9,46 @@ use crate::gate::{self, Safeguard};
 /// The owner's safeguard, and what the log has said about it.
 pub(super) struct Protected {
     pub(super) safeguard: Safeguard,
-    /// The last obstacle of the gate that the log has named.
+    /// The last obstacle of the gate that the log has named, without its digits.
     said: String,
 }
 
 /// Finds out at the start which protection this host could give, and removes what a crash has left
 /// of a gate.
-pub(super) fn try_gate(host: &Host<'_>) {
+pub(super) fn try_gate(host: &mut Host<'_>) {
     // A process without the right has left nothing.
     drop(gate::sweep::sweep(&[]));
+    prepare_gate(host);
+}
+
+/// Does the slow part of a gate's installation before the takeover. A backup host reports no waits,
+/// and no obstacle from the time when it was the owner.
+pub(super) fn prepare_gate(host: &mut Host<'_>) {
     match host.supervision.trusts_syncs {
         true => _ = host.state.protect(Protection::TrustedSyncs, GateWaits::default()),
-        false => match gate::try_out() {
-            Ok(()) => _ = host.state.protect(Protection::Gate, GateWaits::default()),
+        false => match host.hooks.take().map_or_else(gate::prepare, Ok) {
+            Ok(hooks) => {
+                host.hooks = Some(hooks);
+                host.state.protect(Protection::Gate, GateWaits::default());
+            }
             Err(cause) => do_without_gate(host, &cause),
         },
     }
 }
 
 impl Protected {
-    pub(super) fn new(host: &Host<'_>, directory: &Owned) -> Self {
+    pub(super) fn new(host: &mut Host<'_>, directory: &Owned) -> Self {
+        let hooks = host.hooks.take();
+        let gate = || {
+            Safeguard::gate(
+                host.service.clone(),
+                hooks.map_or_else(gate::prepare, Ok)?,
+                directory,
+            )
+        };
         let safeguard = match host.supervision.trusts_syncs {
             true => Safeguard::TrustedSyncs,
-            false => Safeguard::gate(host.service.clone(), directory).unwrap_or_else(|cause| {
+            false => gate().unwrap_or_else(|cause| {
                 do_without_gate(host, &cause);
                 Safeguard::WaitingWrites
             }),
@@ -43,8 +60,8 @@ impl Protected {
     }
 
     /// Call it several times a second while the program runs.
-    pub(super) fn report_gate_status(&mut self, host: &Host<'_>, has_uncommitted: bool) {
-        let Some(status) = self.safeguard.status(has_uncommitted) else {
+    pub(super) fn report_gate_status(&mut self, host: &Host<'_>) {
+        let Some(status) = self.safeguard.status() else {
             return;
         };
         let protection = status
@@ -52,16 +69,10 @@ impl Protected {
             .as_ref()
             .map_or(Protection::Gate, |_| Protection::WaitingWrites);
         host.state.protect(protection, status.waits);
-        if let Some(cause) = status.obstacle.filter(|it| *it != self.said) {
+        let words = |cause: &str| cause.replace(char::is_numeric, "");
+        if let Some(cause) = status.obstacle.filter(|it| words(it) != self.said) {
             say_that_writes_wait(host, &cause);
-            self.said = cause;
-        }
-    }
-
-    /// A backup host reports no waits, and no obstacle from the time when it was the owner.
-    pub(super) fn forget_gate(&self, host: &Host<'_>) {
-        if let Safeguard::Gate(_) = self.safeguard {
-            host.state.protect(Protection::Gate, GateWaits::default());
+            self.said = words(&cause);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! One run of the program: its mount, and the monitors that watch it.
 
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
@@ -19,8 +20,9 @@ use super::owner::Held;
 use crate::cgroup::Cgroup;
 use crate::enter::Registration;
 use crate::error::SupervisorError;
+use crate::known_writers::KnownWriters;
 use crate::machine::{Cleanup, Doing, End, RunView, StartError, Topic};
-use crate::mount::{self, Mounted, Writers};
+use crate::mount::{self, Callbacks, Mounted, Replies, WriteBack, Writers, device_of};
 use crate::notice::Notice;
 use crate::program::{Program, ProgramError, make_directory};
 use crate::relay::Relay;
@@ -54,6 +56,7 @@ pub(super) struct Stage {
     writers: Arc<Writers>,
     /// The program was killed, because the kernel could not write back its pages.
     has_lost_pages: Arc<AtomicBool>,
+    _write_back: Arc<WriteBack>,
     _mounted: Mounted,
 }
 
@@ -87,32 +90,24 @@ impl Stage {
         safeguard.enclose(init);
         let service = Arc::clone(&host.service);
         let writers = Arc::new(Writers::new(move |thread| service.has_thread(init, thread)));
-        let (service, revise, must_wait) = (
-            Arc::clone(&host.service),
-            Arc::clone(&held.revise),
-            safeguard.must_wait(),
-        );
-        let must_wait = Box::new(move |thread| service.note_change(thread, &revise) && must_wait(thread));
         let has_lost_pages = Arc::new(AtomicBool::default());
-        let (service, has_lost) = (Arc::clone(&host.service), Arc::clone(&has_lost_pages));
-        let on_loss = Arc::new(move || {
-            has_lost.store(true, Ordering::Release);
-            service.kill(init);
-        });
-        let (copy, usage) = (
-            device.try_clone().map_err(SupervisorError::Mount)?,
-            host.unused.usage(),
-        );
+        let callbacks = callbacks(host, held, init, &has_lost_pages);
+        let copy = device.try_clone().map_err(SupervisorError::Mount)?;
         let mounted = mount::serve(
             &held.directory,
             device,
-            usage,
+            host.unused.usage(),
             Arc::clone(&writers),
-            must_wait,
-            on_loss,
+            callbacks,
         );
+        let mounted = mounted.map_err(SupervisorError::Mount)?;
+        let root = PathBuf::from(format!("/proc/{init}/root{}", program.directory().display()));
+        let number = device_of(&root).ok_or(ProgramError::Lost)?;
+        let write_back = Arc::new(WriteBack::new(&mounted, root));
+        safeguard.watch_mount(number, &write_back);
         Ok(Self {
-            _mounted: mounted.map_err(SupervisorError::Mount)?,
+            _mounted: mounted,
+            _write_back: write_back,
             device: copy,
             mounts: Mounts::around(program.directory()),
             own_mount: OwnMount::of(&program),
@@ -306,6 +301,38 @@ impl Run {
             )).into()
         });
         (is_usable, error)
+    }
+}
+
+fn callbacks(host: &Host<'_>, held: &Held, init: u32, has_lost_pages: &Arc<AtomicBool>) -> Callbacks {
+    let (service, has_lost) = (Arc::clone(&host.service), Arc::clone(has_lost_pages));
+    let kill = Arc::new(move || {
+        has_lost.store(true, Ordering::Release);
+        service.kill(init);
+    });
+    let (service, revise) = (Arc::clone(&host.service), Arc::clone(&held.revise));
+    let (installed, threads) = (Arc::clone(&host.installed), KnownWriters::default());
+    let safeguard = &held.protected.safeguard;
+    let (on_change, discard) = (safeguard.on_change(), safeguard.discarder());
+    Callbacks {
+        on_change: Box::new(move |thread| {
+            threads.introduce(thread, || {
+                service.note_writer(thread, &revise);
+                if service.sees_hosts_files() && service.has_thread(init, thread) == Some(true) {
+                    // The thread has ended, or the change fails too.
+                    drop(installed.record_writer(thread, &revise));
+                }
+            });
+            match service.confirms_changes(thread) {
+                true => on_change(thread),
+                false => Replies::Held,
+            }
+        }),
+        on_end: kill.clone(),
+        on_lost_pages: Box::new(move || {
+            kill();
+            discard();
+        }),
     }
 }
 

@@ -17,7 +17,12 @@ use crate::error::{PeerError, Result};
 use crate::server::Server;
 use crate::stage::{Stage, compile};
 
-pub(super) const SQLITE_PORT: u16 = 7000;
+pub(super) const PORT: u16 = 7000;
+/// The stores of `server.c`.
+pub(super) const SQLITE: &str = "sqlite";
+pub(super) const MAPPED: &str = "mapped";
+/// The writes a second beside a download, each with its target.
+const DOWNLOADS: [(u32, f64); 2] = [(0, 0.9), (500, 0.8)];
 /// The default of `outlive run`.
 const REGION_MIB: usize = 512;
 /// A round of writes is this many times as long as usual. SQLite with `FULL` needs most of a usual
@@ -25,15 +30,18 @@ const REGION_MIB: usize = 512;
 const LONGER: u32 = 3;
 const MANY: usize = CLIENTS[1];
 /// Where the clients of reads are, and the target for each place.
-const READERS: [(&str, f64); 2] = [("another zone", 0.95), (LOOPBACK, 0.7)];
+const READERS: [(&str, f64); 2] = [("another zone", 0.95), (LOOPBACK, 0.9)];
 const LOOPBACK: &str = "loopback";
 /// Some targets are within a twentieth of the peer, which takes more rounds than usual to tell.
 const ROUNDS: usize = 9;
 const TRUSTING: &str = "FULL under --trust-syncs";
 
 pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
-    let source = include_str!("sqlite.c");
-    match compile(zones.stage.folder, "sqlite", source, "sqlite3") {
+    let source = concat!(include_str!("server.c"), include_str!("mapped.c"));
+    compile(zones.stage.folder, MAPPED, source, "c")?;
+    compare_mapped(zones, rows)?;
+    let source = concat!(include_str!("server.c"), include_str!("sqlite.c"));
+    match compile(zones.stage.folder, SQLITE, source, "sqlite3") {
         Ok(()) => compare_sqlite(zones, rows)?,
         Err(error) => eprintln!("SKIPPED: the cases of SQLite: {error}"),
     }
@@ -44,25 +52,43 @@ pub(crate) fn measure(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
     compare_nats(zones, rows)
 }
 
-/// The server of `sqlite.c`, whose files are in the current directory.
-pub(super) fn sqlite(stage: &Stage<'_>, port: u16, synchronous: &str) -> Command {
-    let mut command = Command::new(stage.folder.join("sqlite"));
-    command.args([&port.to_string(), synchronous]);
+/// The program of `server.c` with this store, whose files are in the current directory.
+pub(super) fn server(stage: &Stage<'_>, store: &str, port: u16, mode: &str) -> Command {
+    let mut command = Command::new(stage.folder.join(store));
+    command.args([&port.to_string(), mode]);
     command
+}
+
+/// Returns the host of its owner, and its address there.
+fn await_ready(
+    zones: &Zones<'_>,
+    service: &mut Service<'_>,
+    protection: Protection,
+) -> Result<(usize, SocketAddr)> {
+    let [owner, _] = service.await_health()?;
+    let address = service.address(owner);
+    zones.wait_for("a first write", || Ok(Request::Set.once(address).ok()))?;
+    service.require(protection).map(|()| (owner, address))
+}
+
+fn compare_mapped(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
+    let mut gated = Service::start(zones, Kind::GatedMapping, REGION_MIB, 0)?;
+    let (owner, ours) = await_ready(zones, &mut gated, Protection::Gate)?;
+    let (stage, (_server, theirs)) = (&zones.stage, plain(&zones.on(owner), MAPPED, "MSYNC")?);
+    let [many, plain] = stage.compare([ours, theirs], stage.rounds_or(ROUNDS), Counts::PerSecond, |it| {
+        rate(*it, Request::Set, MANY, LONGER * stage.round_time())
+    })?;
+    let case = format!("appends through a mapping, clients: {MANY}");
+    rows.push(row(case, many, ("msync on one plain disk", plain), 2.0));
+    Service::stop(&mut [gated])
 }
 
 fn compare_sqlite(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
     let mut gated = Service::start(zones, Kind::GatedSqlite, REGION_MIB, 0)?;
     let mut trusting = gated.beside(Kind::SyncingSqlite, REGION_MIB)?;
-    let ready = |service: &mut Service<'_>, protection| {
-        let [owner, _] = service.await_health()?;
-        let address = service.address(owner);
-        zones.wait_for("a first write", || Ok(Request::Set.once(address).ok()))?;
-        service.require(protection).map(|()| (owner, address))
-    };
     let owners = [
-        ready(&mut gated, Protection::Gate)?,
-        ready(&mut trusting, Protection::TrustedSyncs)?,
+        await_ready(zones, &mut gated, Protection::Gate)?,
+        await_ready(zones, &mut trusting, Protection::TrustedSyncs)?,
     ];
     let (stage, [ours, theirs]) = (&zones.stage, owners.map(|(_, address)| address));
 
@@ -88,12 +114,17 @@ fn compare_sqlite(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
             rows.push(row(case, gated, ("--trust-syncs", trusting), target));
         }
     }
-    let [gated_download, trusting_download] = downloads(stage, [ours, theirs])?;
-    let case = format!("a download of {} MB", download_bytes(stage) / 1_000_000);
-    rows.push(Row {
-        unit: Counts::BytesPerSecond,
-        ..row(case, gated_download, ("--trust-syncs", trusting_download), 0.9)
-    });
+    for (writes, target) in DOWNLOADS {
+        let [gated, trusting] = downloads(stage, [ours, theirs], writes)?;
+        let case = format!(
+            "a download of {} MB, writes a second: {writes}",
+            download_bytes(stage) / 1_000_000
+        );
+        rows.push(Row {
+            unit: Counts::BytesPerSecond,
+            ..row(case, gated, ("--trust-syncs", trusting), target)
+        });
+    }
 
     let write =
         |address: SocketAddr, clients| rate(address, Request::Set, clients, LONGER * stage.round_time());
@@ -102,7 +133,7 @@ fn compare_sqlite(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
         write(*it, 1)
     })?;
     rows.push(row(case(1), one, (TRUSTING, full), 0.95));
-    let (_server, plain) = plain_sqlite(&zones.on(owners[0].0))?;
+    let (_server, plain) = plain(&zones.on(owners[0].0), SQLITE, "FULL")?;
     let [many, plain, full] = stage.compare(
         [ours, plain, theirs],
         stage.rounds_or(ROUNDS),
@@ -117,10 +148,10 @@ fn compare_sqlite(zones: &Zones<'_>, rows: &mut Vec<Row>) -> Result<()> {
     Service::stop(&mut [trusting, gated])
 }
 
-fn plain_sqlite(stage: &Stage<'_>) -> Result<(Server, SocketAddr)> {
-    let (folder, address) = (stage.folder_of("sqlite")?, stage.address()?);
-    let mut command = sqlite(stage, address.port(), "FULL");
-    let server = stage.start("sqlite", &folder, command.current_dir(&folder), "Server is ready")?;
+fn plain(stage: &Stage<'_>, store: &str, mode: &str) -> Result<(Server, SocketAddr)> {
+    let (folder, address) = (stage.folder_of(store)?, stage.address()?);
+    let mut command = server(stage, store, address.port(), mode);
+    let server = stage.start(store, &folder, command.current_dir(&folder), "Server is ready")?;
     Ok((server, address))
 }
 
@@ -163,13 +194,13 @@ fn download_bytes(stage: &Stage<'_>) -> u64 {
 }
 
 /// The server sends from its memory, so the rate depends only on the way of its packets.
-fn downloads(stage: &Stage<'_>, addresses: [SocketAddr; 2]) -> Result<[Summary; 2]> {
+fn downloads(stage: &Stage<'_>, addresses: [SocketAddr; 2], writes: u32) -> Result<[Summary; 2]> {
     let bytes = download_bytes(stage);
     stage.compare(addresses, stage.rounds_or(3), Counts::BytesPerSecond, |address| {
         let began = Instant::now();
         let mut stream = TcpStream::connect_timeout(address, PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        stream.write_all(format!("SEND {bytes}\r\n").as_bytes())?;
+        stream.write_all(format!("SEND {bytes} {writes}\r\n").as_bytes())?;
         match io::copy(&mut BufReader::with_capacity(1 << 20, stream), &mut io::sink())? {
             got if got == bytes => Ok(bytes as f64 / began.elapsed().as_secs_f64()),
             got => Err(PeerError::Answer {

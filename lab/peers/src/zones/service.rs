@@ -41,6 +41,8 @@ pub(super) enum Kind {
     Heap,
     /// SQLite with `NORMAL` behind the output gate.
     GatedSqlite,
+    /// A program that appends through a mapping, behind the output gate.
+    GatedMapping,
     /// SQLite with `FULL` under `--trust-syncs`.
     SyncingSqlite,
     /// NATS JetStream with its default settings behind the output gate.
@@ -123,9 +125,12 @@ impl<'a> Service<'a> {
 
     pub(super) fn write(&self) -> Request {
         match self.kind {
-            Kind::Pair | Kind::LeasedPair | Kind::Heap | Kind::GatedSqlite | Kind::SyncingSqlite => {
-                Request::Set
-            }
+            Kind::Pair
+            | Kind::LeasedPair
+            | Kind::Heap
+            | Kind::GatedSqlite
+            | Kind::GatedMapping
+            | Kind::SyncingSqlite => Request::Set,
             Kind::GatedNats => Request::Publish,
             Kind::Program => Request::Insert,
             Kind::Directory => unreachable!("a directory has no clients"),
@@ -263,22 +268,18 @@ impl<'a> Service<'a> {
                 let mut idle = Command::new("sleep");
                 command = keep(address, &[TRUST_SYNCS], &directory, idle.arg("infinity"));
             }
-            Kind::GatedSqlite => {
-                address.set_port(gate::SQLITE_PORT);
+            Kind::GatedSqlite | Kind::GatedMapping | Kind::SyncingSqlite => {
+                let (store, port, mode, flags): (_, _, _, &[_]) = match self.kind {
+                    Kind::GatedSqlite => (gate::SQLITE, gate::PORT, "NORMAL", &[]),
+                    Kind::GatedMapping => (gate::MAPPED, gate::PORT, "NONE", &[]),
+                    _ => (gate::SQLITE, gate::PORT + 1, "FULL", &[TRUST_SYNCS]),
+                };
+                address.set_port(port);
                 command = keep(
                     address,
-                    &[],
+                    flags,
                     &directory,
-                    &gate::sqlite(&stage, address.port(), "NORMAL"),
-                );
-            }
-            Kind::SyncingSqlite => {
-                address.set_port(gate::SQLITE_PORT + 1);
-                command = keep(
-                    address,
-                    &[TRUST_SYNCS],
-                    &directory,
-                    &gate::sqlite(&stage, address.port(), "FULL"),
+                    &gate::server(&stage, store, port, mode),
                 );
             }
             Kind::GatedNats => {
@@ -307,7 +308,11 @@ impl<'a> Service<'a> {
         let ready = match self.kind {
             Kind::Pair | Kind::LeasedPair => "primary",
             Kind::Program => "ready to accept connections",
-            Kind::Directory | Kind::GatedSqlite | Kind::SyncingSqlite | Kind::GatedNats => "runs the program",
+            Kind::Directory
+            | Kind::GatedSqlite
+            | Kind::GatedMapping
+            | Kind::SyncingSqlite
+            | Kind::GatedNats => "runs the program",
             Kind::Heap => super::heap::SERVES,
         };
         self.members

@@ -2,11 +2,17 @@
 //!
 //! Each test has a network namespace of its own. It stops the unit, so that nothing is committed.
 
+mod calls;
+mod exits;
+mod mappings;
+mod steps;
+
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -111,8 +117,8 @@ fn with_gate(test: fn(&Hosts)) {
         let tried = hosts.command("a", &[], "true").output().unwrap();
         let said = String::from_utf8_lossy(&tried.stderr);
         // A container may hide the cgroups. A kernel without the modules is worth a failure.
-        match said.contains("no cgroup can be created") {
-            true => eprintln!("SKIPPED: it needs a writable cgroup v2"),
+        match said.contains("no cgroup can be created") || !Path::new("/sys/kernel/btf/vmlinux").exists() {
+            true => eprintln!("SKIPPED: it needs a writable cgroup v2, and a kernel with BTF"),
             false => test(hosts),
         }
     });

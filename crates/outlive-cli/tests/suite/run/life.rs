@@ -130,6 +130,42 @@ fn the_executable_behind_a_start_script_is_compared() {
 }
 
 #[test]
+fn a_version_that_something_else_has_started_is_recorded_before_its_first_write() {
+    let Some(hosts) = Hosts::new() else { return };
+    let server = |host: &str| hosts.world.path(&format!("{host}.opt/bin/server"));
+    // The first version serves until it is told to end. The next one ends right after its write.
+    let upgrade = hosts.world.path("upgrade");
+    let serves = format!(
+        "exec 3> data; until [ -e {} ]; do sleep 0.01; done",
+        upgrade.display()
+    );
+    let script = format!(
+        r#"sh -c '"$0" -c "{serves}"; "$0" -c "echo new > data"; sync; echo written; exec sleep 1000' "$(dirname "$0")/server""#
+    );
+    for host in ["a", "b"] {
+        hosts.install(host, 1, &script.replace("sleep 0.01", "sleep 0.01 3>&-"));
+        fs::copy("/bin/sh", server(host)).unwrap();
+    }
+    let first = hosts.start_installed("a", &[]);
+    assert_eq!(first.process.line(), "1");
+    let _second = hosts.start_installed("b", &[]);
+    hosts.await_backups(1);
+    // The warning shows that the region knows the server.
+    assert!(shell(&format!("echo >> {}", server("b").display())));
+    hosts.await_warning("b.opt/bin/server differs");
+    fs::copy("/bin/sh", server("b")).unwrap();
+
+    let replace = format!(
+        "cp {0} {0}.new; echo >> {0}.new; mv {0}.new {0}",
+        server("a").display()
+    );
+    assert!(shell(&replace));
+    fs::write(upgrade, "").unwrap();
+    assert_eq!(first.process.line(), "written");
+    hosts.await_warning("has replaced");
+}
+
+#[test]
 fn a_host_where_the_user_has_other_ids_does_not_take_over() {
     let Some(hosts) = Hosts::new() else { return };
     fs::set_permissions(hosts.world.path(""), fs::Permissions::from_mode(0o755)).unwrap();

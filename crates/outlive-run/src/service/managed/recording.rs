@@ -1,6 +1,6 @@
 //! Keeps the region's record of the service true while this host owns it.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
@@ -12,13 +12,12 @@ use serde_json::json;
 use super::cgroups::{container_in, container_of};
 use super::record::{Host, Record};
 use super::{ManagedService, ServiceState};
+use crate::known_writers::KnownWriters;
 use crate::machine::doubt::{Doubts, Newcomer};
 use crate::service::command::Deadline;
 use crate::service::container::volumes::Places;
 use crate::service::{Revise, ServiceError};
 
-/// Threads, and containers, that are remembered. Then all are asked about again.
-const MOST_WRITERS: usize = 4096;
 /// The first write of an unknown container waits at most so long for its engine to name it.
 const NAMED_WITHIN: Deadline<'_> = Deadline::of(Duration::from_secs(2));
 
@@ -27,9 +26,8 @@ const NAMED_WITHIN: Deadline<'_> = Deadline::of(Duration::from_secs(2));
 pub(super) struct Recording {
     /// Locked while the region gets a new one.
     record: Mutex<(Record, Doubts)>,
-    threads: Mutex<HashSet<u32>>,
-    /// The ids of containers. Locked while the engine is asked about a new one.
-    containers: Mutex<HashSet<String>>,
+    /// By their ids.
+    containers: KnownWriters<String>,
 }
 
 impl Recording {
@@ -61,17 +59,13 @@ impl ManagedService {
         lock(&self.recording.record).0.clone()
     }
 
-    /// Call it before a change of this thread is answered; see [`Doubts`].
-    pub(super) fn note_writer(&self, thread: u32, revise: &Revise) {
-        if lock(&self.recording.threads).contains(&thread) {
-            return;
-        }
+    /// Call it before the first change of this thread is answered; see [`Doubts`].
+    pub(super) fn doubt_unknown_container(&self, thread: u32, revise: &Revise) {
         if self.is_known(thread) == Some(false)
             && let Some(cgroup) = container_of(thread)
             && let Some(id) = container_in(cgroup.path())
         {
-            let mut containers = lock(&self.recording.containers);
-            if is_new(&mut containers, id.to_owned()) {
+            self.recording.containers.introduce(id.to_owned(), || {
                 let newcomer = self.manager().and_then(|it| it.classify(id, NAMED_WITHIN));
                 let (record, doubts) = &mut *lock(&self.recording.record);
                 if doubts.note_writer(newcomer.unwrap_or(Newcomer::Unknown)) {
@@ -79,9 +73,8 @@ impl ManagedService {
                     // The owner has ended, or the region is full, and then the change fails too.
                     drop(revise(&|history| history.service = json!(record)));
                 }
-            }
+            });
         }
-        is_new(&mut lock(&self.recording.threads), thread);
     }
 
     /// The record of what runs in `state`, which goes on from an `earlier` one.
@@ -183,14 +176,6 @@ impl ManagedService {
     pub(super) fn remember(&self, record: Record) {
         lock(&self.recording.record).0 = record;
     }
-}
-
-/// Adds a writer to a set of limited size.
-fn is_new<T: Eq + std::hash::Hash>(known: &mut HashSet<T>, writer: T) -> bool {
-    if known.len() >= MOST_WRITERS {
-        known.clear();
-    }
-    known.insert(writer)
 }
 
 impl Volumes {

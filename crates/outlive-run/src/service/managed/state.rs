@@ -196,14 +196,6 @@ impl Senders for ManagedService {
         cgroups::of(&self.view().state.scopes)
     }
 
-    fn inherits_sockets(&self) -> bool {
-        self.view()
-            .state
-            .unit
-            .as_ref()
-            .is_some_and(|it| it.inherits_sockets())
-    }
-
     fn has_containers(&self) -> bool {
         !matches!(self.settings.managed, Managed::Unit(_))
     }
@@ -290,10 +282,13 @@ impl Service for ManagedService {
         self.is_known(thread).map(|it| it || self.is_copier(thread))
     }
 
-    fn note_change(&self, thread: u32, revise: &Revise) -> bool {
+    fn note_writer(&self, thread: u32, revise: &Revise) {
         if self.has_containers() {
-            self.note_writer(thread, revise);
+            self.doubt_unknown_container(thread, revise);
         }
+    }
+
+    fn confirms_changes(&self, thread: u32) -> bool {
         !self.is_copier(thread)
     }
 
