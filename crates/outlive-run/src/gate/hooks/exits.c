@@ -50,6 +50,17 @@ static __always_inline bool is_services(struct task_struct *task) {
     return is_covered(BPF_CORE_READ(task, cgroups, dfl_cgrp));
 }
 
+// The same for the running thread. Other processes of the host pay for it too, so it reads no memory.
+static __always_inline bool is_service_running(void) {
+    u64 own = bpf_get_current_cgroup_id(), id = own;
+    for (int level = 1; id && level <= DEEPEST_CGROUP; level++) {
+        if (bpf_map_lookup_elem(&cgroups, &id)) return true;
+        id = bpf_get_current_ancestor_cgroup_id(level);
+        if (id == own) break;
+    }
+    return false;
+}
+
 static __always_inline struct process process_of(struct task_struct *task) {
     return (struct process){BPF_CORE_READ(task, tgid), BPF_CORE_READ(task, group_leader, start_time)};
 }
@@ -235,7 +246,7 @@ int note_call(struct bpf_raw_tracepoint_args *call) {
 
     struct task_struct *task = (void *)bpf_get_current_task();
     volatile struct words *gate = words();
-    if (!gate || !is_services(task)) return 0;
+    if (!gate || !is_service_running()) return 0;
     if (is_narrow) {
         note_unwatched(gate, task, NARROW);
         return 0;
@@ -253,7 +264,7 @@ int note_submission(struct bpf_raw_tracepoint_args *call) {
     if (operation < 64 && PLAIN_OPERATIONS >> operation & 1) return 0;
     struct task_struct *task = (void *)bpf_get_current_task();
     volatile struct words *gate = words();
-    if (gate && is_services(task)) note_unwatched(gate, task, RING);
+    if (gate && is_service_running()) note_unwatched(gate, task, RING);
     return 0;
 }
 
@@ -281,7 +292,7 @@ int note_signal(struct bpf_raw_tracepoint_args *call) {
     volatile struct words *gate = words();
     if (!gate || (signal != SIGSTOP && signal != SIGTSTP)) return 0;
     struct process process = process_of(task);
-    if (BPF_CORE_READ(target, tgid) != process.id || !is_services(task)) return 0;
+    if (BPF_CORE_READ(target, tgid) != process.id || !is_service_running()) return 0;
     if (bpf_map_delete_elem(&parents, &process) == 0) continue_later(gate, task);
     return 0;
 }
