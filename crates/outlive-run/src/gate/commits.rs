@@ -8,6 +8,7 @@ use std::time::Duration;
 use outlive::{Commit, Error};
 use outlive_directory::{Recorder, clock, lock};
 
+use super::exposure::Exposure;
 use super::hooks::Hooks;
 use crate::mount::WriteBack;
 
@@ -25,6 +26,7 @@ pub(super) struct Commits {
     mount: Mutex<Weak<WriteBack>>,
     /// So many of the dirty pages that the kernel has counted are in the journal.
     written: AtomicU64,
+    pub(super) exposure: Exposure,
 }
 
 /// The changes before some moment, on their way to the region.
@@ -50,6 +52,7 @@ impl Commits {
             hooks: Arc::clone(hooks),
             mount: Mutex::default(),
             written: AtomicU64::default(),
+            exposure: Exposure::default(),
         }
     }
 
@@ -112,6 +115,13 @@ impl Commits {
             return Ok(());
         }
         let files = self.hooks.take_dirty_files();
+        let paths = || {
+            mount
+                .upgrade()
+                .map(|it| it.paths(files.as_deref()))
+                .unwrap_or_default()
+        };
+        self.exposure.note(self.hooks.words(), paths);
         while let Some(Err(error)) = mount.upgrade().map(|it| it.write(files.as_deref())) {
             tracing::warn!(%error, "mapped pages cannot be written back, so packets wait");
             if !recorder.journal.rest(RETRY_AFTER) {

@@ -43,7 +43,7 @@ const MOST_TRIES: usize = 8;
 /// Network namespaces of one service. Each has two threads. Writes in further ones wait.
 const MOST_NETWORKS: usize = 128;
 /// An obstacle is reported for so long after the last write that it has delayed.
-const REPORTED_FOR: Duration = Duration::from_secs(10);
+pub(super) const REPORTED_FOR: Duration = Duration::from_secs(10);
 
 pub(super) struct Coverage {
     own: Cgroup,
@@ -205,6 +205,10 @@ impl Coverage {
         obstacle
             .filter(|(_, at)| at.elapsed() < REPORTED_FOR)
             .map(|(text, _)| text)
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        self.shared.commits.exposure.warning()
     }
 
     /// Lets all packets pass from now on. All changes must be committed.

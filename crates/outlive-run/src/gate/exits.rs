@@ -91,7 +91,11 @@ impl Exits {
         self.disarm_if_safe(searches);
         let known = searches.last.filter(|(inode, _)| *inode == exit.inode);
         let (_, since) = *searches.last.insert(known.unwrap_or((exit.inode, now)));
-        Err((!may_be_brief(exit) || now - since >= NAMED_AFTER).then(|| describe(exit)))
+        if may_be_brief(exit) && now - since < NAMED_AFTER {
+            return Err(None);
+        }
+        words.named_exits.count();
+        Err(Some(describe(exit)))
     }
 
     /// While changes wait, no process need be stopped once those that did not wait are committed.

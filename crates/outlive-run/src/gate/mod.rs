@@ -22,6 +22,7 @@
 mod commits;
 mod coverage;
 mod exits;
+mod exposure;
 mod hooks;
 mod netlink;
 mod network;
@@ -91,6 +92,8 @@ pub(crate) trait Senders: Send + Sync {
 pub(crate) struct GateStatus {
     /// Why writes have had to wait lately, with a remedy.
     pub(crate) obstacle: Option<String>,
+    /// Names a mapped file whose stores the service can confirm too early.
+    pub(crate) warning: Option<String>,
     pub(crate) waits: GateWaits,
 }
 
@@ -113,6 +116,7 @@ impl Safeguard {
         coverage.look_if_due();
         Some(GateStatus {
             obstacle: coverage.obstacle(),
+            warning: coverage.warning(),
             waits: coverage.waits(),
         })
     }

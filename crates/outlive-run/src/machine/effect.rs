@@ -180,6 +180,7 @@ pub(crate) enum Doing {
 pub(crate) enum Topic {
     Frozen,
     LostPages,
+    MappedStores,
     Directory,
     Mounts,
     NotKept,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
+use fuser::INodeNo;
 use outlive_directory::{Content, FileId, Recorder, Time, lock};
 
 use super::cache::Cache;
@@ -81,6 +82,19 @@ impl Known {
         };
         files.retain(|file| is_regular(*file) == Some(true));
         files.into_iter().map(|file| self.numbers.of(file).0).collect()
+    }
+
+    /// The paths of those of these inodes that have a name.
+    pub(super) fn paths(&self, inodes: &[u64]) -> Vec<String> {
+        let Some(recorder) = self.recorder.upgrade() else {
+            return Vec::new();
+        };
+        let tree = recorder.replica.tree();
+        let paths = inodes.iter().map(|it| tree.path(self.numbers.file(INodeNo(*it))));
+        paths
+            .filter(|it| !it.is_empty())
+            .map(|it| String::from_utf8_lossy(&it).into_owned())
+            .collect()
     }
 
     /// Has the kernel drop the first page of each file whose time of access the next read would

@@ -65,10 +65,9 @@ impl WriteBack {
 
     /// Returns when the journal has the dirty pages of these inodes, or else of all files.
     pub(crate) fn write(&self, inodes: Option<&[u64]>) -> io::Result<()> {
-        let all = || self.known.upgrade().map(|it| it.inodes()).unwrap_or_default();
         let mut slot = lock(&self.helper);
         let helper = slot.take().map_or_else(|| self.start_helper(), Ok)?;
-        for batch in inodes.map_or_else(all, <[u64]>::to_vec).chunks(BATCH) {
+        for batch in self.or_all(inodes).chunks(BATCH) {
             helper.0.send(&batch)?;
             match helper.0.receive()? {
                 Some((0, _)) => {}
@@ -78,6 +77,19 @@ impl WriteBack {
         }
         *slot = Some(helper);
         Ok(())
+    }
+
+    /// The paths of those files, for messages.
+    pub(crate) fn paths(&self, inodes: Option<&[u64]>) -> Vec<String> {
+        self.known
+            .upgrade()
+            .map(|it| it.paths(&self.or_all(inodes)))
+            .unwrap_or_default()
+    }
+
+    fn or_all(&self, inodes: Option<&[u64]>) -> Vec<u64> {
+        let all = || self.known.upgrade().map(|it| it.inodes()).unwrap_or_default();
+        inodes.map_or_else(all, <[u64]>::to_vec)
     }
 
     fn start_helper(&self) -> io::Result<Helper> {

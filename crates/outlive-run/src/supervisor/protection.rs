@@ -5,6 +5,7 @@ use outlive_directory::Owned;
 
 use super::host::Host;
 use crate::gate::{self, Safeguard};
+use crate::machine::Topic;
 
 /// The owner's safeguard, and what the log has said about it.
 pub(super) struct Protected {
@@ -69,6 +70,7 @@ impl Protected {
             .as_ref()
             .map_or(Protection::Gate, |_| Protection::WaitingWrites);
         host.state.protect(protection, status.waits);
+        host.warn(Topic::MappedStores, status.warning);
         let words = |cause: &str| cause.replace(char::is_numeric, "");
         if let Some(cause) = status.obstacle.filter(|it| words(it) != self.said) {
             say_that_writes_wait(host, &cause);
@@ -88,6 +90,6 @@ fn do_without_gate(host: &Host<'_>, cause: &str) {
 
 fn say_that_writes_wait(host: &Host<'_>, cause: &str) {
     host.remark(format!(
-        "each write waits for its commit, which is safe but slow, because {cause}, or add --trust-syncs if the program syncs whatever it acknowledges"
+        "each write waits for its commit, which is slow and does not cover mapped files, because {cause}, or add --trust-syncs if the program syncs whatever it acknowledges"
     ));
 }

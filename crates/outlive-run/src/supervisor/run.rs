@@ -32,8 +32,9 @@ use crate::service::{Running, ServiceError, Start};
 /// an order has so long to arrive.
 const ORDER_WITHIN: Duration = Duration::from_millis(50);
 /// The warnings that end with a run.
-const WARNINGS: [Topic; 10] = [
+const WARNINGS: [Topic; 11] = [
     Topic::Frozen,
+    Topic::MappedStores,
     Topic::Check,
     Topic::Relay,
     Topic::Mounts,

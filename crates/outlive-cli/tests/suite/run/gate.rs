@@ -112,7 +112,7 @@ impl Host {
 }
 
 /// Runs the test unless this host has no gate.
-fn with_gate(test: fn(&Hosts)) {
+fn with_gate(test: impl FnOnce(&Hosts) + Send + 'static) {
     in_own_network(move |hosts| {
         let tried = hosts.command("a", &[], "true").output().unwrap();
         let said = String::from_utf8_lossy(&tried.stderr);

@@ -254,7 +254,9 @@ int note_call(struct bpf_raw_tracepoint_args *call) {
     if (kind == CONNECTS) result = (u32)(is_x86 ? BPF_CORE_READ(x86, di) : BPF_CORE_READ(arm, orig_x0));
     struct file *file = file_of(task, result);
     struct exit exit = {};
-    if (file && judge(gate, file, &exit) != HARMLESS) alert(gate, task);
+    enum kind found = file ? judge(gate, file, &exit) : HARMLESS;
+    if (found == UNIX_PEER && exit.name_bytes) count(&gate->named_exits);
+    if (found != HARMLESS) alert(gate, task);
     return 0;
 }
 

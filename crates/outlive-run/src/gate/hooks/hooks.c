@@ -18,7 +18,7 @@ char LICENSE[] SEC("license") = "Dual MIT/GPL";
 struct words {
     u64 changes, committed, open_until;
     u64 passed, queued, unsafe_packets, released;
-    u64 alerts, is_armed;
+    u64 alerts, named_exits, is_armed;
     u64 device, dirtied, has_lost_files;
     u64 pid_level, supervisor, outputs[2], watches_rings;
 };

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::net::UnixListener;
 
 use super::steps::{SCRIPT, Steps};
 use super::{Client, Hosts, PATIENT, RETRANSMITS, queue_statistics, shell, with_gate};
@@ -24,6 +25,22 @@ fn a_reply_waits_for_a_store_and_reads_skip_the_queue_while_no_page_is_dirty() {
             assert_eq!(steps.client.reply().unwrap(), count);
         }
     });
+}
+
+#[test]
+fn the_status_names_a_mapped_file_whose_stores_an_exit_can_confirm() {
+    // A connection that ends at once, and a socket that stays.
+    for exposes in ["wumr", "1m"] {
+        with_gate(move |hosts| {
+            let _outside = UnixListener::bind(hosts.world.path("stream")).unwrap();
+            let steps = Steps::start(hosts, "a");
+            steps.take("mr");
+            steps.client.reply().unwrap();
+            assert!(!hosts.status().contains("mapped file"));
+            steps.take(exposes);
+            hosts.await_warning("stores into the mapped file");
+        });
+    }
 }
 
 #[test]
@@ -52,12 +69,9 @@ fn stores_that_find_no_room_are_not_confirmed() {
 
 #[test]
 fn lmdb_with_a_writable_map_and_sqlite_lose_nothing_without_a_sync() {
-    let [lmdb, sqlite]: [fn(&Hosts); 2] = [
-        |hosts| counts_on_after_each_kill(hosts, "-DLMDB -llmdb"),
-        |hosts| counts_on_after_each_kill(hosts, "-lsqlite3"),
-    ];
-    with_gate(lmdb);
-    with_gate(sqlite);
+    for library in ["-DLMDB -llmdb", "-lsqlite3"] {
+        with_gate(move |hosts| counts_on_after_each_kill(hosts, library));
+    }
 }
 
 fn counts_on_after_each_kill(hosts: &Hosts, library: &str) {
