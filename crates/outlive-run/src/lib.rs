@@ -14,7 +14,7 @@
 //!
 //! - `fsync` returns when everything before it is committed.
 //! - Under a supervisor, the program's packets wait until the changes before them are committed.
-//!   Without that gate, `unlink` and `rename` wait as `fsync` does, because programs commit by them.
+//!   Without that gate, `unlink` and `rename` wait as `fsync` does, since programs commit by them.
 //! - While the unit is unreachable, callers wait. Only a fence or a corrupt region ends an owner.
 //!   Every operation then fails with `EIO`.
 //! - A snapshot shares with the one before it what has not changed. A directory may be as large as

@@ -285,7 +285,7 @@ impl Files {
         (self.callbacks.on_change)(request.pid())
     }
 
-    /// Answers the request that has made a change, at once unless its [replies](Replies) are unheld.
+    /// Answers the request that has made a change, at once unless its [`Replies`] are unheld.
     fn answer_change<T: Send + 'static>(
         &self,
         request: &Request,

@@ -287,6 +287,11 @@ fn a_backup_host_is_ready_only_with_the_same_container() {
     site.await_status("the container shop was not found");
     site.on('b', &create("--env PASSWORD=new --volume /srv/mistyped:/data"));
     site.await_status("in its volumes");
+    // Docker accepts the question by which a ready host hears of such a change.
+    eventually("it listens", || {
+        site.try_on('b', "pgrep --older 2 --full '^docker events'")
+            .is_ok()
+    });
     site.on('b', &create("--env PASSWORD=old"));
     site.await_status("in its environment");
     assert!(site.try_on('c', "outlive switchover shop").is_err());

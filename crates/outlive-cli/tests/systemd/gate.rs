@@ -21,6 +21,12 @@ const IN_CONTAINER: Service = Service {
     protocol: Protocol::Http,
     port: 8000,
 };
+const PROJECT: Service = Service {
+    name: "shop",
+    arguments: "--dir /srv/shop --compose /etc/shop/compose.yaml",
+    protocol: Protocol::Redis,
+    port: 8000,
+};
 
 #[test]
 fn sqlite_and_uploads_as_two_programs_beside_a_flushed_ruleset() {
@@ -137,12 +143,7 @@ fn redis_behind_an_application_in_a_compose_project() {
         return;
     };
     let scenario = Scenario {
-        services: &[Service {
-            name: "shop",
-            arguments: "--dir /srv/shop --compose /etc/shop/compose.yaml",
-            protocol: Protocol::Redis,
-            port: 8000,
-        }],
+        services: &[PROJECT],
         restart: Some(
             "docker compose --file /etc/shop/compose.yaml up --detach --force-recreate --timeout 0",
         ),
@@ -150,6 +151,19 @@ fn redis_behind_an_application_in_a_compose_project() {
         check_partition: Some(
             "docker logs --since $cut shop-worker-1 | grep -cx '[0-9]*' | awk '{ print; exit $1 < 10 }'",
         ),
+        ..Scenario::default()
+    };
+    scenario.loses_nothing(&site);
+}
+
+#[test]
+fn redis_behind_a_container_that_routes() {
+    let setup = install("/etc/shop/compose.yaml", include_str!("gate/router.yaml"));
+    let Some(site) = site_with_image("docker", &setup) else {
+        return;
+    };
+    let scenario = Scenario {
+        services: &[PROJECT],
         ..Scenario::default()
     };
     scenario.loses_nothing(&site);

@@ -126,7 +126,7 @@ pub(super) fn of(scope: &Scope, queue: u16) -> Vec<Rule> {
     let tag = (TAG | u32::from(queue)).to_ne_bytes();
     let accept = || verdict(Verdict::Other(NF_ACCEPT), None);
     let goto = |chain| verdict(Verdict::Goto, Some(chain));
-    // `struct xt_NFQ_info_v2`: the first queue, their number, and whether it passes without a reader.
+    // `struct xt_NFQ_info_v2`: the first queue, their number, and whether it needs no reader.
     let enqueue = |passes: bool| {
         let info = [queue, 1, passes.into()].map(u16::to_ne_bytes);
         xtables("target", "NFQUEUE", 2, [info.as_flattened(), &[0, 0]].concat())

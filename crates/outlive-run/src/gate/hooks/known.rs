@@ -1,5 +1,5 @@
-//! The system calls, devices and peers that are known to be harmless. Each entry only spares a check
-//! or a wait, so a missing one costs no safety.
+//! The system calls, devices and peers that are known to be harmless. Each entry only spares a
+//! check or a wait, so a missing one costs no safety.
 
 use std::fs;
 

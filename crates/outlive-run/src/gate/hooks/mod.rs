@@ -55,8 +55,8 @@ pub(super) struct Words {
     pub(super) released: Word,
     /// Counts the moments at which the service may have got an exit.
     pub(super) alerts: Word,
-    /// Counts the searches that have named an exit, and the connections of named Unix sockets, which
-    /// may be too brief for any search.
+    /// Counts the searches that have named an exit, and the connections of named Unix sockets,
+    /// which may be too brief for any search.
     pub(super) named_exits: Word,
     /// Not zero if changes may have been answered before their commit.
     pub(super) is_armed: Word,

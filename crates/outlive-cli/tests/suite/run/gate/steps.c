@@ -80,7 +80,8 @@ static void submit(int operation) {
 
 int main(void) {
     // Packets, express data, an experimental protocol of IP, and netlink between processes.
-    const int kinds[][3] = {{AF_PACKET, SOCK_DGRAM, 0}, {44, SOCK_RAW, 0}, {AF_INET, SOCK_RAW, 253}, {AF_NETLINK, SOCK_RAW, 2}};
+    const int kinds[][3] = {{AF_PACKET, SOCK_DGRAM, 0}, {44, SOCK_RAW, 0},
+                            {AF_INET, SOCK_RAW, 253}, {AF_NETLINK, SOCK_RAW, 2}};
     int file = open("file", O_CREAT | O_WRONLY | O_APPEND, 0600), opened = -1;
     int done = open(outside("done").sun_path, O_CREAT | O_WRONLY | O_APPEND, 0600);
     char *count = mapped("count", 1), steps[16];
