@@ -129,10 +129,12 @@ impl Safeguard {
     }
 
     /// Has the gate commit what the service stores into mapped files of this mount.
-    pub(crate) fn watch_mount(&self, device: u64, mount: &Arc<WriteBack>) {
+    pub(crate) fn watch_mount(&self, mount: &Arc<WriteBack>) -> io::Result<()> {
         if let Self::Gate(gate) = self {
-            gate.coverage.watch_mount(device, mount);
+            gate.coverage
+                .watch_mount(mount.device().ok_or(io::ErrorKind::NotFound)?, mount);
         }
+        Ok(())
     }
 
     /// The function that the mount calls with the thread of each change, before it answers that.

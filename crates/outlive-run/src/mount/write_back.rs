@@ -23,7 +23,7 @@ use nix::sys::signal::{SigSet, Signal};
 use outlive_directory::lock;
 
 use super::known::Known;
-use super::{Mounted, aside};
+use super::{Mounted, aside, device_of};
 use crate::program::Channel;
 use crate::stage;
 
@@ -61,6 +61,11 @@ impl WriteBack {
             id: Arc::clone(&mounted.helper),
             helper: Mutex::default(),
         }
+    }
+
+    /// The number of the mount, unless it has ended.
+    pub(crate) fn device(&self) -> Option<u64> {
+        device_of(&self.root)
     }
 
     /// Returns when the journal has the dirty pages of these inodes, or else of all files.

@@ -22,7 +22,7 @@ use crate::enter::Registration;
 use crate::error::SupervisorError;
 use crate::known_writers::KnownWriters;
 use crate::machine::{Cleanup, Doing, End, RunView, StartError, Topic};
-use crate::mount::{self, Callbacks, Mounted, Replies, WriteBack, Writers, device_of};
+use crate::mount::{self, Callbacks, Mounted, Replies, WriteBack, Writers};
 use crate::notice::Notice;
 use crate::program::{Program, ProgramError, make_directory};
 use crate::relay::Relay;
@@ -103,9 +103,10 @@ impl Stage {
         );
         let mounted = mounted.map_err(SupervisorError::Mount)?;
         let root = PathBuf::from(format!("/proc/{init}/root{}", program.directory().display()));
-        let number = device_of(&root).ok_or(ProgramError::Lost)?;
         let write_back = Arc::new(WriteBack::new(&mounted, root));
-        safeguard.watch_mount(number, &write_back);
+        safeguard
+            .watch_mount(&write_back)
+            .map_err(SupervisorError::Mount)?;
         Ok(Self {
             _mounted: mounted,
             _write_back: write_back,
