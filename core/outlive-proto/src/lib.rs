@@ -54,6 +54,8 @@ pub const MANAGER_HEADER: &str = "outlive-manager";
 pub const JOINED_HEADER: &str = "outlive-joined";
 /// Most addresses that the members of one session probe, and report as missed.
 pub const PROBED_ADDRESSES: usize = 64;
+/// Most IP addresses that move with one service.
+pub const MOST_SERVICE_ADDRESSES: usize = 8;
 /// Most timers, and most consumers, in the report of a member.
 pub const LEDGER_ENTRIES: usize = 16;
 /// Most bytes of a name or an error in those entries.

@@ -1,5 +1,6 @@
 //! What a member adds to its reports, and the orders that it gets in return.
 
+use std::net::IpAddr;
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -94,6 +95,8 @@ pub struct MemberNotes {
     pub(crate) gate: GateWaits,
     pub(crate) ledger: Option<LedgerView>,
     pub(crate) restarted: Option<Restarted>,
+    pub(crate) requirements: u64,
+    pub(crate) service_addresses: Vec<IpAddr>,
     stays_back: bool,
     pause: u64,
 }
@@ -139,6 +142,8 @@ impl MemberNotes {
             id: it.id,
             failure: in_brief(&it.failure),
         });
+        member.requirements = self.requirements;
+        member.service_addresses = self.service_addresses.iter().map(IpAddr::to_string).collect();
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }

@@ -125,7 +125,7 @@ fn descriptors(id: u32) -> impl Iterator<Item = fs::DirEntry> {
 }
 
 /// The inodes of the sockets that these processes have open.
-pub fn sockets(ids: &[u32]) -> HashSet<u32> {
+fn sockets(ids: &[u32]) -> HashSet<u32> {
     let inode = |link: fs::DirEntry| {
         let target = fs::read_link(link.path()).ok()?;
         target

@@ -1,8 +1,8 @@
 //! Remembers which threads or containers have written, so that each is asked about only once.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, Once};
 
 use outlive_directory::lock;
 
@@ -10,19 +10,17 @@ use outlive_directory::lock;
 const MOST: usize = 4096;
 
 #[derive(Default)]
-pub(crate) struct KnownWriters<T>(Mutex<HashSet<T>>);
+pub(crate) struct KnownWriters<T>(Mutex<HashMap<T, Arc<Once>>>);
 
 impl<T: Eq + Hash> KnownWriters<T> {
-    /// Calls `ask` if the writer is new. It counts as known only afterwards.
+    /// Calls `ask` if the writer is new. Other calls for that writer wait until it has returned.
     pub(crate) fn introduce(&self, writer: T, ask: impl FnOnce()) {
-        if lock(&self.0).contains(&writer) {
-            return;
-        }
-        ask();
         let mut known = lock(&self.0);
         if known.len() >= MOST {
             known.clear();
         }
-        known.insert(writer);
+        let asked = Arc::clone(known.entry(writer).or_insert_with(|| Arc::new(Once::new())));
+        drop(known);
+        asked.call_once(ask);
     }
 }

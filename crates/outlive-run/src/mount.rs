@@ -27,7 +27,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fuser::{BackgroundSession, Config, FileAttr, MountOption, ReplyEmpty, Request, Session, SessionACL};
-use outlive_directory::{FileId, Lease, Owned, OwnerOptions, Recorder, Tree, lock};
+use outlive_directory::{Change, FileId, Lease, Owned, OwnerOptions, Recorder, Tree, lock};
 use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
 pub(crate) use self::write_back::WriteBack;
@@ -70,6 +70,8 @@ pub(crate) enum Replies {
 
 /// What the mount tells its supervisor.
 pub(crate) struct Callbacks {
+    /// This thread is about to make a change.
+    pub(crate) before_change: Box<dyn Fn(u32) + Send + Sync>,
     /// A change of this thread is recorded, and is about to be answered.
     pub(crate) on_change: Box<dyn Fn(u32) -> Replies + Send + Sync>,
     /// The owner has ended. The program must be killed before one of its calls fails.
@@ -280,32 +282,36 @@ impl Files {
         Ok(())
     }
 
-    /// Call it once for each change, before that is answered.
-    fn note_change(&self, request: &Request) -> Replies {
-        (self.callbacks.on_change)(request.pid())
+    /// Makes the change that a thread asks for, and says what keeps it from confirming that early.
+    fn change<T>(&self, request: &Request, make: impl FnOnce() -> io::Result<T>) -> (io::Result<T>, Replies) {
+        (self.callbacks.before_change)(request.pid());
+        match make() {
+            Ok(made) => (Ok(made), (self.callbacks.on_change)(request.pid())),
+            failed => (failed, Replies::Held),
+        }
     }
 
-    /// Answers the request that has made a change, at once unless its [`Replies`] are unheld.
+    /// Makes a change, and answers it at once unless its [`Replies`] are unheld.
     fn answer_change<T: Send + 'static>(
         &self,
         request: &Request,
-        result: io::Result<T>,
+        make: impl FnOnce() -> io::Result<T>,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
-        match result.is_ok() && self.note_change(request) == Replies::Unheld {
-            true => self.answer_committed(result, answer),
-            false => answer(result),
+        match self.change(request, make) {
+            (result, Replies::Unheld) => self.answer_committed(result, answer),
+            (result, _) => answer(result),
         }
     }
 
     /// Programs commit by removing or renaming a file, and then sync no folder.
-    fn answer_name_change(&self, request: &Request, result: io::Result<()>, reply: ReplyEmpty) {
-        let waits = result.is_ok()
-            && match self.note_change(request) {
-                Replies::Held => false,
-                Replies::Trusted => !self.options.names_async,
-                Replies::Unheld => true,
-            };
+    fn answer_name_change(&self, request: &Request, change: &Change<'_>, reply: ReplyEmpty) {
+        let (result, replies) = self.change(request, || self.recorder.change(change));
+        let waits = match replies {
+            Replies::Held => false,
+            Replies::Trusted => !self.options.names_async,
+            Replies::Unheld => true,
+        };
         match waits {
             true => self.answer_committed(result, empty(reply)),
             false => empty(reply)(result),

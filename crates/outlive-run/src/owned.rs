@@ -75,6 +75,7 @@ impl Owned {
     pub fn serve(self: &Arc<Self>, device: OwnedFd) -> io::Result<Mounted> {
         let writers = Arc::new(mount::Writers::new(|_| None));
         let callbacks = mount::Callbacks {
+            before_change: Box::new(|_| {}),
             on_change: Box::new(|_| mount::Replies::Trusted),
             on_end: Arc::new(|| ()),
             on_lost_pages: Box::new(|| ()),

@@ -3,8 +3,16 @@
 //! A supervisor has threads, and a process with threads can neither be copied nor enter a user
 //! namespace. So it starts its own executable again, with a first argument that says what for.
 
+use std::ffi::CStr;
+use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use nix::sys::signal::{SigSet, Signal};
+
+use crate::program::Channel;
 
 /// First arguments of stages. No user types them.
 pub(crate) const PROGRAM: &str = "--outlive-run-program";
@@ -22,4 +30,21 @@ pub(crate) fn command(stage: &str) -> Command {
     }
     command.arg(stage);
     command
+}
+
+/// Starts a stage that takes its orders from the returned channel, and ends after that is closed.
+pub(crate) fn start_helper(stage: &str, argument: &Path) -> io::Result<(Channel, Child)> {
+    let ((ours, theirs), mut command) = (Channel::pair()?, command(stage));
+    command.arg(argument).current_dir("/").process_group(0);
+    command
+        .stdin(OwnedFd::from(theirs))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    Ok((ours, command.spawn()?))
+}
+
+/// Gives such a helper its name, and keeps the signals that stop its supervisor from ending it.
+pub(crate) fn become_helper(name: &CStr) {
+    let _ = rustix::thread::set_name(name);
+    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
 }

@@ -474,6 +474,14 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     if let Some(restarted) = &status.restarted {
         crate::label::check_within(limits::MISSING_BYTES, "why a restart failed", &restarted.failure)?;
     }
+    let is_address = |it: &String| it.parse::<std::net::IpAddr>().is_ok();
+    let addresses = &status.service_addresses;
+    if addresses.len() > outlive_proto::MOST_SERVICE_ADDRESSES || !addresses.iter().all(is_address) {
+        return Err(invalid(format!(
+            "a service has at most {} addresses, and each is an IP address",
+            outlive_proto::MOST_SERVICE_ADDRESSES
+        )));
+    }
     if let Some(build) = &status.build {
         crate::label::check_within(limits::VERSION_BYTES, "a member's version", &build.version)?;
     }

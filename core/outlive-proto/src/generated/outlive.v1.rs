@@ -1937,6 +1937,13 @@ pub struct MemberStatus {
     /// know that order.
     #[prost(message, optional, tag = "80")]
     pub restarted: ::core::option::Option<Restarted>,
+    /// A digest of what a host needs to run the primary's program. A backup reports the one against
+    /// which it has checked itself. 0 if the member does not say.
+    #[prost(uint64, tag = "81")]
+    pub requirements: u64,
+    /// The service's own IP addresses, at most 8, while this member's host has them.
+    #[prost(string, repeated, tag = "82")]
+    pub service_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Restarted {

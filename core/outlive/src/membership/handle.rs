@@ -29,6 +29,9 @@ pub(super) struct State {
     followed: Option<Instant>,
     /// The next report is to be sent immediately.
     pub(super) is_due: bool,
+    /// Counts the calls that wait for a report, and those whose report was answered or has failed.
+    pub(super) wanted_reports: u64,
+    pub(super) made_reports: u64,
     /// A takeover that no manager knows of yet.
     pub(super) takeover: Option<TakeoverView>,
     /// The last takeover and its end, until the process says that it serves.
@@ -69,6 +72,17 @@ impl Membership {
     /// Has the next report sent immediately, because something has changed.
     pub fn report_now(&self) {
         self.change(|state| state.is_due = true);
+    }
+
+    /// The same, and waits at most so long for the manager's answer. Call it before a step that
+    /// the status must not lag behind.
+    pub fn report_within(&self, most: Duration) {
+        let mut wanted = 0;
+        self.change(|state| {
+            state.wanted_reports += 1;
+            (wanted, state.is_due) = (state.wanted_reports, true);
+        });
+        drop(self.wait(most, |state| state.made_reports >= wanted));
     }
 
     /// Adds this process's takeover to the next report.

@@ -57,7 +57,7 @@ mod restart;
 mod standing;
 
 pub use handle::Membership;
-pub use outlive_proto::{boot_id, is_same_boot};
+pub use outlive_proto::{MOST_SERVICE_ADDRESSES, boot_id, is_same_boot};
 pub use reporter::Reporter;
 pub use restart::{Restart, Restarted};
 pub use standing::{Member, Profile, Standing};

@@ -80,10 +80,12 @@ impl Reporting {
             if let Phase::Leaving(failure) = &mut state.phase {
                 break mem::take(failure);
             }
+            let wanted = state.wanted_reports;
             drop(state);
             if let Some(standing) = self.member.standing(false) {
                 self.report(standing, false);
             }
+            self.membership.change(|state| state.made_reports = wanted);
         };
         if let Some(standing) = self.member.standing(true) {
             self.report(
@@ -177,6 +179,7 @@ impl Reporting {
         (notes.protection, notes.gate) = (standing.protection, standing.gate);
         notes.ledger = standing.ledger;
         notes.restarted = standing.restarted;
+        (notes.requirements, notes.service_addresses) = (standing.requirements, standing.service_addresses);
         notes.kind = self.profile.kind;
         notes.clients.clone_from(&self.profile.clients);
         notes

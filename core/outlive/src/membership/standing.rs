@@ -1,5 +1,6 @@
 //! What a process says about itself.
 
+use std::net::IpAddr;
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -82,6 +83,12 @@ pub struct Standing {
     pub ledger: Option<LedgerView>,
     /// The outcome of its last restart. With `None`, the manager refuses to order one.
     pub restarted: Option<Restarted>,
+    /// A digest of what a host needs to run the primary's program, or 0. A backup gives the one
+    /// against which it has checked itself, and counts as ready only while both are equal.
+    pub requirements: u64,
+    /// The service's own addresses, at most [`MOST_SERVICE_ADDRESSES`](super::MOST_SERVICE_ADDRESSES),
+    /// while this host has them.
+    pub service_addresses: Vec<IpAddr>,
 }
 
 impl Standing {
@@ -103,6 +110,8 @@ impl Standing {
             gate: GateWaits::default(),
             ledger: None,
             restarted: None,
+            requirements: 0,
+            service_addresses: Vec::new(),
         }
     }
 }

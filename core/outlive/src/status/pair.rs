@@ -159,6 +159,9 @@ pub struct MemberView {
     /// The timers and consumers of its typed state, if it is primary and has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ledger: Option<LedgerView>,
+    /// The service's own addresses, while its host has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub service_addresses: Vec<String>,
     /// The settings on which its clients depend. `None` if it does not say.
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
@@ -179,6 +182,8 @@ pub struct MemberView {
     #[serde(skip)]
     network: u64,
     #[serde(skip)]
+    requirements: u64,
+    #[serde(skip)]
     reached: Option<Vec<Vec<u8>>>,
 }
 
@@ -187,6 +192,12 @@ impl MemberView {
     #[must_use]
     pub fn has(&self, condition: Condition) -> bool {
         self.conditions.contains(&condition)
+    }
+
+    /// Whether this backup has checked itself against a program that the primary no longer runs.
+    #[must_use]
+    pub fn has_outdated_check(&self, primary: &Self) -> bool {
+        self.requirements != 0 && primary.requirements != 0 && self.requirements != primary.requirements
     }
 
     /// Whether both members are known to run under one kernel, if only in different containers.
@@ -345,6 +356,8 @@ impl From<v1::MemberStatus> for MemberView {
             clock_skew: Duration::from_millis(member.clock_skew_ms),
             boot_id: member.boot_id,
             network: member.network,
+            requirements: member.requirements,
+            service_addresses: member.service_addresses,
             reached: member.reached.map(|reached| reached.units),
         }
     }

@@ -38,8 +38,13 @@ impl Restart {
                 "the order is not repeated, since it may have arrived: see `outlive status {name}`"
             )),
             error => {
-                let lacks =
-                    format!("host that runs its program (a stopped one needs `outlive start {name}`)");
+                let pairs = session.status().map(|it| it.pairs).unwrap_or_default();
+                let lacks = match pairs.iter().any(|it| it.name == *name && it.is_stopped) {
+                    true => {
+                        format!("host that runs its program (a stopped one needs `outlive start {name}`)")
+                    }
+                    false => "host that runs its program now".to_owned(),
+                };
                 member::explain_absence(&session, name, &lacks, error)
             }
         })?;

@@ -9,7 +9,7 @@ use outlive::{Commit, Error};
 use outlive_directory::{Recorder, clock, lock};
 
 use super::exposure::Exposure;
-use super::hooks::Hooks;
+use super::hooks::{Hooks, Words};
 use crate::mount::WriteBack;
 
 /// Packets skip the queue for at most this time after the owner was last seen to live.
@@ -20,7 +20,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct Commits {
     /// It is weak, because the directory stays locked for as long as its recorder exists.
     recorder: Weak<Recorder>,
-    pub(super) hooks: Arc<Hooks>,
+    hooks: Arc<Hooks>,
     /// Locked while pages are written back. A mount that has ended has none left, because the
     /// kernel writes them back when a mapping ends.
     mount: Mutex<Weak<WriteBack>>,
@@ -61,20 +61,24 @@ impl Commits {
         self.hooks.watch_mount(device);
     }
 
+    pub(super) fn words(&self) -> &Words {
+        self.hooks.words()
+    }
+
     /// Whether a change is not known to be committed.
     pub(super) fn are_behind(&self) -> bool {
-        let words = self.hooks.words();
+        let words = self.words();
         words.committed.get() != words.changes.get()
     }
 
     pub(super) fn have_dirty_pages(&self) -> bool {
-        self.written.load(Ordering::Relaxed) != self.hooks.words().dirtied.get()
+        self.written.load(Ordering::Relaxed) != self.words().dirtied.get()
     }
 
     /// Sends all changes so far, and waits for their commit with this patience.
     pub(super) fn send(&self, patience: Duration) -> Result<Sent, Error> {
         let recorder = self.recorder()?;
-        let changes = self.hooks.words().changes.get();
+        let changes = self.words().changes.get();
         self.write_pages_back(&recorder)?;
         let commit = recorder.journal.sync_within(patience)?;
         Ok(Sent { changes, commit })
@@ -82,7 +86,7 @@ impl Commits {
 
     /// Waits for their commit, and lets packets skip the queue until the next change.
     pub(super) fn wait(&self, sent: &Sent) -> Result<(), Error> {
-        let (recorder, words) = (self.recorder()?, self.hooks.words());
+        let (recorder, words) = (self.recorder()?, self.words());
         if let Some(commit) = &sent.commit {
             recorder.journal.wait(commit)?;
         }
@@ -110,7 +114,7 @@ impl Commits {
 
     fn write_pages_back(&self, recorder: &Recorder) -> Result<(), Error> {
         let mount = lock(&self.mount);
-        let dirtied = self.hooks.words().dirtied.get();
+        let dirtied = self.words().dirtied.get();
         if self.written.load(Ordering::Relaxed) == dirtied {
             return Ok(());
         }
@@ -121,7 +125,7 @@ impl Commits {
                 .map(|it| it.paths(files.as_deref()))
                 .unwrap_or_default()
         };
-        self.exposure.note(self.hooks.words(), paths);
+        self.exposure.note(self.words(), paths);
         while let Some(Err(error)) = mount.upgrade().map(|it| it.write(files.as_deref())) {
             tracing::warn!(%error, "mapped pages cannot be written back, so packets wait");
             if !recorder.journal.rest(RETRY_AFTER) {

@@ -90,7 +90,7 @@ impl Releaser {
         // Packets have no time stamp. Those that wait now came, on average, halfway through the
         // time in which no thread read.
         let (began, unread_for) = (Instant::now(), reading.paused_at.elapsed() / 2);
-        let words = commits.hooks.words();
+        let words = commits.words();
         while let Some(packets) = self.queue.read(buffer, &words.queued)? {
             let waited = unread_for.checked_sub(began.elapsed());
             let since = Instant::now() - waited.unwrap_or_default();
@@ -117,7 +117,6 @@ impl Releaser {
         // TCP answers the first of them with further packets, which would overtake the others.
         self.shared
             .commits
-            .hooks
             .words()
             .released
             .raise_to(group.packets.counted);

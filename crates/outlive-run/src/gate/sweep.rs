@@ -10,8 +10,6 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::CommandExt;
-use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +17,6 @@ use std::time::{Duration, Instant};
 use netlink_packet_sock_diag::inet::nlas::Nla;
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
 use netlink_packet_sock_diag::{AF_INET, AF_INET6, IPPROTO_TCP, SockDiagDestroy, SockDiagMessage};
-use nix::sys::signal::{SigSet, Signal};
 use rustix::net::netlink;
 use serde::{Deserialize, Serialize};
 
@@ -130,14 +127,8 @@ impl Sweeper {
     /// It also removes the gate's own cgroup. If systemd has started the supervisor, the sweeper
     /// leaves its cgroup, whose processes systemd kills together.
     pub(super) fn start(own: &Cgroup) -> io::Result<Self> {
-        let (ours, theirs) = Channel::pair()?;
-        let mut command = stage::command(stage::SWEEP);
-        command.arg(own.path()).current_dir("/").process_group(0);
-        command
-            .stdin(OwnedFd::from(theirs))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let (mut sweeper, (runs, ended)) = (command.spawn()?, channel());
+        let ((ours, mut sweeper), (runs, ended)) =
+            (stage::start_helper(stage::SWEEP, own.path())?, channel());
         thread::Builder::new()
             .name("run-reap".to_owned())
             .spawn(move || {
@@ -186,8 +177,7 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         eprintln!("outlive: this option is only for the command itself");
         return 2;
     };
-    let _ = rustix::thread::set_name(c"outlive-sweeper");
-    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
+    stage::become_helper(c"outlive-sweeper");
     let (mut tables, mut links) = (HashMap::new(), Vec::new());
     while let Ok(Some((order, file))) = supervisor.receive() {
         match order {

@@ -169,6 +169,8 @@ pub(crate) enum Doing {
     Following {
         generation: u64,
         sequence: u64,
+        /// The digest of the requirements that this host meets.
+        requirements: u64,
     },
     Running {
         generation: u64,

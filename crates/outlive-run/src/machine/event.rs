@@ -92,6 +92,8 @@ pub(crate) struct Followed {
     pub(crate) may_own: bool,
     pub(crate) is_paused: bool,
     pub(crate) lack: Option<Lack>,
+    /// The digest of the requirements for which `lack` holds.
+    pub(crate) requirements: u64,
     pub(crate) note: Option<Note>,
     /// The port that the task has named is free.
     pub(crate) is_port_free: bool,

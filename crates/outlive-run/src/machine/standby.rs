@@ -99,8 +99,11 @@ impl Standby {
             }
             None => {
                 self.said_lack = None;
-                let (generation, sequence) = (seen.generation, seen.sequence);
-                host.effect(Effect::Report(Doing::Following { generation, sequence }));
+                host.effect(Effect::Report(Doing::Following {
+                    generation: seen.generation,
+                    sequence: seen.sequence,
+                    requirements: seen.requirements,
+                }));
             }
         }
         if seen.may_own && !std::mem::replace(&mut self.is_announced, true) {

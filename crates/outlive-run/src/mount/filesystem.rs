@@ -166,7 +166,7 @@ impl Filesystem for Files {
             modified: changes.mtime,
             drops_privileges,
         };
-        let set = self.set(file, settings).and_then(|()| self.attributes(file));
+        let set = || self.set(file, settings).and_then(|()| self.attributes(file));
         self.answer_change(request, set, with_attributes(&self.lease, reply));
     }
 
@@ -205,8 +205,8 @@ impl Filesystem for Files {
             // A device of this host means something else on another one.
             _ => return reply.error(Errno::EPERM),
         };
-        let made = self.create(self.entry(parent, name), kind, mode.bits().into(), owner);
-        self.answer_change(request, made, with_entry(&self.lease, reply));
+        let make = || self.create(self.entry(parent, name), kind, mode.bits().into(), owner);
+        self.answer_change(request, make, with_entry(&self.lease, reply));
     }
 
     fn mkdir(
@@ -220,8 +220,8 @@ impl Filesystem for Files {
         _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let made = self.create(self.entry(parent, name), Kind::Folder, mode.bits().into(), owner);
-        self.answer_change(request, made, with_entry(&self.lease, reply));
+        let make = || self.create(self.entry(parent, name), Kind::Folder, mode.bits().into(), owner);
+        self.answer_change(request, make, with_entry(&self.lease, reply));
     }
 
     fn symlink(
@@ -237,8 +237,8 @@ impl Filesystem for Files {
         let kind = Kind::Symlink {
             target: target.as_os_str().as_bytes(),
         };
-        let made = self.create(self.entry(parent, name), kind, 0o777, owner);
-        self.answer_change(request, made, with_entry(&self.lease, reply));
+        let make = || self.create(self.entry(parent, name), kind, 0o777, owner);
+        self.answer_change(request, make, with_entry(&self.lease, reply));
     }
 
     fn link(&self, request: &Request, file: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -247,12 +247,12 @@ impl Filesystem for Files {
             file: self.id(file),
             time: Time::now(),
         };
-        let made = self
-            .recorder
-            .change(&linked)
-            .and_then(|()| self.end_interim(self.id(file)))
-            .and_then(|()| self.enter(self.id(file)));
-        self.answer_change(request, made, with_entry(&self.lease, reply));
+        let make = || {
+            self.recorder.change(&linked)?;
+            self.end_interim(self.id(file))?;
+            self.enter(self.id(file))
+        };
+        self.answer_change(request, make, with_entry(&self.lease, reply));
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -260,7 +260,7 @@ impl Filesystem for Files {
             at: self.entry(parent, name),
             time: Time::now(),
         };
-        self.answer_name_change(request, self.recorder.change(&removed), reply);
+        self.answer_name_change(request, &removed, reply);
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -268,7 +268,7 @@ impl Filesystem for Files {
             at: self.entry(parent, name),
             time: Time::now(),
         };
-        self.answer_change(request, self.recorder.change(&removed), empty(reply));
+        self.answer_change(request, || self.recorder.change(&removed), empty(reply));
     }
 
     fn rename(
@@ -297,7 +297,7 @@ impl Filesystem for Files {
             exchange,
             time: Time::now(),
         };
-        self.answer_name_change(request, self.recorder.change(&renamed), reply);
+        self.answer_name_change(request, &renamed, reply);
     }
 
     /// The kernel then opens and closes files without asking, and keeps what it has read.
@@ -389,20 +389,22 @@ impl Filesystem for Files {
         reply: ReplyWrite,
     ) {
         self.writers.note(request.pid());
-        let drops_privileges = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        let dropped = if drops_privileges {
-            self.drop_privileges(self.id(file))
-        } else {
-            Ok(())
-        };
         let is_gathered = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let write = || {
+            if flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) {
+                self.drop_privileges(self.id(file))?;
+            }
+            Self::write(self, self.id(file), offset, bytes, is_gathered)
+        };
+        // No thread waits for pages that the kernel writes back.
+        let (written, replies) = match is_gathered {
+            true => (write(), Replies::Held),
+            false => self.change(request, write),
+        };
         // The kernel follows other durable writes with an `fsync`, but not asynchronous direct
         // ones.
-        let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
-        let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
+        let waits = replies == Replies::Unheld || opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
         let whole = offset..offset + bytes.len() as u64;
-        // No thread waits for pages that the kernel writes back.
-        let waits = (!is_gathered && self.note_change(request) == Replies::Unheld) || is_durable;
         match written {
             Ok(written) => {
                 let (cache, is_whole) = (self.cache.clone(), written == bytes.len());
@@ -452,7 +454,7 @@ impl Filesystem for Files {
         let mode = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         self.answer_change(
             request,
-            self.allocate(self.id(file), mode, offset, length),
+            || self.allocate(self.id(file), mode, offset, length),
             empty(reply),
         );
     }
@@ -559,7 +561,11 @@ impl Filesystem for Files {
         match (flags, exists) {
             (XattrFlags::XATTR_CREATE, true) => reply.error(Errno::EEXIST),
             (XattrFlags::XATTR_REPLACE, false) => reply.error(Errno::ENODATA),
-            _ => self.answer_change(request, self.set_attribute(file, name, Some(value)), empty(reply)),
+            _ => self.answer_change(
+                request,
+                || self.set_attribute(file, name, Some(value)),
+                empty(reply),
+            ),
         }
     }
 
@@ -596,6 +602,6 @@ impl Filesystem for Files {
         if !is_followed_attribute(name) || !self.has_attribute(file, name) {
             return reply.error(Errno::ENODATA);
         }
-        self.answer_change(request, self.set_attribute(file, name, None), empty(reply));
+        self.answer_change(request, || self.set_attribute(file, name, None), empty(reply));
     }
 }

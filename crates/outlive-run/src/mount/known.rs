@@ -69,18 +69,17 @@ impl Known {
 
     /// The numbers of the regular files among them.
     pub(super) fn inodes(&self) -> Vec<u64> {
-        let (mut files, recorder) = (
-            Vec::from_iter(lock(&self.lookups).keys().copied()),
-            self.recorder.upgrade(),
-        );
-        let tree = recorder.as_ref().map(|it| it.replica.tree());
-        let is_regular = |file| {
-            Some(matches!(
-                tree.as_ref()?.node(file).ok()?.content,
-                Content::File { .. }
-            ))
+        let Some(recorder) = self.recorder.upgrade() else {
+            return Vec::new();
         };
-        files.retain(|file| is_regular(*file) == Some(true));
+        let (mut files, tree) = (
+            Vec::from_iter(lock(&self.lookups).keys().copied()),
+            recorder.replica.tree(),
+        );
+        files.retain(|file| {
+            tree.node(*file)
+                .is_ok_and(|it| matches!(it.content, Content::File { .. }))
+        });
         files.into_iter().map(|file| self.numbers.of(file).0).collect()
     }
 

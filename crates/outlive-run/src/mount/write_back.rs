@@ -10,16 +10,14 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
-use std::os::unix::process::CommandExt;
+use std::os::fd::{AsRawFd, FromRawFd};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Child;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use nix::errno::Errno;
 use nix::libc::{O_CLOEXEC, open_by_handle_at};
-use nix::sys::signal::{SigSet, Signal};
 use outlive_directory::lock;
 
 use super::known::Known;
@@ -98,14 +96,7 @@ impl WriteBack {
     }
 
     fn start_helper(&self) -> io::Result<Helper> {
-        let (ours, theirs) = Channel::pair()?;
-        let mut command = stage::command(stage::WRITE_BACK);
-        command.arg(&self.root).current_dir("/").process_group(0);
-        command
-            .stdin(OwnedFd::from(theirs))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let process = command.spawn()?;
+        let (ours, process) = stage::start_helper(stage::WRITE_BACK, &self.root)?;
         self.id.store(process.id(), Ordering::Relaxed);
         Ok(Helper(ours, Some(process)))
     }
@@ -117,8 +108,7 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         eprintln!("outlive: this option is only for the command itself");
         return 2;
     };
-    let _ = rustix::thread::set_name(c"outlive-pages");
-    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
+    stage::become_helper(c"outlive-pages");
     while let Ok(Some((inodes, _))) = supervisor.receive::<Vec<u64>>() {
         // An open folder would keep the mount busy.
         let synced = File::open(root).and_then(|root| inodes.iter().try_for_each(|it| sync(&root, *it)));

@@ -54,16 +54,11 @@ pub(crate) fn call_announced(
         arguments.collect::<String>()
     );
     let failed = |error: io::Error| ServiceError::Failed(format!("`{line}` failed: {error}"));
-    // With these, Podman would count its container as a part of the supervisor's own service.
-    command.env_remove("NOTIFY_SOCKET").env_remove("INVOCATION_ID");
+    detach(&mut command);
     // Not pipes, which a daemon that the command leaves behind would keep open.
     let (output, errors) = (buffer().map_err(failed)?, buffer().map_err(failed)?);
     command.stdout(output.try_clone().map_err(failed)?);
     command.stderr(errors.try_clone().map_err(failed)?);
-    // The supervisor's folder may be in the mount, or may have been moved.
-    if command.get_current_dir().is_none() {
-        command.current_dir("/");
-    }
     let shell = Shell::start(&mut command).inspect(|it| it.id().into_iter().for_each(on_start));
     let how = match shell.and_then(|shell| shell.wait(deadline.limit, deadline.is_wanted)) {
         Ok(()) => return text_of(output).map_err(failed),
@@ -78,6 +73,16 @@ pub(crate) fn call_announced(
         "`{line}` failed ({how}){}",
         reason.map(|it| format!(": {it}")).unwrap_or_default()
     )))
+}
+
+/// Keeps the supervisor's own surroundings from a manager's command.
+pub(super) fn detach(command: &mut Command) {
+    // With these, Podman would count its container as a part of the supervisor's own service.
+    command.env_remove("NOTIFY_SOCKET").env_remove("INVOCATION_ID");
+    // The supervisor's folder may be in the mount, or may have been moved.
+    if command.get_current_dir().is_none() {
+        command.current_dir("/");
+    }
 }
 
 fn buffer() -> io::Result<File> {

@@ -1,13 +1,11 @@
 //! Finds out which executables and which user a service has on this host, and keeps the region's
 //! [record](Software) of them.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::slice;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -175,21 +173,17 @@ impl Installed {
         })
     }
 
-    /// Call it before the first change of a service's thread is answered. If that thread runs a new
-    /// version of a recorded executable, the region learns that before it has the change, whatever
-    /// has started that version.
+    /// Call it before the first change of a service's thread. If that thread runs a new version of
+    /// a recorded executable, the region so learns of it first, whatever has started that version.
     pub(crate) fn record_writer(&self, thread: u32, revise: &Revise) -> io::Result<()> {
         let link = fs::read_link(format!("/proc/{thread}/exe"))?;
-        let is_recorded = Cell::new(false);
-        let names = |it: &Executable| Path::new(&it.path) == link;
-        revise(&|history| is_recorded.set(recorded(history).executables.iter().any(names)))?;
-        let Some(writer) = is_recorded.get().then(|| self.running(&link, thread)).flatten() else {
-            return Ok(());
-        };
         revise(&|history| {
             let record = recorded(history);
-            if record.host_id == self.own.host_id {
-                history.software = json!(record.with_versions_of(slice::from_ref(&writer)));
+            if record.host_id == self.own.host_id
+                && record.executables.iter().any(|it| Path::new(&it.path) == link)
+                && let Some(writer) = self.running(&link, thread)
+            {
+                history.software = json!(record.with_versions_of(&[writer]));
             }
         })
     }

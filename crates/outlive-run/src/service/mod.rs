@@ -17,6 +17,7 @@ mod input;
 pub(crate) mod installed;
 pub(crate) mod managed;
 pub(crate) mod program;
+mod requirements;
 mod unit;
 
 use std::ffi::OsStr;
@@ -31,6 +32,7 @@ use outlive_directory::{History, Keeping};
 pub use self::error::ServiceError;
 use self::installed::Installation;
 use self::managed::Idle;
+pub(crate) use self::requirements::requirements;
 use crate::error::SupervisorError;
 use crate::gate::Senders;
 use crate::machine::{Lack, RunView, StartError};
@@ -117,7 +119,7 @@ pub(crate) trait Service: Senders {
     /// Whether this thread is frozen and killed with the service. `None` if `/proc` does not tell.
     fn has_thread(&self, init: u32, thread: u32) -> Option<bool>;
 
-    /// Call it before the first change of this thread is answered.
+    /// Call it before the first change of this thread.
     fn note_writer(&self, _thread: u32, _: &Revise) {}
 
     /// False if this thread answers no client, so that its changes need not wait for anything.

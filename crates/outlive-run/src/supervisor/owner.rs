@@ -25,8 +25,8 @@ use crate::machine::{
     Tenure, Topic, retry,
 };
 use crate::notice::Notice;
-use crate::service::Revise;
 use crate::service::installed::recorded;
+use crate::service::{Revise, requirements};
 use crate::shell::Shell;
 use crate::stage;
 use crate::threads::spawn;
@@ -91,6 +91,18 @@ impl Held {
     }
 }
 
+/// Changes the directory's history, and first tells the manager if that requires more of a host.
+fn reviser(host: &Host<'_>, directory: &Owned) -> Revise {
+    let (state, revise) = (Arc::clone(&host.state), directory.history_reviser());
+    state.require(requirements(&directory.history()));
+    Arc::new(move |change| {
+        revise(&|history| {
+            change(history);
+            state.require(requirements(history));
+        })
+    })
+}
+
 impl Owner {
     pub(super) fn begin(
         host: &mut Host<'_>,
@@ -131,7 +143,7 @@ impl Owner {
             _watchdog: Watchdog::start(host, &directory)?,
             held: Held {
                 protected: Protected::new(host, &directory),
-                revise: Arc::new(directory.history_reviser()),
+                revise: reviser(host, &directory),
                 directory,
                 region,
                 generation,

@@ -10,8 +10,8 @@ use crate::machine::Topic;
 /// The owner's safeguard, and what the log has said about it.
 pub(super) struct Protected {
     pub(super) safeguard: Safeguard,
-    /// The last obstacle of the gate that the log has named, without its digits.
-    said: String,
+    /// The gate's present obstacle as the log has named it, without its digits.
+    said: Option<String>,
 }
 
 /// Finds out at the start which protection this host could give, and removes what a crash has left
@@ -56,7 +56,7 @@ impl Protected {
         };
         Self {
             safeguard,
-            said: String::new(),
+            said: None,
         }
     }
 
@@ -71,10 +71,15 @@ impl Protected {
             .map_or(Protection::Gate, |_| Protection::WaitingWrites);
         host.state.protect(protection, status.waits);
         host.warn(Topic::MappedStores, status.warning);
-        let words = |cause: &str| cause.replace(char::is_numeric, "");
-        if let Some(cause) = status.obstacle.filter(|it| words(it) != self.said) {
-            say_that_writes_wait(host, &cause);
-            self.said = words(&cause);
+        let words = status
+            .obstacle
+            .as_ref()
+            .map(|it| it.replace(char::is_numeric, ""));
+        if std::mem::replace(&mut self.said, words) != self.said {
+            match status.obstacle {
+                Some(cause) => say_that_writes_wait(host, &cause),
+                None => host.remark("writes no longer wait, and the gate holds all replies again".to_owned()),
+            }
         }
     }
 }

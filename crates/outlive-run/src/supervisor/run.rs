@@ -314,10 +314,10 @@ fn callbacks(host: &Host<'_>, held: &Held, init: u32, has_lost_pages: &Arc<Atomi
     });
     let (service, revise) = (Arc::clone(&host.service), Arc::clone(&held.revise));
     let (installed, threads) = (Arc::clone(&host.installed), KnownWriters::default());
-    let safeguard = &held.protected.safeguard;
+    let (confirming, safeguard) = (Arc::clone(&host.service), &held.protected.safeguard);
     let (on_change, discard) = (safeguard.on_change(), safeguard.discarder());
     Callbacks {
-        on_change: Box::new(move |thread| {
+        before_change: Box::new(move |thread| {
             threads.introduce(thread, || {
                 service.note_writer(thread, &revise);
                 if service.sees_hosts_files() && service.has_thread(init, thread) == Some(true) {
@@ -325,10 +325,10 @@ fn callbacks(host: &Host<'_>, held: &Held, init: u32, has_lost_pages: &Arc<Atomi
                     drop(installed.record_writer(thread, &revise));
                 }
             });
-            match service.confirms_changes(thread) {
-                true => on_change(thread),
-                false => Replies::Held,
-            }
+        }),
+        on_change: Box::new(move |thread| match confirming.confirms_changes(thread) {
+            true => on_change(thread),
+            false => Replies::Held,
         }),
         on_end: kill.clone(),
         on_lost_pages: Box::new(move || {

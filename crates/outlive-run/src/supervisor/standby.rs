@@ -130,6 +130,7 @@ impl Standby {
             may_own: membership.refusal().is_none(),
             is_paused: membership.is_paused(),
             lack: None,
+            requirements: 0,
             note: note_of(&self.follower, read.notes_from),
             is_port_free: read
                 .awaited_port
@@ -144,7 +145,7 @@ impl Standby {
             self.compare_with_owner(host)?;
             self.fitness.scan(host, hooks, &region.owner);
         }
-        seen.lack = self.fitness.lack(host, &self.follower, seen.suspected.is_some());
+        (seen.lack, seen.requirements) = self.fitness.lack(host, &self.follower, seen.suspected.is_some());
         Ok(Event::Followed(seen))
     }
 

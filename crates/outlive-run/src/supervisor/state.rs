@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use outlive::membership::{GateWaits, Membership, Protection, Restarted, Standing};
 use outlive::status::{Condition, MemberState};
@@ -19,6 +19,9 @@ const CONDITIONS: [(Topic, Condition); 2] = [
     (Topic::TakeoverHook, Condition::HookFailed),
 ];
 
+/// A change of the requirements waits at most so long for the manager to know of it.
+const REPORTED_WITHIN: Duration = Duration::from_millis(250);
+
 pub(crate) struct State {
     pub(super) membership: Membership,
     pub(super) disk: Arc<Disk>,
@@ -30,6 +33,8 @@ pub(crate) struct State {
     doing: Mutex<Option<Doing>>,
     /// Those of the directory, while this host owns it.
     figures: Mutex<Option<OwnedStatus>>,
+    /// The digest of its [requirements](crate::service::requirements), while this host owns it.
+    requirements: AtomicU64,
     /// The answer to the last order to restart.
     restarted: Mutex<Restarted>,
     warnings: Mutex<BTreeMap<Topic, String>>,
@@ -45,6 +50,7 @@ impl State {
             was_killed: AtomicBool::default(),
             doing: Mutex::default(),
             figures: Mutex::default(),
+            requirements: AtomicU64::default(),
             restarted: Mutex::default(),
             warnings: Mutex::default(),
             protection: Mutex::default(),
@@ -59,10 +65,22 @@ impl State {
         if let Doing::Running { generation } = doing {
             self.membership.has_begun_to_serve(generation);
         }
-        let kind = discriminant(&doing);
-        let before = lock(&self.doing).replace(doing);
-        if before.as_ref().map(discriminant) != Some(kind) {
+        let verdict = |doing: &Doing| match doing {
+            Doing::Following { requirements, .. } => (discriminant(doing), *requirements),
+            _ => (discriminant(doing), 0),
+        };
+        let new = verdict(&doing);
+        if lock(&self.doing).replace(doing).as_ref().map(verdict) != Some(new) {
             self.membership.report_now();
+        }
+    }
+
+    /// Call it before the history gets these requirements.
+    pub(super) fn require(&self, requirements: u64) {
+        let has_changed = self.requirements.swap(requirements, Ordering::Relaxed) != requirements;
+        // In any other state, the status is not `ok` anyway.
+        if has_changed && matches!(self.doing(), Some(Doing::Running { .. })) {
+            self.membership.report_within(REPORTED_WITHIN);
         }
     }
 
@@ -120,12 +138,17 @@ impl State {
         match doing {
             Doing::Starting { why } => standing.why = why,
             Doing::Unready { generation, why } => (standing.generation, standing.why) = (generation, why),
-            Doing::Following { generation, sequence } => {
+            Doing::Following {
+                generation,
+                sequence,
+                requirements,
+            } => {
                 standing = Standing::new(MemberState::Backup, generation);
-                standing.sequence = sequence;
+                (standing.sequence, standing.requirements) = (sequence, requirements);
             }
             Doing::Running { generation } => {
                 standing = Standing::new(MemberState::Primary, generation);
+                standing.requirements = self.requirements.load(Ordering::Relaxed);
                 if let Some(figures) = &*lock(&self.figures) {
                     standing.sequence = figures.sequence;
                     standing.state_bytes = figures.directory_bytes;

@@ -405,6 +405,8 @@ fn doubt(backup: &MemberView, primary: &MemberView, region: &RegionView) -> Opti
         format!("does not reach the unit on {}", missed.join(" and "))
     } else if backup.sequence == 0 && primary.state_bytes > 0 {
         "is still reading the state".to_owned()
+    } else if backup.has_outdated_check(primary) {
+        "has not checked yet whether it can run the primary's new program".to_owned()
     } else {
         return None;
     };

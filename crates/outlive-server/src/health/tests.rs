@@ -628,5 +628,12 @@ fn a_program_shows_the_protection_of_its_primary_and_of_members_that_differ() {
         shown(vec![member("b", Backup, TrustedSyncs)]),
         ["only synced writes are safe"]
     );
+    assert_eq!(
+        shown(vec![
+            member("a", Primary, WaitingWrites),
+            member("b", Backup, Gate)
+        ]),
+        ["each write waits for its commit"]
+    );
     assert!(shown(vec![member("a", Primary, Unspecified)]).is_empty());
 }

@@ -61,7 +61,8 @@ pub fn last_served(member: &MemberView) -> Option<String> {
 }
 
 /// How a program's acknowledged writes are kept, for people. The first text is that of the primary,
-/// or else of the first living member. Each member that differs from it has another text.
+/// or else of the first living member. Each member that is known to differ from it has
+/// another text.
 pub fn protections(pair: &PairView) -> Vec<String> {
     let living = members(pair).filter(|member| member.state.lives());
     let mut reported: Vec<_> = living.filter_map(|it| Some((it, it.protection?))).collect();
@@ -77,7 +78,10 @@ pub fn protections(pair: &PairView) -> Vec<String> {
             format!(" ({} of {packets} held{})", gate.held, recent.unwrap_or_default())
         }
     };
-    let others = reported.iter().filter(|(_, protection)| *protection != shown);
+    // A backup host only knows that it can install a gate, and not whether writes will wait there.
+    let differs =
+        |it: Protection| it != shown && (it, shown) != (Protection::Gate, Protection::WaitingWrites);
+    let others = reported.iter().filter(|(_, protection)| differs(*protection));
     let others = others.map(|(it, protection)| format!("on {}, {}", it.address, in_words(*protection)));
     [in_words(shown) + &waits].into_iter().chain(others).collect()
 }

@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use rustix::process::Signal;
+
 use super::{Host, Hosts, eventually, shell};
 
 const CHECK: [&str; 2] = ["--check", "true"];
@@ -140,7 +142,7 @@ fn a_version_that_something_else_has_started_is_recorded_before_its_first_write(
         upgrade.display()
     );
     let script = format!(
-        r#"sh -c '"$0" -c "{serves}"; "$0" -c "echo new > data"; sync; echo written; exec sleep 1000' "$(dirname "$0")/server""#
+        r#"sh -c '"$0" -c "{serves}"; "$0" -c "echo its first write >> data"; sync; echo written; exec sleep 1000' "$(dirname "$0")/server""#
     );
     for host in ["a", "b"] {
         hosts.install(host, 1, &script.replace("sleep 0.01", "sleep 0.01 3>&-"));
@@ -148,21 +150,43 @@ fn a_version_that_something_else_has_started_is_recorded_before_its_first_write(
     }
     let first = hosts.start_installed("a", &[]);
     assert_eq!(first.process.line(), "1");
-    let _second = hosts.start_installed("b", &[]);
+    let second = hosts.start_installed("b", &[]);
     hosts.await_backups(1);
     // The warning shows that the region knows the server.
     assert!(shell(&format!("echo >> {}", server("b").display())));
     hosts.await_warning("b.opt/bin/server differs");
     fs::copy("/bin/sh", server("b")).unwrap();
+    hosts.await_ok();
 
     let replace = format!(
         "cp {0} {0}.new; echo >> {0}.new; mv {0}.new {0}",
         server("a").display()
     );
     assert!(shell(&replace));
+    // The backup host's last report stands, and says that it is ready.
+    second.process.stop();
     fs::write(upgrade, "").unwrap();
     assert_eq!(first.process.line(), "written");
+    let status = hosts.status();
+    assert!(!status.starts_with("ok"), "{status}");
+    second.process.signal(Signal::CONT);
     hosts.await_warning("has replaced");
+
+    let context = outlive::Context::load(&hosts.world.path("context.json")).unwrap();
+    let region = outlive::Session::connect(&context)
+        .unwrap()
+        .backup(&hosts.name)
+        .unwrap()
+        .read_all()
+        .unwrap();
+    let journal = Vec::from_iter(region.updates.iter().flat_map(|it| it.bytes.iter().copied()));
+    let place = |text: &str| {
+        journal
+            .windows(text.len())
+            .position(|it| it == text.as_bytes())
+            .unwrap()
+    };
+    assert!(place(r#""replaced":[""#) < place("its first write"));
 }
 
 #[test]

@@ -167,7 +167,6 @@ impl<'a> Trial<'a> {
             site.on(owner, restart);
             self.await_serving(owner);
             // No host takes over until the owner has recorded what the new containers run.
-            self.await_new_reports();
             self.await_hosts();
         }
         let heal = match fault {
@@ -220,21 +219,6 @@ impl<'a> Trial<'a> {
             }
         }
         if owners[0] == 'a' { ['a', 'b'] } else { ['b', 'a'] }
-    }
-
-    /// The status consists of the hosts' last reports. Returns once that of the backup host is from
-    /// after it has read all changes so far, which the load keeps making.
-    fn await_new_reports(&self) {
-        let sequence = |role: &str| {
-            let status = self.site.try_on('c', "outlive status --json").unwrap_or_default();
-            let status: Value = serde_json::from_str(&status).ok()?;
-            let members = status["pairs"][0]["members"].as_array()?;
-            members.iter().find(|it| it["role"] == role)?["sequence"].as_u64()
-        };
-        let stale = sequence("primary");
-        eventually("the owner reports", || sequence("primary") > stale);
-        let fresh = sequence("primary");
-        eventually("the backup host has followed", || sequence("backup") >= fresh);
     }
 
     /// Writes that wait for their commit would lose nothing either, so gates must hold packets.

@@ -30,7 +30,8 @@ MAP(unwatched, LRU_HASH, struct process, u32, 4096, 0);
 MAP(parents, LRU_HASH, struct process, u8, 256, 0);
 
 enum { DEEPEST_CGROUP = 16 };
-// The protocols of netlink for routes, sockets, SELinux, audit, netfilter, devices, and the generic one.
+// The generic protocol of netlink, and those for routes, sockets, SELinux, audit, netfilter and
+// devices.
 #define KERNELS_NETLINK (1 << 0 | 1 << 4 | 1 << 7 | 1 << 9 | 1 << 12 | 1 << 15 | 1 << 16)
 // The operations of io_uring that only use the descriptors which a process has.
 #define BITS(first, last) ((2ULL << (last)) - (1ULL << (first)))
@@ -50,7 +51,7 @@ static __always_inline bool is_services(struct task_struct *task) {
     return is_covered(BPF_CORE_READ(task, cgroups, dfl_cgrp));
 }
 
-// The same for the running thread. Other processes of the host pay for it too, so it reads no memory.
+// The same for the running thread. Other processes pay for it too, so it reads no memory.
 static __always_inline bool is_service_running(void) {
     u64 own = bpf_get_current_cgroup_id(), id = own;
     for (int level = 1; id && level <= DEEPEST_CGROUP; level++) {
@@ -229,7 +230,7 @@ static __always_inline void note_unwatched(volatile struct words *gate, struct t
     alert(gate, task);
 }
 
-// Takes the result of each system call for a descriptor, so it needs no list of those that make one.
+// Takes each result of a system call for a descriptor, so it needs no list of those that make one.
 SEC("raw_tp/sys_exit")
 int note_call(struct bpf_raw_tracepoint_args *call) {
     struct pt_regs___x86 *x86 = (void *)call->args[0];

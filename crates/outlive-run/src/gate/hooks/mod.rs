@@ -2,7 +2,7 @@
 //!
 //! | source | runs at | does |
 //! |---|---|---|
-//! | `packets.c` | the gate's rules | lets packets skip the queue if they can confirm nothing uncommitted |
+//! | `packets.c` | the gate's rules | lets packets skip the queue if they can confirm nothing new |
 //! | `exits.c` | the end of system calls | notices and lists [exits](super::exits) |
 //! | `pages.c` | the first store into a mapped page | lists that file, and counts a change |
 //!

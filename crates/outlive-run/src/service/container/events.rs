@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::engine::Engine;
+use crate::service::command::detach;
 use crate::shell::Shell;
 
 /// The names that Docker or Podman gives such changes. Health checks cause many other events.
@@ -25,11 +26,8 @@ impl Events {
     pub(crate) fn listen(engine: Engine) -> io::Result<Self> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let (mut command, (output, input)) = (Command::new(engine.program()), io::pipe()?);
-        command
-            .arg("events")
-            .current_dir("/")
-            .stdout(input)
-            .stderr(Stdio::null());
+        detach(&mut command);
+        command.arg("events").stdout(input).stderr(Stdio::null());
         command.args([
             format!("--since={}", now.as_secs()),
             format!("--until={}", (now + LASTS).as_secs()),

@@ -162,10 +162,9 @@ impl Record {
         self.host != Host::default() && self.host != Host::own()
     }
 
-    /// Whether a host that suits the other record suits this one.
-    pub(crate) fn demands_same(&self, other: &Self) -> bool {
+    /// All that decides whether a host suits it.
+    pub(crate) fn demands(&self) -> (&BTreeMap<String, Part>, &BTreeSet<String>, bool) {
         (&self.parts, &self.companions, self.is_in_doubt)
-            == (&other.parts, &other.companions, other.is_in_doubt)
     }
 
     /// How to give this host the last owner's settings.

@@ -59,7 +59,7 @@ impl ManagedService {
         lock(&self.recording.record).0.clone()
     }
 
-    /// Call it before the first change of this thread is answered; see [`Doubts`].
+    /// Call it before the first change of this thread; see [`Doubts`].
     pub(super) fn doubt_unknown_container(&self, thread: u32, revise: &Revise) {
         if self.is_known(thread) == Some(false)
             && let Some(cgroup) = container_of(thread)

@@ -127,7 +127,7 @@ impl ManagedService {
     /// What the last check has found, if that holds for the present record.
     pub(super) fn checked_lack(&self) -> Option<Lack> {
         let (checked, lack) = &self.view().checked;
-        match checked.demands_same(&self.record()) {
+        match checked.demands() == self.record().demands() {
             true => lack.clone().map(Lack::Known),
             false => Some(Lack::Unchecked),
         }

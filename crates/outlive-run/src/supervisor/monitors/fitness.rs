@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use outlive_directory::{Follower, local_copy};
+use outlive_directory::{Follower, History, local_copy};
 
 use super::check::{Check, Checked};
 use crate::enter::runs_here;
@@ -18,6 +18,7 @@ use crate::program::{FUSE_DEVICE, find_command};
 use crate::relay::Relay;
 use crate::service::installed::recorded;
 use crate::service::managed::Idle;
+use crate::service::requirements;
 use crate::supervisor::hooks::Hooks;
 use crate::supervisor::host::Host;
 use crate::supervisor::network::floating::named_in;
@@ -36,9 +37,15 @@ const INPUTS: [&str; 14] = [
 pub(crate) struct Fitness {
     probes: Vec<Probe>,
     idle: Option<Idle>,
-    /// The last result of [`Fitness::lack`], and when it was found.
-    lack: Option<(Option<Lack>, Instant)>,
+    checked: Option<Compared>,
     scanned_at: Option<Instant>,
+}
+
+/// The last result of [`Fitness::lack`].
+struct Compared {
+    history: History,
+    at: Instant,
+    result: (Option<Lack>, u64),
 }
 
 /// A check that only the program on this host should pass.
@@ -67,27 +74,27 @@ impl Fitness {
         Ok(Self {
             probes,
             idle: Arc::clone(&host.service).keep_idle()?,
-            lack: None,
+            checked: None,
             scanned_at: None,
         })
     }
 
-    /// Why this host must not start the service on the follower's files. Unless a takeover
-    /// `is_due`, the answer may be as old as one scan.
+    /// Why this host must not start the service on the follower's files, and the digest of their
+    /// [`requirements`]. Unless a takeover `is_due`, this host's own side may be as old as one scan.
     pub(in crate::supervisor) fn lack(
         &mut self,
         host: &Host<'_>,
         follower: &Follower,
         is_due: bool,
-    ) -> Option<Lack> {
-        if let Some((lack, _)) = self
-            .lack
-            .as_ref()
-            .filter(|(_, at)| !is_due && at.elapsed() < SCAN_EVERY)
-        {
-            return lack.clone();
-        }
+    ) -> (Option<Lack>, u64) {
         let (history, installed) = (follower.history(), &host.installed);
+        if let Some(last) = &self.checked
+            && !is_due
+            && last.at.elapsed() < SCAN_EVERY
+            && last.history == *history
+        {
+            return last.result.clone();
+        }
         host.service.follow(history);
         let (record, installation) = (
             recorded(history),
@@ -102,7 +109,12 @@ impl Fitness {
         };
         host.warn(Topic::OtherSoftware, warning);
         let lack = host.service.lack(&host.files()).or(refusal);
-        self.lack.insert((lack, Instant::now())).0.clone()
+        let compared = Compared {
+            history: history.clone(),
+            at: Instant::now(),
+            result: (lack, requirements(history)),
+        };
+        self.checked.insert(compared).result.clone()
     }
 
     /// Begins and ends the warnings. The directory has the owner's files, maybe the program's too.
